@@ -7,7 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use headwater_client::admin::Verdict;
 use headwater_client::{
-    Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig,
+    Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigFile, ConfigKey, ConsumerConfig,
+    ProducerConfig, SecuritySettings,
 };
 use headwater_env::Disk;
 use serde::{Serialize, Serializer};
@@ -97,7 +98,11 @@ impl ClientFlags {
         options: &[(&str, &str)],
     ) -> Vec<(String, String)> {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        let of_file = self.client_config_file.as_ref().map(|file| file.settings(keys)).unwrap_or_default();
+        let mut of_file =
+            self.client_config_file.as_ref().map(|file| file.settings(keys)).unwrap_or_default();
+        of_file.retain(|(other, _)| {
+            !self.client_config.iter().any(|(name, value)| SecuritySettings::overrides((name, value), other))
+        });
         // The timeouts must agree with each other, so a file replaces all or none.
         let is_replaced = of_file.iter().any(|(key, _)| timeouts.iter().any(|(timeout, _)| key == timeout));
         let timeouts = timeouts.iter().filter(|_| !is_replaced).map(owned);

@@ -1,5 +1,6 @@
 //! Starts the HTTP server for a node, or for any cluster. The command and the Python module share this.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -12,7 +13,7 @@ use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::{self, TcpListener};
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
-use headwater_security::{ListenerSettings, SecurityProtocol};
+use headwater_security::{Certificates, ListenerSettings, SecurityProtocol};
 
 use crate::failure::Failure;
 
@@ -211,6 +212,7 @@ impl NodeServer {
     /// Starts to serve the broker, which is ready.
     pub fn attach(self, broker: &BrokerHandle) -> Server {
         let mut client = ClientConfig { client_id: CLIENT_ID.into(), ..ClientConfig::default() };
+        let certificates = self.listener.as_ref().and_then(|(name, _)| broker.certificates(name));
         let (env, bootstrap) = match self.listener {
             None => (self.env, Bootstrap::Memory(broker.memory_network().unwrap_or_default())),
             Some((name, settings)) => {
@@ -223,7 +225,7 @@ impl NodeServer {
                 let endpoint = metadata.brokers.get(broker.node_id()).and_then(|own| own.endpoint(&name));
                 let (host, port) = endpoint
                     .map_or((local.ip().to_string(), local.port()), |own| (own.host.clone(), own.port));
-                client.security = settings.settings_for_users();
+                client.security = settings.settings_for_users(certificates.as_deref());
                 let bootstrap = Bootstrap::Servers(vec![Listener::plaintext(&host, port).bind_address()]);
                 (self.env.with_redirect((host, port), local), bootstrap)
             }
@@ -232,13 +234,13 @@ impl NodeServer {
             env,
             bootstrap,
             client,
-            node: Some(Arc::new(LocalNode(broker.clone()))),
+            node: Some(Arc::new(LocalNode(broker.clone(), certificates))),
         });
         self.server
     }
 }
 
-struct LocalNode(BrokerHandle);
+struct LocalNode(BrokerHandle, Option<Arc<Certificates>>);
 
 impl Node for LocalNode {
     fn id(&self) -> i32 {
@@ -251,6 +253,16 @@ impl Node for LocalNode {
 
     fn may_see_metrics(&self, user: Option<&str>, address: IpAddr) -> bool {
         self.0.may_describe_cluster(user, address)
+    }
+
+    fn password_version(&self, user: &str) -> Option<u64> {
+        let mut hasher = DefaultHasher::new();
+        self.0.metadata().access.users.get(user)?.values().for_each(|verifier| verifier.0.hash(&mut hasher));
+        Some(hasher.finish())
+    }
+
+    fn certificates(&self) -> Option<Arc<Certificates>> {
+        self.1.clone()
     }
 
     fn not_ready_reason(&self) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {

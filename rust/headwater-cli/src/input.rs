@@ -4,6 +4,7 @@
 //! and invalid UTF-8 pass unchanged. The last line needs no line ending.
 
 use std::io::{self, Read};
+use std::path::Path;
 
 use headwater_env::Env;
 use tokio::sync::mpsc;
@@ -49,6 +50,25 @@ impl Input {
     pub(crate) async fn chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.chunks.recv().await.transpose()
     }
+}
+
+/// Reads a file that an argument names. It may be a pipe, such as `/dev/stdin`, whose length is not known in advance.
+pub(crate) async fn read_file(env: &Env, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let path = path.to_owned();
+    #[expect(clippy::disallowed_methods, reason = "the `Env` has no pipes")]
+    let read = move || {
+        let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
+        match path.to_str() {
+            // Opening it fails if it is a socket, or belongs to another user.
+            Some("/dev/stdin" | "-") => io::stdin().take(limit).read_to_end(&mut bytes)?,
+            _ => std::fs::File::open(&path)?.take(limit).read_to_end(&mut bytes)?,
+        };
+        if bytes.len() > bytes_max {
+            return Err(io::Error::other(format!("it has more than {bytes_max} bytes")));
+        }
+        Ok(bytes)
+    };
+    env.blocking(read).await
 }
 
 /// The error for a line that exceeds the maximum length.

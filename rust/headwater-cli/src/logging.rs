@@ -2,6 +2,7 @@
 //!
 //! Two lines are repeats if they come from the same statement and concern the same thing, such as a partition or a
 //! client. The first line of the next interval has the field `suppressed`, the number of lines that were left out.
+//! The audit log has its own limits.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::{self, Write as _};
@@ -9,6 +10,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use headwater_env::sync::Mutex;
+use headwater_security::AUDIT;
 use tracing::callsite::Identifier;
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
@@ -79,7 +81,7 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        if *event.metadata().level() > Level::WARN {
+        if *event.metadata().level() > Level::WARN || event.metadata().target() == AUDIT {
             return self.format.format_event(context, writer, event);
         }
         #[expect(clippy::disallowed_methods, reason = "the log belongs to the process, which has no `Env`")]

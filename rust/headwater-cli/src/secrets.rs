@@ -32,6 +32,10 @@ impl Secrets {
     /// The file with the key and the certificate of a node.
     pub const NODE_FILE: &str = "node.pem";
     const CA_KEY_FILE: &str = "ca-key.pem";
+    /// The certificates that `renew` has replaced, without their keys.
+    const REPLACED_FILE: &str = "replaced.pem";
+    /// The revocation list. The trust store of each node has a copy.
+    const REVOKED_FILE: &str = "revoked.pem";
 
     /// Creates the directory, if necessary, and a new authority in it.
     ///
@@ -67,8 +71,44 @@ impl Secrets {
         let issued = self.authority.issue(&names, self.env.wall_ms()).map_err(io::Error::other)?;
         let path = self.directory.join(folder);
         private::create_directory(&path).map_err(at(&path))?;
-        self.write(&format!("{folder}/{}", Self::CA_FILE), &self.certificate)?;
+        self.write_trust_store(folder)?;
         self.write(&format!("{folder}/{}", Self::NODE_FILE), &issued)
+    }
+
+    /// Like [`issue`](Self::issue), but first records the current certificate for [`revoke`](Self::revoke). Returns
+    /// whether the folder had one.
+    pub(crate) fn renew(&self, folder: &str, hosts: &[String]) -> io::Result<bool> {
+        let current = self.certificate_in(folder)?;
+        self.write(Self::REPLACED_FILE, &(self.read_if_present(Self::REPLACED_FILE)? + &current))?;
+        self.issue(folder, hosts).map(|()| !current.is_empty())
+    }
+
+    /// Revokes all replaced certificates in the trust stores of `folders`, and returns their number.
+    pub(crate) fn revoke(&self, folders: &[String]) -> io::Result<usize> {
+        let replaced = self.read_if_present(Self::REPLACED_FILE)?;
+        if replaced.is_empty() {
+            return Ok(0);
+        }
+        let current: String =
+            folders.iter().map(|folder| self.certificate_in(folder)).collect::<io::Result<_>>()?;
+        let (list, count) =
+            self.authority.revoke(&replaced, &current, self.env.wall_ms()).map_err(io::Error::other)?;
+        self.write(Self::REVOKED_FILE, &list)?;
+        folders.iter().try_for_each(|folder| self.write_trust_store(folder)).map(|()| count)
+    }
+
+    fn certificate_in(&self, folder: &str) -> io::Result<String> {
+        let text = self.read_if_present(&format!("{folder}/{}", Self::NODE_FILE))?;
+        Ok(text.find("-----BEGIN CERTIFICATE").map_or("", |start| &text[start..]).to_owned())
+    }
+
+    fn write_trust_store(&self, folder: &str) -> io::Result<()> {
+        let text = self.certificate.clone() + &self.read_if_present(Self::REVOKED_FILE)?;
+        self.write(&format!("{folder}/{}", Self::CA_FILE), &text)
+    }
+
+    fn read_if_present(&self, name: &str) -> io::Result<String> {
+        if Disk::REAL.exists(&self.directory.join(name))? { self.read(name) } else { Ok(String::new()) }
     }
 
     /// Writes the administrator's settings in the format of the Java client. The file needs no other one.

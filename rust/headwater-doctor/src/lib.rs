@@ -13,6 +13,7 @@
 mod disks;
 mod nodes;
 mod rebalances;
+mod registry;
 mod retention;
 mod transactions;
 
@@ -27,8 +28,8 @@ use headwater_record::TopicPartition;
 use serde::Serialize;
 
 /// The names of the checks, in the order of their findings.
-const CHECKS: [&str; 7] =
-    ["connection", "nodes", "partitions", "disks", "rebalances", "retention", "transactions"];
+const CHECKS: [&str; 8] =
+    ["connection", "nodes", "partitions", "disks", "rebalances", "retention", "transactions", "schemas"];
 /// How long one call to the cluster may take, including retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// How many requests one check sends at a time. The queue of a connection is limited.
@@ -155,6 +156,9 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     }
     report.add_outcome("retention", of_retention, retention);
     report.add_outcome("transactions", of_transactions, transactions);
+    if health.leaderless.iter().all(|partition| partition.topic != headwater_registry::TOPIC) {
+        report.add("schemas", registry::check(admin, &health).await);
+    }
     report
 }
 

@@ -33,7 +33,7 @@ const CALLERS_MAX: usize = 256;
 const LOGINS_MAX: usize = 16;
 /// How long the clients of an idle caller are kept. Longer than the usual scrape intervals of Prometheus.
 const IDLE_MAX: Duration = Duration::from_secs(75);
-/// After this time, credentials are checked again. Open connections would survive a change of the password.
+/// After this time, credentials are checked again. In Apache Kafka, connections survive a change of the password.
 const LOGIN_LASTS: Duration = Duration::from_secs(30);
 /// The pauses before an unknown topic is looked up again. Not all brokers learn of a new topic at the same time.
 const NEW_TOPIC_PAUSES_MS: [u64; 6] = [20, 80, 200, 700, 1000, 1000];
@@ -98,6 +98,7 @@ struct State {
 struct Entry {
     caller: Arc<Caller>,
     verified_at: Instant,
+    password_version: Option<u64>,
     used_at: Instant,
 }
 
@@ -117,6 +118,7 @@ impl Callers {
         if let Some(caller) = self.verified(&credentials) {
             return Ok(caller);
         }
+        let password_version = self.password_version(&credentials);
         let caller = Arc::new(Box::pin(self.log_in(&credentials)).await?);
         let (mut state, now) = (self.state.lock(), self.env.now());
         if state.entries.len() >= CALLERS_MAX {
@@ -126,8 +128,12 @@ impl Callers {
         if !std::mem::replace(&mut state.is_swept, true) {
             drop(self.env.spawn("http-sweep", sweep(Arc::downgrade(self))));
         }
-        let entry =
-            state.entries.entry(credentials).or_insert(Entry { caller, verified_at: now, used_at: now });
+        let entry = state.entries.entry(credentials).or_insert(Entry {
+            caller,
+            verified_at: now,
+            password_version,
+            used_at: now,
+        });
         (entry.verified_at, entry.used_at) = (now, now);
         Ok(Arc::clone(&entry.caller))
     }
@@ -137,8 +143,22 @@ impl Callers {
         self.state.lock().entries.retain(|credentials, _| credentials.user() != Some(user));
     }
 
+    /// Logs in once more after a failed call. If the cluster rejects that, forgets the caller and returns the error.
+    pub(crate) async fn check_again(self: &Arc<Self>, credentials: &Credentials) -> Option<Error> {
+        credentials.user().filter(|_| self.backend.node.is_none())?;
+        self.state.lock().entries.remove(credentials);
+        self.get(credentials.clone()).await.err().filter(|error| error.status == StatusCode::UNAUTHORIZED)
+    }
+
+    pub(crate) fn password_version(&self, credentials: &Credentials) -> Option<u64> {
+        self.backend.node.as_ref()?.password_version(credentials.user()?)
+    }
+
     fn verified(&self, credentials: &Credentials) -> Option<Arc<Caller>> {
         let (mut state, now) = (self.state.lock(), self.env.now());
+        if state.entries.get(credentials)?.password_version != self.password_version(credentials) {
+            state.entries.remove(credentials);
+        }
         let is_recent = |entry: &&mut Entry| {
             *credentials == Credentials::OfServer || now < entry.verified_at + LOGIN_LASTS
         };

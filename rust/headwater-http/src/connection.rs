@@ -11,9 +11,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::response::IntoResponse;
+use futures_util::future::OptionFuture;
 use headwater_env::net::{TcpListener, TcpStream};
 use headwater_env::{Env, descriptors};
-use headwater_security::{ListenerSettings, ServerTls, SettingsError};
+use headwater_security::{Certificates, Chain, ListenerSettings, SettingsError};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -62,7 +63,7 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             continue;
         }
         let tls = match &mut certificate {
-            Some(certificate) => Some(certificate.current(&app.env).await),
+            Some(certificate) => Some(certificate.current(&app).await),
             None => None,
         };
         let (certificate_user, is_accepted, evicted) = Default::default();
@@ -100,7 +101,8 @@ fn make_room(open: &mut VecDeque<Weak<Peer>>) -> bool {
     oldest.is_some()
 }
 
-async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<ServerTls>>) -> io::Result<()> {
+async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<Certificates>>) -> io::Result<()> {
+    let mut trusted = None;
     let stream: Pin<Box<dyn Stream>> = match tls {
         None => Box::pin(stream),
         Some(tls) => {
@@ -111,7 +113,8 @@ async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<ServerTls>>)
                     .await?
                     .map_err(io::Error::other);
             }
-            let (stream, user) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
+            let (stream, user) = timeout(HANDSHAKE_TIMEOUT, tls.server().accept(stream)).await??;
+            trusted = Chain::of_client(&stream).map(|chain| (tls, chain));
             if let Some(user) = user {
                 peer.certificate_user.get_or_init(|| user);
             }
@@ -129,8 +132,11 @@ async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<ServerTls>>)
             .max_buf_size(BUFFER_BYTES_MAX)
             .serve_connection(TokioIo::new(WriteTimeout { stream, stalled: None }), service)
     );
-    if let Some(outcome) = peer.app.stop.run_until_cancelled(&mut connection).await {
-        return outcome.map_err(io::Error::other);
+    let distrusted = OptionFuture::from(trusted.as_ref().map(|(tls, chain)| tls.distrusted(chain)));
+    tokio::select! { biased;
+        Some(()) = distrusted => return Ok(()),
+        outcome = &mut connection => return outcome.map_err(io::Error::other),
+        () = peer.app.stop.cancelled() => {}
     }
     connection.as_mut().graceful_shutdown();
     connection.await.map_err(io::Error::other)
@@ -145,37 +151,47 @@ async fn reject_plain_http(stream: TcpStream) -> hyper::Result<()> {
     http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(reject)).await
 }
 
-/// The TLS of the server. Its files are checked when a connection arrives, so an idle server needs no timer.
+/// The TLS of a server that has no running node. Its files are checked when a connection arrives, so an idle server needs
+/// no timer.
 pub(crate) struct Certificate {
-    settings: Arc<ListenerSettings>,
-    tls: Arc<ServerTls>,
-    fingerprint: Vec<u8>,
+    own: Arc<Certificates>,
     checked_at: Instant,
 }
 
 impl Certificate {
-    pub(crate) fn load(env: &Env, settings: ListenerSettings) -> Result<Option<Self>, SettingsError> {
-        let (fingerprint, checked_at) = (settings.fingerprint(env), env.now());
-        let tls = settings.load_tls(env)?;
-        Ok(tls.map(|tls| Self { settings: Arc::new(settings), tls: Arc::new(tls), fingerprint, checked_at }))
-    }
-
-    async fn current(&mut self, env: &Env) -> Arc<ServerTls> {
-        if env.now() >= self.checked_at + RELOAD_INTERVAL {
-            self.checked_at = env.now();
-            let (own_env, settings, known) =
-                (env.clone(), Arc::clone(&self.settings), self.fingerprint.clone());
-            let reload = move || match settings.fingerprint(&own_env) == known {
-                true => Ok(None),
-                false => Self::load(&own_env, ListenerSettings::clone(&settings)),
-            };
-            match env.blocking(reload).await {
-                Ok(None) => {}
-                Ok(Some(renewed)) => *self = renewed,
-                Err(error) => tracing::warn!(%error, "HTTP keeps its previous certificate"),
+    pub(crate) fn load(
+        env: &Env,
+        settings: &ListenerSettings,
+        hosts: &[String],
+    ) -> Result<Option<Self>, SettingsError> {
+        let Some(own) = settings.load_tls(env)? else { return Ok(None) };
+        let local = ["localhost", "127.0.0.1"].into_iter().filter(|_| hosts.is_empty());
+        let (mut defect, mut works) = (None, false);
+        for host in hosts.iter().map(String::as_str).chain(local) {
+            own.add_host(host);
+            match own.current().check(Some(host), false) {
+                Ok(_) => works = true,
+                Err(why) => defect = Some(why),
             }
         }
-        Arc::clone(&self.tls)
+        if let Some(error) = defect.filter(|_| !works) {
+            tracing::warn!(error, "clients will reject the certificate of HTTP");
+        }
+        Ok(Some(Self { own, checked_at: env.now() }))
+    }
+
+    async fn current(&mut self, app: &App) -> Arc<Certificates> {
+        if let Some(shared) = app.node().and_then(|node| node.certificates()) {
+            return shared;
+        }
+        if app.env.now() >= self.checked_at + RELOAD_INTERVAL {
+            self.checked_at = app.env.now();
+            self.own.reload(None, None).await;
+            if let Some(error) = self.own.rejection() {
+                tracing::warn!(error, "HTTP keeps its previous certificate");
+            }
+        }
+        Arc::clone(&self.own)
     }
 }
 

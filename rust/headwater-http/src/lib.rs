@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Brokers decide what a caller may do. Only the metrics and the readiness of a [`Node`] do not come through a client.
-//! Without callers, the server has one task, which waits for connections. `openapi.yaml` describes the API.
+//! Without callers, the server only waits for connections. `openapi.yaml` describes the API.
 //!
 //! Even inside a node, the server is a Kafka client. `headwater-cli/src/http.rs` chooses the listener that it connects
 //! to, and never gives it the node's own login. HTTP needs byte streams, so it does not run in the simulation.
@@ -16,6 +16,7 @@
 //! keeps between requests.
 
 mod admin;
+mod audit;
 mod callers;
 mod connection;
 mod console;
@@ -38,7 +39,7 @@ use futures_util::future::BoxFuture;
 use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::TcpListener;
-use headwater_security::{ListenerSettings, SettingsError};
+use headwater_security::{Audit, Certificates, ListenerSettings, SettingsError};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
@@ -95,6 +96,10 @@ pub trait Node: Send + Sync {
     fn metrics(&self) -> String;
     /// Returns whether an authenticated user, or the anonymous one, may see them.
     fn may_see_metrics(&self, user: Option<&str>, address: IpAddr) -> bool;
+    /// Returns a number that changes with the password of a user; `None` if the cluster has no such user.
+    fn password_version(&self, user: &str) -> Option<u64>;
+    /// Returns the certificates of the listener that the server shares. The node reloads them.
+    fn certificates(&self) -> Option<Arc<Certificates>>;
     /// Returns why it does not serve clients, if it does not.
     fn not_ready_reason(&self) -> BoxFuture<'static, Option<String>>;
 }
@@ -132,6 +137,7 @@ struct App {
     /// Empty while the node starts.
     callers: OnceLock<Arc<Callers>>,
     tokens: Tokens,
+    audit: Audit,
     limits: Limits,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -143,7 +149,8 @@ impl Server {
     /// # Errors
     /// [`StartError`].
     pub fn start(env: &Env, listener: TcpListener, config: Config) -> Result<Self, StartError> {
-        let certificate = config.tls.clone().map(|tls| Certificate::load(env, tls)).transpose()?.flatten();
+        let certificate =
+            config.tls.as_ref().map(|tls| Certificate::load(env, tls, &config.hosts)).transpose()?.flatten();
         let mut address = listener.local_addr()?;
         let missing = match config.login {
             Login::Anonymous => Some("a login"),
@@ -165,16 +172,22 @@ impl Server {
             config,
             callers,
             tokens: Tokens::new(env),
+            audit: Audit::default(),
             limits,
             stop,
             tasks,
         });
         app.spawn("http-accept", connection::accept(Arc::clone(&app), listener, certificate));
+        let own = Arc::clone(&app);
+        app.spawn("http-audit", async move { _ = own.stop.run_until_cancelled(own.audit.run()).await });
         Ok(Self { _stops: app.stop.clone().drop_guard(), app, url })
     }
 
     /// Starts to serve a cluster. Later calls do nothing.
     pub fn attach(&self, backend: Backend) {
+        if let Some(shared) = backend.node.as_ref().and_then(|node| node.certificates()) {
+            self.app.config.hosts.iter().for_each(|host| shared.add_host(host));
+        }
         self.app.callers.get_or_init(|| Callers::new(&self.app, backend));
     }
 
@@ -202,10 +215,15 @@ impl Server {
         self.app.stop.cancel();
         self.app.tasks.close();
         self.app.tasks.wait().await;
+        self.app.audit.end_interval();
     }
 }
 
 impl App {
+    fn node(&self) -> Option<&dyn Node> {
+        self.callers.get()?.backend.node.as_deref()
+    }
+
     /// Spawns a task that ends soon after [`App::stop`] is cancelled.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         drop(self.env.spawn(name, self.tasks.track_future(task)));

@@ -40,6 +40,8 @@ pub(crate) struct Tokens {
 #[derive(Clone)]
 pub(crate) struct Grant {
     credentials: Credentials,
+    /// The token ends with the password, even if the user gets the same one again.
+    password_version: Option<u64>,
     /// `None` for the owner's token.
     expires_at: Option<Instant>,
 }
@@ -52,8 +54,10 @@ impl Grant {
 
 impl Tokens {
     pub(crate) fn new(env: &Env) -> Self {
-        let (of_owner, grant) =
-            (random_token(env), Grant { credentials: Credentials::OfServer, expires_at: None });
+        let (of_owner, grant) = (
+            random_token(env),
+            Grant { credentials: Credentials::OfServer, password_version: None, expires_at: None },
+        );
         Self { grants: Mutex::new(HashMap::from([(of_owner.clone(), grant)])), of_owner }
     }
 
@@ -73,7 +77,13 @@ impl Tokens {
         self.grants.lock().get(&*password)?.expires_at.is_none().then_some(Credentials::OfServer)
     }
 
-    fn issue(&self, env: &Env, credentials: Credentials, expires_at: Instant) -> Result<String> {
+    fn issue(
+        &self,
+        env: &Env,
+        credentials: Credentials,
+        password_version: Option<u64>,
+        expires_at: Instant,
+    ) -> Result<String> {
         let (mut grants, now) = (self.grants.lock(), env.now());
         grants.retain(|_, grant| grant.is_valid(now));
         let own = grants.iter().filter(|(_, grant)| grant.credentials == credentials);
@@ -85,7 +95,7 @@ impl Tokens {
             return Err(Error::busy(format!("the server has {TOKENS_MAX} sessions")));
         }
         let token = random_token(env);
-        grants.insert(token.clone(), Grant { credentials, expires_at: Some(expires_at) });
+        grants.insert(token.clone(), Grant { credentials, password_version, expires_at: Some(expires_at) });
         Ok(token)
     }
 }
@@ -101,9 +111,14 @@ impl App {
         self.callers.get().ok_or_else(|| Error::not_ready("the node is starting"))
     }
 
+    pub(crate) fn password_version(&self, credentials: &Credentials) -> Option<u64> {
+        self.callers.get()?.password_version(credentials)
+    }
+
     pub(crate) fn credentials(&self, headers: &HeaderMap) -> Result<Credentials> {
         let missing = |code, message| Error::new(StatusCode::UNAUTHORIZED, code, message);
-        let of_token = self.tokens.find(&self.env, headers).map(|grant| grant.credentials);
+        let is_current = |grant: &Grant| grant.password_version == self.password_version(&grant.credentials);
+        let of_token = self.tokens.find(&self.env, headers).filter(is_current).map(|grant| grant.credentials);
         match &self.config.login {
             Login::Anonymous => Ok(Credentials::OfServer),
             Login::Token => of_token.or_else(|| self.tokens.in_password(headers)).ok_or_else(|| {
@@ -212,7 +227,12 @@ pub(crate) async fn create_token(call: Call, headers: HeaderMap) -> Result<Json<
         None if authorization(&headers).as_ref() == Some(&call.credentials) => now + SESSION_LIFETIME,
         None => now + LINK_LIFETIME,
     };
-    let token = tokens.issue(env, call.credentials.clone(), expires_at)?;
+    let token = tokens.issue(
+        env,
+        call.credentials.clone(),
+        call.app.password_version(&call.credentials),
+        expires_at,
+    )?;
     Ok(Json(json!({ "token": token, "seconds": (expires_at - now).as_secs() })))
 }
 
@@ -236,7 +256,8 @@ mod tests {
             let headers = HeaderMap::from_iter([(TOKEN_HEADER.parse().unwrap(), token.parse().unwrap())]);
             tokens.find(&env, &headers).is_some()
         };
-        let issue = |credentials, lifetime| tokens.issue(&env, credentials, env.now() + lifetime).unwrap();
+        let issue =
+            |credentials, lifetime| tokens.issue(&env, credentials, None, env.now() + lifetime).unwrap();
         let other = issue(Credentials::Bearer("other".into()), LINK_LIFETIME);
         let many: Vec<_> = (0..100).map(|_| issue(Credentials::OfServer, SESSION_LIFETIME)).collect();
         assert_eq!(many.iter().filter(|token| is_valid(token)).count(), TOKENS_PER_CALLER_MAX);

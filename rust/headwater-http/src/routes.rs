@@ -17,7 +17,7 @@ use crate::connection::Peer;
 use crate::error::{Error, Result};
 use crate::login::TOKEN_HEADER;
 use crate::records::{download, page, produce, tail};
-use crate::{App, Login, console, login, metrics, origin, proxy_v2, registry};
+use crate::{Login, audit, console, login, metrics, origin, proxy_v2, registry};
 
 /// The headers of every response that does not set them. A browser neither runs nor embeds such a response.
 const DEFAULT_HEADERS: [(HeaderName, &str); 5] = [
@@ -95,7 +95,7 @@ pub(crate) async fn respond(peer: Arc<Peer>, mut request: Request<Incoming>) -> 
     let asks_for_password = matches!(peer.app.config.login, Login::User(_))
         && !request.headers().contains_key("x-requested-with");
     request.extensions_mut().insert(Arc::clone(&peer));
-    let mut response = route(&peer.app, request).await.into_response();
+    let mut response = route(&peer, request).await.into_response();
     let advice = match response.status() {
         StatusCode::UNAUTHORIZED if asks_for_password => {
             Some((header::WWW_AUTHENTICATE, r#"Basic realm="Headwater", charset="UTF-8""#))
@@ -109,7 +109,8 @@ pub(crate) async fn respond(peer: Arc<Peer>, mut request: Request<Incoming>) -> 
     response
 }
 
-async fn route(app: &App, mut request: Request<Incoming>) -> Result<Response> {
+async fn route(peer: &Peer, mut request: Request<Incoming>) -> Result<Response> {
+    let app = &peer.app;
     normalize(&mut request)?;
     let headers = request.headers();
     if let Some(file) = console::file(&app.env, request.method(), request.uri().path()) {
@@ -138,7 +139,16 @@ async fn route(app: &App, mut request: Request<Incoming>) -> Result<Response> {
     if !takes_query && request.uri().path().starts_with("/api/") && request.uri().query() > Some("") {
         return Err(Error::invalid("this call has no query parameters"));
     }
-    let Ok(response) = ROUTES.call(request).await;
+    let entry = audit::Entry::new(peer, request.method(), request.uri(), request.headers());
+    let Ok(mut response) = ROUTES.call(request).await;
+    // Without a node, a rejected connection is the first sign that a password has changed.
+    if matches!(response.status(), StatusCode::BAD_GATEWAY | StatusCode::INTERNAL_SERVER_ERROR)
+        && let Some(credentials) = &entry.credentials
+        && let Some(error) = app.callers()?.check_again(credentials).await
+    {
+        response = error.into_response();
+    }
+    entry.log(peer, response.status());
     Ok(with_json_error(response).await)
 }
 

@@ -187,6 +187,11 @@ impl Registry {
         self.typed(setting("mode", subject, &[("mode", mode)]).with_flag("force", force)).await
     }
 
+    /// Fails if the registry in a cluster cannot accept schemas. Changes nothing.
+    pub async fn check_health(&self) -> Result<()> {
+        self.call(Request::new("GET", &[crate::api::HEALTH])).await.map(drop)
+    }
+
     async fn typed<T: DeserializeOwned>(&self, request: Request) -> Result<Reply<T>> {
         let json = self.call(request).await?;
         Ok(Reply { value: expected(&json)?, json })

@@ -75,6 +75,11 @@ impl Error {
         self.code == Code::Referenced as u32
     }
 
+    /// Returns whether changes are rejected, because another registry uses the topic.
+    pub fn is_foreign(&self) -> bool {
+        self.message == crate::api::FOREIGN
+    }
+
     /// Returns whether a schema cannot be parsed.
     pub fn is_invalid_schema(&self) -> bool {
         self.code == Code::InvalidSchema as u32

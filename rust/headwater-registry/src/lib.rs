@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  Registry::call ─┬► topic: read `_schemas` ─► state ─► api: records and reply ─► append, unless another was first
+//!                  ├► with ACLs: the leader of `_schemas` does that, with the permissions of subjects (`service`)
 //!                  └► remote: HTTP
 //! ```
 //!
@@ -18,12 +19,14 @@ mod names;
 mod records;
 mod remote;
 mod request;
+mod service;
 mod state;
 mod topic;
 
 use std::fmt;
 use std::sync::Arc;
 
+pub use api::Caller;
 pub use calls::{Candidate, Listed, Registered, Reply, Settings, Text, Verdict};
 pub use error::Error;
 use error::{Code, Result};
@@ -36,12 +39,16 @@ pub use names::{SchemaId, Subject, VersionId};
 use remote::Remote;
 pub use request::Request;
 use serde_json::Value;
+pub use service::Service;
 use state::State;
 pub use topic::Cache;
 use topic::Topic;
 
 /// The topic that holds the schemas.
 pub const TOPIC: &str = "_schemas";
+/// The settings with which it is created.
+pub const TOPIC_CONFIGS: [(&str, &str); 2] =
+    [("cleanup.policy", "compact"), ("unclean.leader.election.enable", "false")];
 /// The content type of the API.
 pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// The compatibility levels.
@@ -85,7 +92,7 @@ impl Backend for Remote {
 impl Backend for State {
     fn answer(&self, request: Request) -> Answer<'_> {
         Box::pin(async move {
-            let decision = api::decide(self, &request, &|| true)?;
+            let decision = api::decide(self, &request, None, &|| true)?;
             if decision.records.is_empty() {
                 Ok(decision.reply)
             } else {
@@ -109,7 +116,7 @@ impl Registry {
 
     /// Like [`in_cluster`](Self::in_cluster), for a server with many users.
     pub fn with_cache(admin: Admin, cache: Arc<Cache>) -> Self {
-        Self(Arc::new(Topic { admin, cache }))
+        Self(Arc::new(Topic { admin, cache, caller: None }))
     }
 
     /// Uses `http[s]://[user:password@]host[:port][/path]`, or several of them with commas in between.
@@ -123,7 +130,7 @@ impl Registry {
     pub fn from_records<B: AsRef<[u8]>>(records: impl IntoIterator<Item = (B, Option<B>)>) -> Self {
         let mut state = State::default();
         for (key, value) in records {
-            state.replay(None, key.as_ref(), value.as_ref().map(AsRef::as_ref));
+            state.replay(None, None, key.as_ref(), value.as_ref().map(AsRef::as_ref));
         }
         Self(Arc::new(state))
     }

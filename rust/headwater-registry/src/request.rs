@@ -32,6 +32,16 @@ impl Request {
         }
     }
 
+    /// Reads the output of [`target`](Self::target).
+    pub(crate) fn of_target(method: &str, target: &str) -> Self {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+        Self {
+            query: pairs.map(|(name, value)| (decoded(name), decoded(value))).collect(),
+            ..Self::at(method, path)
+        }
+    }
+
     /// Adds the parameter `name=true` if `is_set`.
     #[must_use]
     pub(crate) fn with_flag(mut self, name: &str, is_set: bool) -> Self {

@@ -14,8 +14,11 @@ use crate::records::{Content, Key, Marker, Version};
 
 /// How many of the newest markers are kept for their writers.
 const MARKERS_MAX: usize = 1024;
-/// The size of all keys and values from which on no version is added. A topic with twice as much is not read.
+/// The [`weight`] of all records from which on no version is added. A topic with twice as much is not read.
 pub(crate) const STATE_BYTES_MAX: usize = 256 << 20;
+/// The same for the records of one principal, and their number.
+pub(crate) const USER_BYTES_MAX: usize = 16 << 20;
+pub(crate) const USER_RECORDS_MAX: usize = 5000;
 
 /// Settings by subject; `None` is the whole registry.
 pub(crate) type Settings = OrdMap<Option<String>, Map<String, Value>>;
@@ -28,36 +31,80 @@ pub(crate) struct State {
     pub(crate) modes: Settings,
     pub(crate) max_id: i32,
     pub(crate) markers: Vector<Marker>,
-    /// Whether another program wrote the last record.
+    /// Whether another registry wrote the last valid record.
     pub(crate) is_foreign: bool,
-    /// The size of the newest record of each key, and their sum.
-    sizes: OrdMap<Vec<u8>, usize>,
+    /// The weight and the owner of the newest record of each key, and the sum of the weights.
+    sizes: OrdMap<Vec<u8>, (usize, String)>,
     pub(crate) bytes: usize,
+    /// The number and the weight of the records of each owner.
+    pub(crate) usage: OrdMap<String, (usize, usize)>,
+}
+
+/// Estimates the bytes of memory for a value. Small objects need far more than their text.
+pub(crate) fn weight(value: &Value) -> usize {
+    const TREE_NODE_BYTES: usize = 640;
+    size_of::<Value>()
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(weight).sum(),
+            Value::Object(members) => {
+                let member = |(name, value): (&String, _)| size_of::<String>() + name.len() + weight(value);
+                TREE_NODE_BYTES + members.iter().map(member).sum::<usize>()
+            }
+            _ => 0,
+        }
 }
 
 impl State {
     /// Applies a record. An invalid one is skipped with a warning, because it would otherwise block all schemas.
-    pub(crate) fn replay(&mut self, offset: Option<i64>, key: &[u8], value: Option<&[u8]>) {
-        let size = value.map_or(0, |value| key.len() + value.len());
-        let replaced = if size == 0 { self.sizes.remove(key) } else { self.sizes.insert(key.to_vec(), size) };
-        self.bytes = self.bytes + size - replaced.unwrap_or(0);
-        self.is_foreign = true;
-        if let Err(error) = self.apply(offset, key, value.filter(|value| !value.is_empty())) {
-            tracing::warn!(topic = TOPIC, offset, %error, "skipping invalid record of the schema registry");
+    pub(crate) fn replay(
+        &mut self,
+        offset: Option<i64>,
+        owner: Option<&str>,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) {
+        let mut apply = || {
+            let value = value.filter(|value| !value.is_empty()).map_or(Ok(Value::Null), parse_json)?;
+            let size = (!value.is_null()).then(|| key.len() + weight(&value));
+            self.apply(offset, parse_json(key)?, value).map(|()| size)
+        };
+        match apply() {
+            Ok(size) => self.count(key, size, owner.unwrap_or_default()),
+            Err(error) => {
+                tracing::warn!(topic = TOPIC, offset, %error, "skipping invalid record of the schema registry")
+            }
         }
     }
 
-    fn apply(&mut self, offset: Option<i64>, key: &[u8], value: Option<&[u8]>) -> serde_json::Result<()> {
-        let key = parse_json(key)?;
-        let value: Value = value.map_or(Ok(Value::Null), parse_json)?;
-        self.max_id = self.max_id.max(i32::deserialize(&value["id"]).unwrap_or(0));
+    fn count(&mut self, key: &[u8], size: Option<usize>, owner: &str) {
+        if let Some((size, owner)) = self.sizes.remove(key) {
+            self.bytes -= size;
+            if let Some((count @ 2.., bytes)) = self.usage.remove(&owner) {
+                self.usage.insert(owner, (count - 1, bytes - size));
+            }
+        }
+        if let Some(size) = size {
+            self.sizes.insert(key.to_vec(), (size, owner.to_owned()));
+            self.bytes += size;
+            let (count, bytes) = self.usage.entry(owner.to_owned()).or_default();
+            (*count, *bytes) = (*count + 1, *bytes + size);
+        }
+    }
+
+    fn apply(&mut self, offset: Option<i64>, key: Value, value: Value) -> serde_json::Result<()> {
+        let kind = Key::deserialize(&key)?;
+        if matches!(kind, Key::Schema { .. }) {
+            self.max_id = self.max_id.max(i32::deserialize(&value["id"]).unwrap_or(0));
+        }
         // Redpanda puts the expected offset into the key. A record at another offset has lost a race.
         if !value.is_null()
             && key["seq"].as_i64().zip(offset).is_some_and(|(expected, real)| expected != real)
         {
+            self.is_foreign = true;
             return Ok(());
         }
-        match Key::deserialize(key)? {
+        match kind {
             Key::Schema { subject, version } if value.is_null() => {
                 drop(self.versions.remove(&(subject, version)))
             }
@@ -83,9 +130,12 @@ impl State {
                 if self.markers.len() > MARKERS_MAX {
                     self.markers.pop_back();
                 }
+                return Ok(());
             }
+            Key::Other => return Ok(()),
             _ => {}
         }
+        self.is_foreign = true;
         Ok(())
     }
 

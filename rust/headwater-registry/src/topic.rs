@@ -8,6 +8,9 @@
 //!
 //! Appending all writes and ignoring the losers during replay would not work with Confluent's record keys: compaction
 //! would replace the winner with a later loser that has the same key.
+//!
+//! Anyone who can write the topic can use that producer id too. So writers continue whatever epoch and sequence number
+//! they find. Records of transactions are skipped: no registry writes them, and an open one must not stop readers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +20,21 @@ use bytes::Bytes;
 use headwater_client::admin::{ConfigResource, ItemResults, NewTopic, OffsetSpec};
 use headwater_client::{Admin, ClientError, ErrorCode, FetchedPartition, IsolationLevel};
 use headwater_env::sync::Mutex;
-use headwater_record::{BatchBuilder, Compression, TopicPartition, Uuid, batches};
+use headwater_record::{BatchBuilder, Compression, RecordHeader, TopicPartition, Uuid, batches};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::api::{self, Decision};
-use crate::error::{Code, Result};
+use crate::api::{self, Caller, Decision};
+use crate::error::{Code, Error, Result};
 use crate::records::{Key, Marker, Record};
 use crate::state::{STATE_BYTES_MAX, State};
-use crate::{Request, TOPIC};
+use crate::{Request, TOPIC, TOPIC_CONFIGS, parse_json};
 
 /// Brokers assign producer ids from zero upwards, and never reach this one.
 const PRODUCER_ID: i64 = i64::from_be_bytes(*b"_schemas");
+/// The header with the principal whose share a record uses.
+const OWNER: &str = "headwater.owner";
 const FETCH_BYTES: i32 = 1 << 20;
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause while a new topic, or the batch of another writer, is not visible yet.
@@ -63,23 +68,43 @@ struct Snapshot {
     /// `None` if the topic does not exist.
     topic_id: Option<Uuid>,
     end_offset: i64,
-    next_sequence: i32,
+    /// The epoch and the sequence number of the next batch.
+    next: (i16, i32),
 }
 
 impl Snapshot {
     /// Returns whether all offsets had a record.
     fn replay(&mut self, fetched: &FetchedPartition) -> Result<bool> {
+        let headers: Vec<_> =
+            batches(&fetched.bytes).map_while(|batch| Some(*batch.ok()?.header())).collect();
         let (mut records, mut count) = (fetched.records(), 0);
         while let Some(record) = records.next_record()? {
-            self.state.replay(Some(record.offset), record.key.unwrap_or_default(), record.value);
             count += 1;
+            let header = headers.get(headers.partition_point(|header| header.last_offset() < record.offset));
+            if header.is_some_and(|header| header.is_transactional()) {
+                tracing::warn!(
+                    topic = TOPIC,
+                    record.offset,
+                    "skipping transactional record of the schema registry"
+                );
+                continue;
+            }
+            let owner = record.headers.iter().find(|header| header.key == OWNER.as_bytes());
+            let owner = owner.and_then(|header| str::from_utf8(header.value?).ok());
+            self.state.replay(Some(record.offset), owner, record.key.unwrap_or_default(), record.value);
+            if self.state.bytes > 2 * STATE_BYTES_MAX {
+                return Code::Store.fail(format_args!(
+                    "`{TOPIC}` holds more than {} bytes; delete unused keys from it, and let it compact",
+                    2 * STATE_BYTES_MAX
+                ));
+            }
         }
-        if self.state.bytes > 2 * STATE_BYTES_MAX {
-            return Code::Store.fail(format_args!("`{TOPIC}` holds more than {} bytes", 2 * STATE_BYTES_MAX));
-        }
-        let headers = batches(&fetched.bytes).map_while(|batch| Some(*batch.ok()?.header()));
-        if let Some(last) = headers.filter(|header| header.producer_id == PRODUCER_ID).last() {
-            self.next_sequence = last.last_sequence().checked_add(1).unwrap_or(0);
+        for header in headers.iter().filter(|header| header.producer_id == PRODUCER_ID) {
+            if !header.is_control() {
+                self.next = (header.producer_epoch, header.last_sequence().checked_add(1).unwrap_or(0));
+            } else if header.producer_epoch != self.next.0 {
+                self.next = (header.producer_epoch, 0);
+            }
         }
         self.end_offset = fetched.end_offset;
         Ok(count == fetched.end_offset - fetched.start_offset)
@@ -89,6 +114,8 @@ impl Snapshot {
 pub(crate) struct Topic {
     pub(crate) admin: Admin,
     pub(crate) cache: Arc<Cache>,
+    /// Set inside a node, where `admin` may do everything.
+    pub(crate) caller: Option<Arc<dyn Caller>>,
 }
 
 impl Topic {
@@ -101,7 +128,13 @@ impl Topic {
     }
 
     async fn run(&self, request: Arc<Request>) -> Result<Value> {
+        if self.admin.has_registry().await? {
+            return self.ask_node(&request).await;
+        }
         let (mut snapshot, mut turn) = (self.read().await?, None);
+        if request.path == [api::HEALTH] && snapshot.topic_id.is_some() {
+            self.check_compacted().await?;
+        }
         loop {
             let Decision { records, reply } = self.decide(&snapshot, &request).await?;
             if records.is_empty() {
@@ -114,11 +147,11 @@ impl Topic {
                 snapshot = self.create().await?;
                 continue;
             }
-            let own = self.append(&snapshot, records).await?;
+            let (own, position) = (self.append(&snapshot, records).await?, snapshot.next);
             snapshot = self.read().await?;
             match snapshot.state.markers.iter().find(|marker| marker.sequence == own.sequence).copied() {
-                Some(winner) if winner == own => return Ok(reply),
-                _ if snapshot.next_sequence == own.sequence => sleep(PAUSE).await,
+                _ if snapshot.state.markers.contains(&own) => return Ok(reply),
+                _ if snapshot.next == position => sleep(PAUSE).await,
                 // Compaction has removed the marker, so the outcome is unknown. Do not retry: a second deletion of
                 // `latest` would delete another version.
                 None if request.method == "DELETE" => {
@@ -130,12 +163,36 @@ impl Topic {
         }
     }
 
+    async fn ask_node(&self, request: &Request) -> Result<Value> {
+        let call = (&*request.method, &*request.target(), request.body.to_string().into());
+        match self.admin.call_registry(call, CALL_TIMEOUT).await? {
+            (200, body) => parse_json(&body).map_err(|error| Code::Store.error(error)),
+            (code, body) => {
+                Err(Error { code: code.unsigned_abs(), message: String::from_utf8_lossy(&body).into() })
+            }
+        }
+    }
+
+    /// Returns whether this registry has made the last change.
+    pub(crate) async fn is_in_use(&self) -> Result<bool> {
+        let state = self.read().await?.state;
+        Ok(!state.is_foreign && !state.markers.is_empty())
+    }
+
+    /// Decides a call for a registry without a topic.
+    pub(crate) async fn decide_on_nothing(&self, request: Request) -> Result<Decision> {
+        self.decide(&Snapshot::default(), &Arc::new(request)).await
+    }
+
     async fn decide(&self, snapshot: &Snapshot, request: &Arc<Request>) -> Result<Decision> {
         // Once this future is dropped, the work ends before the next schema.
-        let (caller, _waiting) = oneshot::channel::<()>();
-        let (state, request) = (snapshot.state.clone(), Arc::clone(request));
-        self.blocking(api::compiles(&request), move || api::decide(&state, &request, &|| !caller.is_closed()))
-            .await
+        let (awaited, _waiting) = oneshot::channel::<()>();
+        let (state, request, caller) = (snapshot.state.clone(), Arc::clone(request), self.caller.clone());
+        let compiles = api::compiles(&request);
+        self.blocking(compiles, move || {
+            api::decide(&state, &request, caller.as_deref(), &|| !awaited.is_closed())
+        })
+        .await
     }
 
     /// Runs `work` on another thread. If it compiles schemas, it waits for its turn first.
@@ -163,7 +220,7 @@ impl Topic {
             outcome => outcome?,
         };
         if topic.partitions.len() > 1 {
-            return Code::Store.fail(format_args!("the topic `{TOPIC}` must have only one partition"));
+            return Code::Store.fail(format_args!("the topic `{TOPIC}` must have only one partition; save the records of partition 0, and create it again"));
         }
         let (topic_id, known) = (Some(topic.topic_id), self.cache.snapshot.lock().clone());
         // Unlike a fetch, this waits until a new leader knows the high watermark (KIP-207).
@@ -198,7 +255,9 @@ impl Topic {
             }
             // Compaction may have replaced a record with one after `end`.
             end = end.max(fetched.high_watermark);
-            is_complete &= snapshot.replay(&fetched)?;
+            let mut next = snapshot.clone();
+            let replay = move || Ok((next.replay(&fetched)? && is_complete, next));
+            (is_complete, *snapshot) = self.blocking(false, replay).await?;
         }
         Ok(is_complete)
     }
@@ -213,12 +272,11 @@ impl Topic {
     }
 
     async fn create(&self) -> Result<Snapshot> {
-        let configs = [("cleanup.policy", "compact"), ("unclean.leader.election.enable", "false")];
         let topic = NewTopic {
             name: TOPIC.into(),
             partitions: Some(1),
             replication_factor: (self.admin.client().metadata().nodes.len() >= 3).then_some(3),
-            configs: configs.map(|(name, value)| (name.into(), value.into())).into(),
+            configs: TOPIC_CONFIGS.map(|(name, value)| (name.into(), value.into())).into(),
             ..NewTopic::default()
         };
         match only(self.admin.create_topics(&[topic], false).await?) {
@@ -248,23 +306,35 @@ impl Topic {
         }
         let env = self.admin.client().env();
         // Limit the nonce to 53 bits, which every JSON parser reads exactly.
-        let (sequence, nonce) = (snapshot.next_sequence, env.random_below(1 << 53));
+        let (sequence, nonce) = (snapshot.next.1, env.random_below(1 << 53));
         let marker = Marker { sequence, nonce, max_id: snapshot.state.max_id };
         records.push((Key::Noop {}, Some(json!(marker))));
-        let has_lost = [ErrorCode::OutOfOrderSequenceNumber, ErrorCode::DuplicateSequenceNumber].map(Some);
-        match self.admin.append(&partition(), &batch(&records, sequence, env.wall_ms())?).await {
+        let has_lost = [
+            ErrorCode::OutOfOrderSequenceNumber,
+            ErrorCode::DuplicateSequenceNumber,
+            ErrorCode::InvalidProducerEpoch,
+        ]
+        .map(Some);
+        let owner = self.caller.as_deref().map(Caller::principal);
+        match self.admin.append(&partition(), &batch(&records, snapshot.next, owner, env.wall_ms())?).await {
             Err(error) if !has_lost.contains(&error.code()) => Err(error.into()),
             _ => Ok(marker),
         }
     }
 }
 
-fn batch(records: &[Record], sequence: i32, now_ms: i64) -> Result<Bytes> {
+fn batch(
+    records: &[Record],
+    (epoch, sequence): (i16, i32),
+    owner: Option<&str>,
+    now_ms: i64,
+) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.set_producer(PRODUCER_ID, 0, sequence);
+    builder.set_producer(PRODUCER_ID, epoch, sequence);
+    let owner = owner.map(|owner| RecordHeader { key: OWNER.as_bytes(), value: Some(owner.as_bytes()) });
     let appended = records.iter().try_for_each(|(key, value)| {
         let value = value.as_ref().map(|value| value.to_string().into_bytes());
-        builder.append(now_ms, Some(&key.encode()), value.as_deref(), &[]).map(drop)
+        builder.append(now_ms, Some(&key.encode()), value.as_deref(), owner.as_slice()).map(drop)
     });
     appended.and_then(|()| builder.finish()).map_err(|error| Code::TooLarge.error(error))
 }

@@ -1,15 +1,18 @@
 //! A certificate authority for the nodes of one cluster. Keys are ECDSA P-256, and all files are PEM.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
+    date_time_ymd,
 };
 
 use crate::SettingsError;
+use crate::keys::{Password, Passwords, Store};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const AUTHORITY_DAYS: u32 = 3650;
@@ -64,6 +67,36 @@ impl Authority {
         Ok(key.serialize_pem() + &certificate.pem())
     }
 
+    /// Returns a revocation list with the certificates in the PEM text `replaced`, except those in `current`, and
+    /// their number.
+    ///
+    /// # Errors
+    /// If a text is damaged.
+    pub fn revoke(
+        &self,
+        replaced: &str,
+        current: &str,
+        now_ms: i64,
+    ) -> Result<(String, usize), SettingsError> {
+        let own = valid_for(self.params(), AUTHORITY_DAYS, now_ms);
+        let revoked = |serial: &Vec<u8>| RevokedCertParams {
+            serial_number: SerialNumber::from_slice(serial),
+            revocation_time: own.not_before,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: own.not_before,
+            next_update: own.not_after,
+            crl_number: now_ms.unsigned_abs().into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials(replaced)?.difference(&serials(current)?).map(revoked).collect(),
+            key_identifier_method: own.key_identifier_method.clone(),
+        };
+        let text = list.signed_by(&Issuer::new(own, &self.0)).and_then(|list| list.pem()).map_err(failed)?;
+        Ok((text, list.revoked_certs.len()))
+    }
+
     /// The name is derived from the key, so that a trust store can hold the authorities of several clusters.
     fn params(&self) -> CertificateParams {
         let mut params = CertificateParams::default();
@@ -75,6 +108,13 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params
     }
+}
+
+fn serials(pem: &str) -> Result<BTreeSet<Vec<u8>>, SettingsError> {
+    let store = Store::decode(pem.as_bytes(), Passwords { store: Password::new("", None), key: None });
+    let serial = |der: &[u8]| Some(x509_parser::parse_x509_certificate(der).ok()?.1.raw_serial().to_vec());
+    let all: Option<_> = store.map_err(SettingsError)?.certificates.iter().map(|der| serial(der)).collect();
+    all.ok_or_else(|| SettingsError("a certificate is damaged".into()))
 }
 
 fn name(common_name: &str) -> DistinguishedName {

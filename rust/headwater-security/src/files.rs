@@ -12,8 +12,27 @@ pub(crate) fn read(env: &Env, path: &Path) -> io::Result<Vec<u8>> {
     crashsafe::read_file(env.disk(), path, FILE_BYTES_MAX)
 }
 
-/// Returns the content of the readable files of a directory.
-pub(crate) fn read_all(env: &Env, directory: &Path) -> io::Result<Vec<Vec<u8>>> {
-    let entries = env.disk().read_dir(directory)?;
-    Ok(entries.iter().filter_map(|entry| read(env, &directory.join(&entry.name)).ok()).collect())
+/// What the path of a store held when it was read.
+#[derive(PartialEq)]
+pub(crate) enum Content {
+    File(Vec<u8>),
+    /// The readable files of a directory.
+    Directory(Vec<Vec<u8>>),
+    Unreadable(String),
+}
+
+impl Content {
+    pub(crate) fn read(env: &Env, path: &Path) -> Self {
+        let content = match read(env, path) {
+            Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
+                env.disk().read_dir(path).map(|entries| {
+                    Self::Directory(
+                        entries.iter().filter_map(|entry| read(env, &path.join(&entry.name)).ok()).collect(),
+                    )
+                })
+            }
+            outcome => outcome.map(Self::File),
+        };
+        content.unwrap_or_else(|error| Self::Unreadable(error.to_string()))
+    }
 }

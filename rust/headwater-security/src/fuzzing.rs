@@ -11,7 +11,7 @@ use crate::settings::Given;
 
 /// Decodes PEM, PKCS12 or JKS. The store has no password, so that no checksum stops a mutated input.
 pub fn key_store(bytes: &[u8]) {
-    let password = Given { name: "key".into(), value: "secret".into() };
+    let password = Given::new("key", "secret");
     let key = Some(Password::new("key", Some(&password)));
     drop(Store::decode(bytes, Passwords { store: Password::new("store", None), key }));
 }

@@ -5,7 +5,7 @@
 //!   names of Java, librdkafka    reads keys     └► Sasl ── begin ────► Conversation: bytes in, bytes out
 //!   and kafka-python             and checks all
 //!
-//!  ListenerSettings ─┬─ load_tls ────► ServerTls  ── accept ──► ServerTlsStream, user
+//!  ListenerSettings ─┬─ load_tls ────► Certificates ─► ServerTls ── accept ──► ServerTlsStream, user
 //!   a listener's     ├─ load_sasl ───► ServerSasl ── begin ───► Exchange: bytes in, bytes out, user
 //!   part of a broker └─ load_client ─► ClientSecurity, for connections to other nodes
 //! ```
@@ -17,6 +17,7 @@
 //!
 //! Deliberately absent: Kafka's messages, which the caller wraps around those of a login, and Kerberos.
 
+mod audit;
 mod authority;
 mod files;
 #[cfg(fuzzing)]
@@ -28,10 +29,12 @@ mod server;
 mod settings;
 mod tls;
 
+pub use audit::{AUDIT, Actor, Audit};
 pub use authority::Authority;
 use headwater_env::Env;
 pub use sasl::scram::ScramMechanism;
 pub use sasl::{Conversation, LoginError, Sasl, Token, TokenCallback};
+pub use server::certificates::{CertificateSet, Certificates, Chain, NodeCheck};
 pub use server::sasl::{Exchange, ServerSasl, Step};
 pub use server::scram::ScramCredential;
 pub use server::tls::{Expiry, ServerTls, ServerTlsStream};

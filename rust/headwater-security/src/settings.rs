@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
-use crate::SecurityProtocol;
+use crate::files::Content;
 use crate::sasl::TokenCallback;
+use crate::{SecurityProtocol, Tls};
 
 /// Each row has the names of one setting. The code uses the first.
 const NAMES: &[&[&str]] = &[
@@ -68,6 +70,8 @@ pub struct SettingsError(pub(crate) String);
 #[derive(Clone, Default, PartialEq)]
 pub struct SecuritySettings {
     given: BTreeMap<String, Given>,
+    /// Takes the place of `ssl.*` for the clients inside a node.
+    pub(crate) tls: Option<Tls>,
     /// Provides the tokens of OAUTHBEARER.
     pub token_callback: Option<TokenCallback>,
 }
@@ -90,9 +94,31 @@ impl SecuritySettings {
         if value.is_empty() && key != "ssl.endpoint.identification.algorithm" {
             self.given.remove(key);
         } else {
-            self.given.insert(key.to_owned(), Given { name: name.to_owned(), value: value.to_owned() });
+            self.given.insert(key.to_owned(), Given::new(name, value));
         }
         true
+    }
+
+    /// Returns whether an option overrides the setting `other` of a file, although their names differ.
+    pub fn overrides((name, value): (&str, &str), other: &str) -> bool {
+        let key = |name: &str| NAMES.iter().find(|names| names.contains(&name)).map_or("", |names| names[0]);
+        let is_key = |key: &str| matches!(key, "ssl.key.location" | "ssl.keystore.key");
+        let is_chain =
+            |key: &str| matches!(key, "ssl.certificate.location" | "ssl.keystore.certificate.chain");
+        let other = key(other);
+        match key(name) {
+            "security.protocol" => SecurityProtocol::from_name(value).is_some_and(|protocol| {
+                (other.starts_with("sasl.") && !protocol.has_sasl())
+                    || (other.starts_with("ssl.") && !protocol.has_tls())
+            }),
+            "ssl.truststore.location" => other == "ssl.truststore.certificates",
+            "ssl.truststore.certificates" => other == "ssl.truststore.location",
+            "ssl.keystore.location" => is_key(other) || is_chain(other),
+            "sasl.username" => other == "sasl.jaas.config",
+            "sasl.jaas.config" => matches!(other, "sasl.username" | "sasl.password"),
+            own if is_key(own) => is_key(other) || other == "ssl.keystore.location",
+            own => is_chain(own) && is_chain(other),
+        }
     }
 
     /// Removes the credentials for SASL, so that those of another user can be set, and returns the mechanism. Returns
@@ -123,9 +149,15 @@ impl fmt::Debug for SecuritySettings {
 pub(crate) struct Given {
     pub(crate) name: String,
     pub(crate) value: String,
+    /// For a path: what to use instead of reading it.
+    pub(crate) content: Option<Arc<Content>>,
 }
 
 impl Given {
+    pub(crate) fn new(name: &str, value: &str) -> Self {
+        Self { name: name.to_owned(), value: value.to_owned(), content: None }
+    }
+
     /// Returns the error for an invalid value, which it shows.
     pub(crate) fn expects(&self, what: &str) -> SettingsError {
         SettingsError(format!("`{}` expects {what}, got `{}`", self.name, self.value))
@@ -157,7 +189,7 @@ impl Unread {
 
     /// Adds an option of `sasl.jaas.config`, under the key `jaas.<option>`.
     pub(crate) fn add_jaas_option(&mut self, option: &str, value: String) {
-        let given = Given { name: format!("sasl.jaas.config: {option}"), value };
+        let given = Given { name: format!("sasl.jaas.config: {option}"), value, content: None };
         self.0.given.insert(format!("jaas.{option}"), given);
     }
 
@@ -174,6 +206,10 @@ impl Unread {
     pub(crate) fn take_all(&mut self, prefix: &str) -> Vec<(String, String)> {
         let found = self.0.given.extract_if(.., |key, _| key.starts_with(prefix));
         found.map(|(key, given)| (key[prefix.len()..].to_owned(), given.value)).collect()
+    }
+
+    pub(crate) fn take_tls(&mut self) -> Option<Tls> {
+        self.0.tls.take()
     }
 
     pub(crate) fn take_callback(&mut self) -> Option<TokenCallback> {

@@ -20,6 +20,7 @@ mod log;
 mod marker;
 mod partition_log;
 mod pending_markers;
+mod removed_users;
 mod rewrite;
 mod runtime;
 #[cfg(test)]
@@ -38,6 +39,7 @@ use headwater_env::Env;
 pub(crate) use leadership::Leadership;
 pub(crate) use marker::Marker;
 pub(crate) use pending_markers::PendingMarkers;
+pub(crate) use removed_users::member_id_of;
 use runtime::{CoordinatorRuntime, RuntimeSettings, Term};
 use topic::StateTopic;
 pub(crate) use topic::{OFFSETS, TRANSACTIONS};

@@ -89,8 +89,10 @@ pub(crate) fn response(
         max_version_level: level,
         min_version_level: level,
     });
+    let has_registry = connection.has_authorizer && &*request.client_software_name == OWN_SOFTWARE_NAME;
+    let apis = advertised().chain(has_registry.then_some((ApiKey::SchemaRegistry, 0..=0)));
     ApiVersionsResponse {
-        api_keys: advertised().map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),
+        api_keys: apis.map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),
         supported_features: supported.collect(),
         finalized_features_epoch: image.map_or(0, |image| i64::try_from(image.index).unwrap_or(i64::MAX)),
         finalized_features: finalized.collect(),

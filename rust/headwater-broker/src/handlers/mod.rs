@@ -48,6 +48,7 @@ mod peer;
 mod produce;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod schema_registry;
 mod table;
 mod transactions;
 mod unregister_broker;

@@ -13,6 +13,7 @@ use headwater_log::CopiedBatches;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_record::{TopicPartition, Uuid};
+use headwater_security::Chain;
 
 use super::HandlerResult;
 use crate::cluster::Cluster;
@@ -78,6 +79,18 @@ pub(crate) async fn handle(
             let joining_node =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
             encode(&add_node(&call, config, cluster, joining_node, request.incarnation).await)
+        }
+        Kind::Certificate => {
+            let chain =
+                Chain(decode(&request.body).ok_or(HandlerError::Disconnect("malformed certificate"))?);
+            encode(
+                &call
+                    .context
+                    .connection
+                    .tls
+                    .as_ref()
+                    .map_or(Ok(()), |tls| tls.current().check_trusts(&chain)),
+            )
         }
         Kind::Standing => encode(&cluster.controller.standing()),
         Kind::Rejoin => {

@@ -52,6 +52,7 @@ macro_rules! part {
     ($server:ident.controller) => { &$server.cluster.controller };
     ($server:ident.stop) => { &$server.tasks.stop };
     ($server:ident.local_name) => { $server.local_name.as_deref() };
+    ($server:ident.registry) => { $server.registry.as_ref() };
     ($server:ident.$field:ident) => { &$server.$field };
 }
 
@@ -86,7 +87,7 @@ macro_rules! rows {
 static ROWS: &[ApiRow] = rows! {
     // Versions 0 to 2 are handled by `produce::reject`.
     Produce 3..=13 [Write Topic, Write TransactionalId]
-        => produce { env, cluster, partitions, transactions, compute_pool, quotas, metrics };
+        => produce { env, cluster, partitions, transactions, compute_pool, quotas, metrics, registry };
     Fetch 4..=18 [Read Topic, ClusterAction Cluster]
         => fetch { env, config, cluster, partitions, session_expiry, fetch_sessions, throttle, quotas, metrics, stop };
     ListOffsets 1..=11 [Describe Topic]
@@ -192,6 +193,9 @@ static ROWS: &[ApiRow] = rows! {
     // Only used between the nodes of a cluster, so not advertised.
     Peer 0..=0 [ClusterAction Cluster]
         => peer(env, config, cluster, partitions, transactions);
+    // Only advertised to Headwater's own clients, and only with an authorizer.
+    SchemaRegistry 0..=0 [Read Topic, Write Topic, Delete Topic, AlterConfigs Topic]
+        => schema_registry(cluster, registry);
 };
 
 /// The first advertised version of Produce, although versions 0 to 2 are rejected; see `produce/legacy.rs`.
@@ -204,7 +208,7 @@ pub(crate) fn row(key: ApiKey) -> Option<&'static ApiRow> {
 
 /// Returns the APIs and version ranges to report in ApiVersions, sorted by API key.
 pub(crate) fn advertised() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
-    let offered = ROWS.iter().filter(|row| row.key != ApiKey::Peer);
+    let offered = ROWS.iter().filter(|row| !matches!(row.key, ApiKey::Peer | ApiKey::SchemaRegistry));
     offered.map(|row| match row.key {
         ApiKey::Produce => (row.key, PRODUCE_ADVERTISED_MIN..=row.max),
         key => (key, row.min..=row.max),

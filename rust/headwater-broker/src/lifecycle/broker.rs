@@ -14,6 +14,8 @@
 //! | `accept-memory` | [`Broker::start`] | the broker stops, or another one takes the node id | starts connections |
 //! | `connection`, one each | the accepting tasks | the connection closes, is idle or fails; the broker stops | none |
 //! | `watch-certificates`, one per listener with TLS | [`Broker::start`] | the broker stops | none |
+//! | `audit` | [`Broker::start`] | the broker stops | none |
+//! | `follow-users` | [`Broker::start`], with TLS or SASL | the broker stops | metadata images in |
 //! | `reconcile-partitions` | [`Broker::start`] | the broker stops | metadata images in, the applied index out |
 //! | `repair-replicas` | [`Broker::start`] | the broker stops | damage in, replacements of logs out |
 //! | `change-roles` | [`Broker::start`] | the broker stops | metadata images in |
@@ -36,6 +38,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use headwater_access::{CLUSTER_NAME, Operation, ResourceKind};
+use headwater_client::{Admin, AdminConfig, Bootstrap};
 use headwater_controller::{
     AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
@@ -44,6 +47,8 @@ use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
 use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, OpenDirError, StorageError};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
+use headwater_registry::Service;
+use headwater_security::Certificates;
 
 use crate::cluster::addresses::{self, Bound};
 use crate::config::{
@@ -53,7 +58,7 @@ use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::lifecycle::node::Node;
 use crate::lifecycle::recovery::{self, RecoveryWatch};
-use crate::lifecycle::{copies, last_run, slow_start};
+use crate::lifecycle::{certificates, copies, last_run, slow_start};
 use crate::metrics::Metrics;
 use crate::network::{Entrance, accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
@@ -61,7 +66,7 @@ use crate::reconcile::{CreatedPartitions, Reconciler, open_partitions};
 use crate::repair::Repairs;
 use crate::replication;
 use crate::security::identity::Authorizer;
-use crate::security::{SecuredListener, Security, certificates, users};
+use crate::security::{Security, users};
 use crate::server::Server;
 use crate::start_error::StartError;
 use crate::tasks::BrokerFailure;
@@ -114,6 +119,7 @@ impl Broker {
             );
         }
         let security = Security::load(&env, &config).await?;
+        certificates::check_at_start(&security, &config)?;
         let entrance = Arc::new(Entrance::new(env.clone(), &config, security));
         // Closes the listeners if the caller gives up.
         let stop_on_drop = entrance.tasks.stop.clone().drop_guard();
@@ -137,6 +143,8 @@ async fn start_behind(
 ) -> Result<BrokerHandle, StartError> {
     let env = entrance.tasks.env();
     let sockets = bind(env, config.listeners()).await?;
+    let audit = entrance.security.audit.clone();
+    entrance.tasks.spawn_until_stop("audit", async move { audit.run().await });
     // Simulated machines have no local sockets.
     let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));
     let local = if has_tcp { bind_local(env, &config) } else { None };
@@ -144,7 +152,15 @@ async fn start_behind(
     for ((listener, socket, address), secured) in sockets.into_iter().zip(&entrance.security.listeners) {
         tracing::info!(listener = listener.name, %address, "listening");
         entrance.tasks.spawn("accept-tcp", accept_tcp(entrance.clone(), secured.clone(), socket));
-        watch_certificates(entrance, secured);
+        if let Some(tls) = secured.tls.clone() {
+            let watch = certificates::Watch {
+                entrance: entrance.clone(),
+                config: config.clone(),
+                listener: secured.clone(),
+                tls,
+            };
+            entrance.tasks.spawn_until_stop("watch-certificates", Arc::new(watch).run());
+        }
         addresses.push((listener, address));
     }
     let local_name = local.map(|(name, listener)| {
@@ -165,21 +181,15 @@ async fn start_behind(
     started
 }
 
-fn watch_certificates(entrance: &Arc<Entrance>, listener: &Arc<SecuredListener>) {
-    if listener.tls.load().is_none() {
-        return;
-    }
-    let (own, subject) = (entrance.clone(), format!("certificates of {}", listener.name));
-    let set_problem = move |problem| match (own.server(), problem) {
-        (Some(server), Some(message)) => server.cluster.problems.report(subject.clone(), message),
-        (Some(server), None) => server.cluster.problems.clear(&subject),
-        (None, _) => {}
-    };
-    let (env, between_nodes) = (entrance.tasks.env().clone(), entrance.security.between_nodes.clone());
-    entrance.tasks.spawn_until_stop(
-        "watch-certificates",
-        certificates::watch(env, listener.clone(), between_nodes, set_problem),
-    );
+/// Creates the schema registry, with a private connection to this node.
+fn open_registry(entrance: &Arc<Entrance>, node_id: i32) -> Service {
+    let (network, mut config) = (MemoryNetwork::default(), AdminConfig::default());
+    config.client.client_id = "headwater-registry".into();
+    entrance
+        .tasks
+        .spawn("accept-memory", accept_memory(entrance.clone(), PLAINTEXT.into(), network.listen(node_id)));
+    let admin = Admin::new(entrance.tasks.env().clone(), Bootstrap::Memory(network), config);
+    Service::new(admin.expect("the default settings are valid"))
 }
 
 async fn open_log_dir(env: &Env, identity: &NodeIdentity) -> Result<LogDir, OpenDirError> {
@@ -213,7 +223,8 @@ async fn start_in(
     let NodeIdentity { config, incarnation, is_new, .. } = identity;
     let node_id = config.node_id();
     let node = Arc::new(Node::open(entrance, config, incarnation, log_dir).await?);
-    let server = Arc::new(node.server(local_name));
+    let registry = node.config.has_authorizer().then(|| open_registry(entrance, node_id));
+    let server = Arc::new(node.server(local_name, registry));
     let inner = Inner {
         node: node.clone(),
         memory: memory.clone(),
@@ -391,6 +402,9 @@ fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recove
     );
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
     tasks.spawn_until_stop("note-departures", server.departures.clone().run());
+    if node.config.has_secured_listener() {
+        tasks.spawn_until_stop("follow-users", server.groups.clone().follow_users());
+    }
 }
 
 /// Retries `operation` while the metadata quorum has no leader, since the nodes of a cluster start at different times.
@@ -541,6 +555,11 @@ impl BrokerHandle {
         })
     }
 
+    /// Returns the certificates of a listener with TLS.
+    pub fn certificates(&self, listener: &str) -> Option<Arc<Certificates>> {
+        self.inner.node.listeners.iter().find(|one| &*one.name == listener)?.tls.clone()
+    }
+
     /// Returns the working replicas of this broker, ordered by topic and partition.
     pub fn replicas(&self) -> Vec<LocalReplica> {
         let table = self.inner.node.partitions.table();
@@ -604,6 +623,7 @@ impl BrokerHandle {
             .for_each(|partition| partition.leave());
         node.tasks.join().await;
         node.cluster.controller.shutdown().await;
+        node.audit.end_interval();
         node.replication.stop();
         if let Err(error) = last_run::update(&node.env, &node.config, &node.cluster).await {
             tracing::warn!(%error, "cannot record the stop");

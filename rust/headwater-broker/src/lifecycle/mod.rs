@@ -3,6 +3,7 @@
 //! Only this module sees the whole node. No other module imports it.
 
 mod broker;
+mod certificates;
 mod copies;
 mod joining;
 mod last_run;

@@ -23,6 +23,8 @@ use headwater_controller::{Controller, ControllerOptions, METADATA_DIRECTORY, Op
 use headwater_env::Env;
 use headwater_log::LogDir;
 use headwater_record::Uuid;
+use headwater_registry::Service;
+use headwater_security::Audit;
 
 use crate::cluster::Cluster;
 use crate::cluster::departures::Departures;
@@ -60,6 +62,7 @@ pub(crate) struct Node {
     pub(crate) roles: Arc<RoleChanges>,
     pub(crate) metrics: Metrics,
     pub(crate) listeners: Vec<Arc<SecuredListener>>,
+    pub(crate) audit: Arc<Audit>,
     pub(crate) session_expiry: Arc<SessionExpiry>,
     limits: Limits,
     quotas: Arc<QuotaUsage>,
@@ -113,6 +116,7 @@ impl Node {
             config: Arc::new(config),
             metrics: entrance.metrics.clone(),
             listeners: entrance.security.listeners.clone(),
+            audit: entrance.security.audit.clone(),
             limits: entrance.limits.clone(),
             quotas: entrance.quotas.clone(),
             startup: entrance.startup.clone(),
@@ -126,7 +130,7 @@ impl Node {
     }
 
     /// Creates the state that serves requests, including the coordinators.
-    pub(crate) fn server(&self, local_name: Option<Arc<str>>) -> Server {
+    pub(crate) fn server(&self, local_name: Option<Arc<str>>, registry: Option<Service>) -> Server {
         let producer_ids = Arc::new(ProducerIds::new(self.cluster.clone()));
         let context = Arc::new(CoordinatorContext {
             env: self.env.clone(),
@@ -167,6 +171,7 @@ impl Node {
             limits: self.limits.clone(),
             compute_pool: ComputePool::new(self.env.clone()),
             local_name,
+            registry,
             tcp_clients: TcpClients::new(self.tasks.stop.clone()),
             is_ready: AtomicBool::new(false),
         }

@@ -191,9 +191,20 @@ fn resources(node: &Node, out: &mut Exposition) {
         out.single("headwater_disk_free_bytes", "Free space for the data directory", space.usable);
     }
     let expiries = node.listeners.iter().filter_map(|listener| {
-        Some((label("listener", &listener.name), listener.tls.load_full()?.expiry().valid_ms.end / 1000))
+        Some((
+            label("listener", &listener.name),
+            listener.tls.as_ref()?.server().expiry().valid_ms.end / 1000,
+        ))
     });
     out.family("headwater_certificate_expiry_timestamp_seconds", "When a certificate expires", expiries);
+    let rejections = node.listeners.iter().filter_map(|listener| {
+        Some((label("listener", &listener.name), u8::from(listener.tls.as_ref()?.rejection().is_some())))
+    });
+    out.family(
+        "headwater_certificate_rejected",
+        "1 while changed certificate files are not in use",
+        rejections,
+    );
     if let Some(usage) = ProcessUsage::read() {
         out.single("process_cpu_seconds_total", "Processor time", usage.cpu_seconds);
         out.single("process_resident_memory_bytes", "Resident memory", usage.resident_bytes);

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::counts::{Client, Newcomer, Newcomers};
 use super::entrance::{Admission, Entrance};
+use super::revocation::revoked;
 use super::{ConnectionError, Transport, connection, dispatch, login};
 use crate::request::context::{ConnectionContext, PeerAddress};
 use crate::server::Server;
@@ -135,6 +136,7 @@ impl Arrival {
                 if self.client.is_some() { entrance.limits.idle_max } else { Some(FIRST_REQUEST_TIMEOUT) };
             first = tokio::select! { biased;
                 () = stop.cancelled() => None,
+                () = revoked(&server, &context, transport.client_chain()) => None,
                 received = transport.receive() => received?,
                 () = sleep_until_some(timeout.and_then(|timeout| server.env.now().checked_add(timeout))) => None,
             };

@@ -19,6 +19,7 @@ use headwater_env::time::sleep_until_some;
 use tokio_util::sync::CancellationToken;
 
 use super::requests::Requests;
+use super::revocation::revoked;
 use super::{ConnectionError, Frame, Transport};
 use crate::request::context::ConnectionContext;
 use crate::server::Server;
@@ -34,6 +35,7 @@ pub(super) async fn run(
     first: Option<Frame>,
     client_stop: CancellationToken,
 ) -> Result<(), ConnectionError> {
+    let revoked = revoked(server, context, transport.client_chain());
     let stop = async {
         client_stop.cancelled().await;
         if context.is_from_node() || context.is_from_monitor() {
@@ -48,6 +50,7 @@ pub(super) async fn run(
     // Poll the handlers before `exchange`. It then sees every change that they cause, so they need not wake it.
     tokio::select! { biased;
         () = stop => Ok(()),
+        () = revoked => Ok(()),
         error = handlers => Err(error),
         outcome = exchange(server, &requests, transport, first) => outcome,
     }

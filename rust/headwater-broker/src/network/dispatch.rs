@@ -3,7 +3,7 @@
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -157,7 +157,6 @@ fn open(
         client_id: header.client_id.as_ref().map(Str::detach),
         access: server.cluster.controller.image().access.clone(),
         needs,
-        denials: AtomicUsize::new(0),
     };
     Ok((Call::new(context, order, frame.memory), reader))
 }

@@ -51,15 +51,16 @@ pub(crate) async fn accept_tcp(
         // A listener for both IP versions returns IPv4 addresses as IPv6 addresses.
         let peer = PeerAddress::Tcp(SocketAddr::new(peer.ip().to_canonical(), peer.port()));
         let context = ConnectionContext {
-            session: listener.session(),
+            session: listener.session(&entrance.security.audit),
+            tls: listener.tls.clone(),
             is_between_nodes: listener.is_between_nodes,
             local: connection.local_addr().map(|address| address.ip().to_canonical()),
-            ..ConnectionContext::new(listener.name.clone(), peer)
+            ..ConnectionContext::new(&entrance.security, listener.name.clone(), peer)
         };
         let is_last =
             matches!(&connection, net::Connection::Tcp(stream) if descriptors::is_for_nodes(&**stream));
         let limits = (Some(&newcomers), is_last);
-        match (connection, listener.tls.load_full(), entrance.transport_parts()) {
+        match (connection, listener.tls.as_ref().map(|tls| tls.server()), entrance.transport_parts()) {
             (net::Connection::Tcp(stream), Some(tls), (env, own, metrics)) => {
                 serve(&entrance, context, limits, async move {
                     TlsTransport::accept(env, (&tls, stream), own, metrics).await
@@ -90,7 +91,7 @@ pub(crate) async fn accept_local(entrance: Arc<Entrance>, name: Arc<str>, listen
         };
         match accepted {
             Ok(stream) => {
-                let context = ConnectionContext::new(name.clone(), PeerAddress::Local);
+                let context = ConnectionContext::new(&entrance.security, name.clone(), PeerAddress::Local);
                 let (env, limits, metrics) = entrance.transport_parts();
                 let is_last = descriptors::is_for_nodes(&*stream);
                 serve(
@@ -122,7 +123,7 @@ pub(crate) async fn accept_memory(entrance: Arc<Entrance>, name: Arc<str>, mut l
         let Some(connection) = accepted else { return };
         let context = ConnectionContext {
             is_between_nodes: true,
-            ..ConnectionContext::new(name.clone(), PeerAddress::Memory)
+            ..ConnectionContext::new(&entrance.security, name.clone(), PeerAddress::Memory)
         };
         let (env, limits, metrics) = entrance.transport_parts();
         serve(
@@ -186,6 +187,8 @@ fn log_connection_error(metrics: &Metrics, peer: PeerAddress, error: &Connection
             metrics.connections_failed.inc();
             tracing::warn!(%peer, "closing a connection, because the client uses TLS and this listener does not");
         }
+        // It is in the audit log.
+        ConnectionError::Handshake(_) => _ = metrics.connections_failed.inc(),
         ConnectionError::Panic(_) => {
             metrics.connections_failed.inc();
             tracing::error!(%peer, %error, "connection closed");

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use headwater_protocol::frame::decode_request;
 use headwater_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use headwater_protocol::{ApiKey, DecodeError, Message, Reader, RequestHeader};
+use headwater_security::{AUDIT, Actor};
 
 use super::entrance::Entrance;
 use super::{ConnectionError, Transport};
@@ -28,7 +29,7 @@ pub(super) async fn authenticate<T: Transport>(
     open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
 ) -> Result<Option<T>, ConnectionError> {
     let authenticating = async {
-        let (mut transport, mut user) = open.await?;
+        let (mut transport, mut user) = open.await.inspect_err(|error| log_rejection(context, error))?;
         if let Some(session) = &context.session {
             transport.set_limits(&entrance.login_limits);
             user = log_in(entrance, context, session, &mut transport).await?;
@@ -48,6 +49,18 @@ pub(super) async fn authenticate<T: Transport>(
     outcome.unwrap_or_else(|_| {
         Err(HandlerError::Disconnect("no login within `headwater.login.timeout.ms`").into())
     })
+}
+
+fn log_rejection(
+    ConnectionContext { audit, peer, listener, .. }: &ConnectionContext,
+    error: &ConnectionError,
+) {
+    let (peer, reason) = (peer.to_string(), error.to_string());
+    if matches!(error, ConnectionError::Handshake(_))
+        && audit.admits(Actor::Address(&peer), (listener, &reason))
+    {
+        tracing::warn!(target: AUDIT, %peer, reason, listener = &**listener, "login failed");
+    }
 }
 
 /// Returns the user, or `None` if the client has disconnected or has received an error.

@@ -23,6 +23,7 @@ mod local;
 mod login;
 mod memory;
 mod requests;
+mod revocation;
 mod stream;
 mod tcp;
 mod tls;
@@ -77,6 +78,11 @@ pub(crate) enum ConnectionError {
 
 /// Reads frames from a connection and writes replies to it.
 pub(crate) trait Transport: Send {
+    /// Returns the certificates with which the client has authenticated.
+    fn client_chain(&self) -> Option<headwater_security::Chain> {
+        None
+    }
+
     /// Replaces the limits on the size and the memory of requests, from the next one on.
     fn set_limits(&mut self, limits: &Limits);
 

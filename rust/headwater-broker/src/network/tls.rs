@@ -4,7 +4,7 @@ use std::io;
 
 use headwater_env::Env;
 use headwater_env::net::{SENDFILE_BYTES_MAX, TcpStream};
-use headwater_security::{ServerTls, ServerTlsStream};
+use headwater_security::{Chain, ServerTls, ServerTlsStream};
 use tokio::io::AsyncWriteExt;
 
 use super::stream::{Inbound, warm_page_cache};
@@ -96,6 +96,10 @@ impl TlsTransport {
 }
 
 impl Transport for TlsTransport {
+    fn client_chain(&self) -> Option<Chain> {
+        Chain::of_client(&self.stream)
+    }
+
     fn set_limits(&mut self, limits: &Limits) {
         self.inbound.set_limits(limits);
     }

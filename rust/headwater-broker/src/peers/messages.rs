@@ -31,10 +31,12 @@ pub(crate) enum Kind {
     Rejoin,
     /// Topic ids and partition indexes, answered with the ends of their logs, or `None` while they are being opened.
     LogEnds,
+    /// The chain that the sender wants to use as a server, answered with a `Result<(), String>`: whether it is trusted.
+    Certificate,
 }
 
 impl Kind {
-    const ALL: [Kind; 9] = [
+    const ALL: [Kind; 10] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -44,6 +46,7 @@ impl Kind {
         Kind::Rejoin,
         Kind::LogEnds,
         Kind::Records,
+        Kind::Certificate,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -57,6 +60,7 @@ impl Kind {
             Kind::Standing => 16,
             Kind::Rejoin => 17,
             Kind::LogEnds => 6,
+            Kind::Certificate => 18,
         }
     }
 

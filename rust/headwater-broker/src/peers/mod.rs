@@ -26,6 +26,7 @@ use headwater_env::time::Backoff;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
+use headwater_security::Chain;
 pub(crate) use messages::{Hello, Kind, RecordsRequest, RecordsResponse, TransactionCheck, decode, encode};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
@@ -188,10 +189,35 @@ impl Peers {
     /// The probe does not name this node. Otherwise the other node would probe this one when the connection closes, and
     /// the two would never stop.
     pub(crate) async fn probe(&self, peer: &Peer) -> Result<(), TransportError> {
-        let Shared { env, sender, security, stop, .. } = &*self.0;
-        let anonymous =
-            Peers::new(env.clone(), Sender { node_id: -1, ..*sender }, security.clone(), stop.clone());
-        anonymous.connect(peer).await.map(drop)
+        self.anonymous(self.security()).connect(peer).await.map(drop)
+    }
+
+    fn anonymous(&self, security: Arc<BetweenNodes>) -> Peers {
+        let Shared { env, sender, stop, .. } = &*self.0;
+        Peers::new(env.clone(), Sender { node_id: -1, ..*sender }, security, stop.clone())
+    }
+
+    /// Checks that a node that is reachable now stays so with `security`, and trusts `chain` from a server.
+    pub(crate) async fn try_certificates(
+        &self,
+        peer: &Peer,
+        security: Arc<BetweenNodes>,
+        chain: &Chain,
+    ) -> Result<(), String> {
+        let (node_id, current) = (peer.node_id, self.anonymous(self.security()));
+        let Ok(link) = current.connect(peer).await else { return Ok(()) };
+        // A node of an earlier version closes the connection instead.
+        let answer = current.exchange(&link, (Kind::Certificate, encode(&chain.0)), CONNECT_TIMEOUT).await;
+        if let Some(Err(why)) = answer.ok().and_then(|answer| decode::<Result<(), String>>(&answer)) {
+            return Err(format!("node {node_id} would not trust this node: {why}"));
+        }
+        let outcome = self.anonymous(security).connect(peer).await;
+        outcome.map(drop).map_err(|error| format!("with the new files, {error}"))
+    }
+
+    /// Makes all further calls use new connections. Running calls finish on the old ones.
+    pub(crate) fn reconnect(&self) {
+        self.0.slots.lock().clear();
     }
 
     /// Returns why the last attempt to connect has failed, for each node where it did.

@@ -4,15 +4,12 @@
 //! exists. The table of APIs lists the operations that each one checks.
 
 use std::fmt;
-use std::sync::atomic::Ordering;
 
 pub(crate) use headwater_access::Operation;
 use headwater_access::{Access, CLUSTER_NAME, Requester, ResourceKind};
+use headwater_security::{AUDIT, Actor};
 
 use crate::request::context::{ConnectionContext, RequestContext};
-
-/// How many denials of one request are logged. It can name millions of resources.
-const LOGGED_DENIALS_MAX: usize = 16;
 
 /// The target of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,9 +77,13 @@ impl ConnectionContext {
         })
     }
 
-    fn log_denial(&self, operation: Operation, resource: Resource<'_>) {
+    /// Adds a denial to the audit log.
+    pub(crate) fn log_denial(&self, operation: Operation, resource: Resource<'_>) {
         let (principal, peer, listener) = (self.principal(), self.peer, &*self.listener);
-        tracing::warn!(principal, %peer, ?operation, resource = resource.to_string(), listener, "access denied");
+        if self.audit.admits(Actor::Principal(principal), (peer.ip(), listener, operation, resource.parts()))
+        {
+            tracing::warn!(target: AUDIT, principal, %peer, ?operation, resource = resource.to_string(), listener, "access denied");
+        }
     }
 }
 
@@ -99,7 +100,7 @@ pub(crate) fn authorize(context: &RequestContext, operation: Operation, resource
         }
         _ => connection.is_allowed(access, operation, resource),
     };
-    if !is_allowed && context.denials.fetch_add(1, Ordering::Relaxed) < LOGGED_DENIALS_MAX {
+    if !is_allowed {
         connection.log_denial(operation, resource);
     }
     is_allowed

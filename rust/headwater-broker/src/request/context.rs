@@ -10,7 +10,9 @@ use headwater_access::{Access, Grants, Operation, Quota, QuotaKind, ResourceKind
 use headwater_env::sync::Mutex;
 use headwater_protocol::{ApiKey, Str};
 use headwater_record::Uuid;
+use headwater_security::{Audit, Certificates};
 
+use crate::security::Security;
 use crate::security::identity::Identity;
 use crate::security::session::Session;
 
@@ -54,6 +56,12 @@ pub(crate) struct ConnectionContext {
     pub(crate) grants: Mutex<Grants>,
     /// `None` if the listener has no SASL.
     pub(crate) session: Option<Session>,
+    /// `None` if the listener has no TLS.
+    pub(crate) tls: Option<Arc<Certificates>>,
+    /// The limits of the node's audit log.
+    pub(crate) audit: Arc<Audit>,
+    /// Whether the node has ACLs, and the client is in another process.
+    pub(crate) has_authorizer: bool,
     /// The name of the listener that accepted the connection, `PLAINTEXT` by default.
     pub(crate) listener: Arc<str>,
     /// Whether the listener serves the requests of other nodes.
@@ -76,11 +84,14 @@ pub(crate) struct ConnectionContext {
 
 impl ConnectionContext {
     /// Returns the context of a new connection that needs no login and does not come from a node.
-    pub(crate) fn new(listener: Arc<str>, peer: PeerAddress) -> Self {
+    pub(crate) fn new(security: &Security, listener: Arc<str>, peer: PeerAddress) -> Self {
         ConnectionContext {
             identity: OnceLock::new(),
             grants: Mutex::default(),
             session: None,
+            tls: None,
+            audit: security.audit.clone(),
+            has_authorizer: security.authorizer.is_enabled && peer != PeerAddress::Memory,
             listener,
             is_between_nodes: false,
             peer,
@@ -160,8 +171,6 @@ pub(crate) struct RequestContext {
     pub(crate) access: Arc<Access>,
     /// The operations that the API checks, according to the table of APIs.
     pub(crate) needs: &'static [(Operation, ResourceKind)],
-    /// How many operations of the request were denied.
-    pub(crate) denials: AtomicUsize,
 }
 
 impl RequestContext {

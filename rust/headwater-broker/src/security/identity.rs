@@ -13,7 +13,7 @@ const ANONYMOUS: &str = "ANONYMOUS";
 
 /// The settings of the authorizer.
 pub(crate) struct Authorizer {
-    is_enabled: bool,
+    pub(crate) is_enabled: bool,
     super_users: BTreeSet<String>,
     allows_without_acls: bool,
 }

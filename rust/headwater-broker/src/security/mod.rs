@@ -1,7 +1,6 @@
 //! The security of a node, as its settings define it: TLS and SASL of each listener, its own login at other nodes, and
 //! the super users. Users, ACLs and quotas are in the metadata.
 
-pub(crate) mod certificates;
 pub(crate) mod identity;
 pub(crate) mod session;
 pub(crate) mod users;
@@ -10,13 +9,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use headwater_access::Access;
 use headwater_env::Env;
-use headwater_env::sync::Mutex;
-use headwater_security::{
-    ClientSecurity, ListenerSettings, ScramCredential, ServerSasl, ServerTls, SettingsError,
-};
+use headwater_security::{Audit, Certificates, ClientSecurity, ScramCredential, ServerSasl, SettingsError};
 use identity::Authorizer;
 use session::Session;
 
@@ -28,6 +24,7 @@ pub(crate) struct Security {
     pub(crate) listeners: Vec<Arc<SecuredListener>>,
     pub(crate) between_nodes: Arc<BetweenNodes>,
     pub(crate) authorizer: Authorizer,
+    pub(crate) audit: Arc<Audit>,
     /// `headwater.initial.users`.
     pub(crate) initial_users: Vec<(String, ScramCredential)>,
 }
@@ -37,19 +34,17 @@ pub(crate) struct SecuredListener {
     pub(crate) name: Arc<str>,
     /// Whether other nodes connect here.
     pub(crate) is_between_nodes: bool,
-    /// Replaced when its files change.
-    pub(crate) tls: ArcSwapOption<ServerTls>,
+    pub(crate) tls: Option<Arc<Certificates>>,
     sasl: Option<ServerSasl>,
     failure_delay: Duration,
-    settings: ListenerSettings,
-    /// Identifies the content of the files from which `tls` was read.
-    fingerprint: Mutex<Vec<u8>>,
 }
 
 /// How this node connects to others.
 pub(crate) struct BetweenNodes {
     /// The name of their listener.
     pub(crate) listener: String,
+    /// The certificates of this node at that listener.
+    pub(crate) tls: Option<Arc<Certificates>>,
     /// A node that is alone needs no credentials, so an error only matters when it connects.
     credentials: ArcSwap<Result<ClientSecurity, SettingsError>>,
 }
@@ -90,33 +85,34 @@ impl Security {
     fn read(env: &Env, config: &BrokerConfig) -> Result<Self, ConfigError> {
         config.check_listener_names()?;
         let between_nodes = config.listener_between_nodes();
-        let mut credentials = Ok(ClientSecurity::default());
+        let (mut credentials, mut node_tls) = (Ok(ClientSecurity::default()), None);
         let mut listeners = Vec::new();
         for name in config.listeners().iter().map(|listener| listener.name.as_str()) {
             let failed = |error| ConfigError::Listener { name: name.to_owned(), error };
             let (settings, is_between_nodes) = (config.listener_settings(name)?, name == between_nodes);
-            // Take the fingerprint before loading the files, so that a change during the load is noticed later.
-            let fingerprint = Mutex::new(settings.fingerprint(env));
+            let tls = settings.load_tls(env).map_err(failed)?;
             if is_between_nodes {
-                credentials = settings.load_client(env);
+                credentials =
+                    tls.as_ref().map_or_else(|| settings.load_client(env), |tls| tls.current().load_client());
+                node_tls.clone_from(&tls);
             }
             listeners.push(Arc::new(SecuredListener {
                 name: name.into(),
                 is_between_nodes,
-                tls: ArcSwapOption::from_pointee(settings.load_tls(env).map_err(failed)?),
+                tls,
                 sasl: settings.load_sasl(env, is_between_nodes).map_err(failed)?,
                 failure_delay: config.duration("connection.failed.authentication.delay.ms"),
-                settings,
-                fingerprint,
             }));
         }
         Ok(Security {
             listeners,
             between_nodes: Arc::new(BetweenNodes {
                 listener: between_nodes,
+                tls: node_tls,
                 credentials: ArcSwap::from_pointee(credentials),
             }),
             authorizer: Authorizer::new(config)?,
+            audit: Arc::default(),
             initial_users: users::initial(env, config)?,
         })
     }
@@ -124,15 +120,25 @@ impl Security {
 
 impl SecuredListener {
     /// Returns the SASL session of a new connection, if the listener requires a login.
-    pub(crate) fn session(&self) -> Option<Session> {
-        Some(Session::new(self.sasl.clone()?, self.failure_delay))
+    pub(crate) fn session(&self, audit: &Arc<Audit>) -> Option<Session> {
+        Some(Session::new(self.sasl.clone()?, self.failure_delay, audit.clone()))
     }
 }
 
 impl BetweenNodes {
+    /// Replaces the credentials for new connections.
+    pub(crate) fn set_credentials(&self, credentials: Result<ClientSecurity, SettingsError>) {
+        self.credentials.store(Arc::new(credentials));
+    }
+
+    /// Returns a copy with other credentials, to try them.
+    pub(crate) fn with_credentials(&self, credentials: Result<ClientSecurity, SettingsError>) -> Self {
+        Self { listener: self.listener.clone(), tls: None, credentials: ArcSwap::from_pointee(credentials) }
+    }
+
     /// Returns the current credentials of this node.
     pub(crate) fn credentials(&self) -> io::Result<ClientSecurity> {
-        let Self { listener, credentials } = self;
+        let Self { listener, credentials, .. } = self;
         let unusable =
             |error| format!("this node cannot use the listener `{listener}` of other nodes: {error}");
         Result::clone(&credentials.load()).map_err(|error| io::Error::other(unusable(error)))

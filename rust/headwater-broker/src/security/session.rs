@@ -1,24 +1,32 @@
 //! The SASL session of one connection (KIP-152): the first login, and later ones that extend it (KIP-368).
 //!
 //! After a failure the session is over, and the connection closes once the response is sent.
+//!
+//! Unlike in Kafka, a session also ends when the password that it has used is replaced or deleted.
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_access::{Users, Verifier};
+use headwater_controller::Controller;
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use headwater_protocol::{ErrorCode, Str};
-use headwater_security::{Exchange, ScramCredential, ServerSasl, Step};
+use headwater_security::{AUDIT, Actor, Audit, Exchange, ScramCredential, ServerSasl, Step};
 use tokio::time::Instant;
 
 /// How long a provisional session lasts: enough for a monitor's questions.
 const PROVISIONAL_LIFETIME: Duration = Duration::from_secs(10);
+/// How long the connection of a user who has deleted itself stays open for the response.
+const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(1);
 
 /// The logins of one connection.
 pub(crate) struct Session {
     sasl: ServerSasl,
     failure_delay: Duration,
+    audit: Arc<Audit>,
     state: Mutex<State>,
 }
 
@@ -31,11 +39,16 @@ struct State {
     expires_at: Option<Instant>,
     has_failed: bool,
     is_provisional: bool,
+    /// What the login in progress is checked against, if that is a user of the cluster.
+    offered: Option<Verifier>,
+    /// The session lasts while its user has one of these. Empty if the login does not depend on the cluster's users.
+    verifiers: Vec<Verifier>,
+    has_changed_own_user: bool,
 }
 
 impl Session {
-    pub(super) fn new(sasl: ServerSasl, failure_delay: Duration) -> Self {
-        Session { sasl, failure_delay, state: Mutex::default() }
+    pub(super) fn new(sasl: ServerSasl, failure_delay: Duration, audit: Arc<Audit>) -> Self {
+        Session { sasl, failure_delay, audit, state: Mutex::default() }
     }
 
     /// Returns the user, once a login has succeeded.
@@ -67,6 +80,37 @@ impl Session {
         self.state.lock().is_provisional
     }
 
+    /// Returns the user, if it has logged in with a password in the metadata.
+    pub(crate) fn stored_user(&self) -> Option<String> {
+        self.user().filter(|_| !self.state.lock().verifiers.is_empty())
+    }
+
+    /// Waits until the password of the login is gone, and ends the session. Returns `None` if that cannot happen.
+    pub(crate) async fn revoked(&self, controller: &Controller) -> Option<()> {
+        let (user, mut images) = (self.stored_user()?, controller.watch());
+        let is_gone = |users: &Users| {
+            let state = self.state.lock();
+            users.get(&user).is_none_or(|stored| !stored.values().any(|one| state.verifiers.contains(one)))
+        };
+        while !is_gone(&controller.image().access.users) {
+            images.changed().await.ok()?;
+        }
+        self.state.lock().has_failed = true;
+        if self.state.lock().has_changed_own_user {
+            tokio::time::sleep(LAST_RESPONSE_WAIT).await;
+        }
+        Some(())
+    }
+
+    /// Lets the session outlast a change that it makes to its own user, which takes a request for each mechanism.
+    pub(crate) fn expect_change(&self, users: &Users, user: &str, new: Option<&Verifier>) {
+        if self.stored_user().as_deref() == Some(user) {
+            let (mut state, stored) =
+                (self.state.lock(), users.get(user).into_iter().flat_map(|all| all.values()));
+            (state.verifiers, state.has_changed_own_user) = (stored.chain(new).cloned().collect(), true);
+        }
+    }
+
     /// Starts a login.
     pub(crate) fn handshake(&self, mechanism: &str) -> SaslHandshakeResponse {
         let mut state = self.state.lock();
@@ -75,6 +119,7 @@ impl Session {
             None => ErrorCode::UnsupportedSaslMechanism,
             Some(exchange) => {
                 state.exchange = Some((mechanism.to_owned(), exchange));
+                state.offered = None;
                 ErrorCode::None
             }
         };
@@ -96,7 +141,14 @@ impl Session {
     ) -> Result<SaslAuthenticateResponse, &'static str> {
         let (mechanism, exchange) =
             self.state.lock().exchange.take().ok_or("SaslHandshake must come first")?;
-        let (user, reason) = match exchange.step(message, users).await {
+        let is_used = |one: &&ScramCredential| mechanism == "PLAIN" || one.mechanism().name() == mechanism;
+        let users = |user| async {
+            let credentials = users(user).await;
+            self.state.lock().offered = credentials.iter().find(is_used).map(|one| Verifier(one.to_string()));
+            credentials
+        };
+        let step = exchange.step(message, users).await;
+        let (user, reason) = match step {
             Step::Continue(exchange, message) => {
                 self.state.lock().exchange = Some((mechanism, exchange));
                 return Ok(SaslAuthenticateResponse { auth_bytes: message.into(), ..success() });
@@ -116,7 +168,12 @@ impl Session {
             Step::Rejected { user, reason } => (user, reason),
             Step::Unavailable => return Err("the keys for OAuth tokens are not available"),
         };
-        tracing::warn!(%peer, mechanism, user = format!("{user:.100}"), reason, "login failed");
+        let (peer, user) = (peer.to_string(), format!("{user:.100}"));
+        let actor =
+            if self.state.lock().offered.is_some() { Actor::Login(&user) } else { Actor::Address(&peer) };
+        if self.audit.admits(actor, (&peer, &mechanism, &user, &reason)) {
+            tracing::warn!(target: AUDIT, %peer, mechanism, user, reason, "login failed");
+        }
         tokio::time::sleep(self.failure_delay).await;
         self.state.lock().has_failed = true;
         Ok(SaslAuthenticateResponse {
@@ -133,6 +190,7 @@ impl Session {
         if *state.login.get_or_insert_with(|| login.clone()) != login {
             return None;
         }
+        state.verifiers = Vec::from_iter(state.offered.take().filter(|_| !state.is_provisional));
         let of_token = expires_at_ms
             .map(|at| Duration::from_millis(at.saturating_sub(env.wall_ms()).max(1).unsigned_abs()));
         let limits = [

@@ -56,6 +56,8 @@ pub(crate) struct Server {
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,
     pub(crate) tcp_clients: TcpClients,
+    /// The schema registry, if the node has ACLs.
+    pub(crate) registry: Option<headwater_registry::Service>,
     /// Whether client requests are served. Requests of other nodes are served earlier.
     pub(crate) is_ready: AtomicBool,
 }

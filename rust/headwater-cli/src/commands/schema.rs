@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use headwater_env::Disk;
-use headwater_env::crashsafe::read_file;
 use headwater_registry::{
     Candidate, LEVELS, Listed, MODES, POLICIES, Registry, Reply, SchemaId, Settings, Subject, VersionId,
 };
@@ -13,6 +11,7 @@ use serde_json::Value;
 use crate::client_flags::ClientFlags;
 use crate::escape::printable;
 use crate::failure::Failure;
+use crate::input::read_file;
 use crate::options::{examples, key_value};
 use crate::session::Session;
 use crate::table::{self, Table};
@@ -157,7 +156,7 @@ impl Schema {
                 with.print(session, &reply, &reply.value.schema).await
             }
             Action::Register(with @ With { own, .. }) => {
-                let schema = own.read()?;
+                let schema = own.read(session).await?;
                 let reply = with.registry(session).await?.register(&own.subject, &schema).await?;
                 with.print(session, &reply, &format!("id {}", reply.value.id)).await
             }
@@ -228,7 +227,7 @@ impl With<List> {
 impl With<File> {
     async fn check(&self, session: &Session) -> Result<(), Failure> {
         let (subject, schema, registry) =
-            (&self.own.subject, self.own.read()?, self.registry(session).await?);
+            (&self.own.subject, self.own.read(session).await?, self.registry(session).await?);
         let mut reply = registry.check(subject, &schema).await?;
         if reply.value.is_compatible {
             let verdict = match registry.text_of_version(subject, VersionId::default()).await {
@@ -244,7 +243,7 @@ impl With<File> {
 }
 
 impl File {
-    fn read(&self) -> Result<Candidate, Failure> {
+    async fn read(&self, session: &Session) -> Result<Candidate, Failure> {
         let name = self.file.display();
         let format = match (self.format.as_deref(), self.file.extension().and_then(|ending| ending.to_str()))
         {
@@ -253,7 +252,8 @@ impl File {
             (_, Some("proto")) => "protobuf",
             _ => return Err(Failure::usage(format!("unknown format of `{name}`")).hint("add `--format`")),
         };
-        let bytes = read_file(&Disk::REAL, &self.file, FILE_BYTES_MAX)
+        let bytes = read_file(&session.env, &self.file, FILE_BYTES_MAX)
+            .await
             .map_err(|error| Failure::io(format_args!("cannot read `{name}`"), &error))?;
         let text = String::from_utf8(bytes).map_err(|_| Failure::new(format!("`{name}` is not UTF-8")))?;
         let format = format.parse().map_err(Failure::usage)?;

@@ -18,6 +18,7 @@ mod quorum;
 mod quotas;
 mod reassignments;
 mod records;
+mod registry;
 mod scram;
 mod topics;
 mod transactions;

@@ -25,6 +25,17 @@ impl GroupShard {
         Decision::reply(token, GroupReply::Heartbeat(result))
     }
 
+    pub(super) fn find_members(&self, endings: &[String]) -> GroupReply {
+        let requests = self.groups.values().filter_map(|group| {
+            let ids = group.members().map(|member| &member.id).chain(&group.pending_join);
+            let found = ids.filter(|id| endings.iter().any(|ending| id.ends_with(ending)));
+            let members: Vec<_> =
+                found.map(|id| LeavingMember { member_id: id.clone(), group_instance_id: None }).collect();
+            (!members.is_empty()).then(|| LeaveRequest { group_id: group.id.clone(), members })
+        });
+        GroupReply::FindMembers(requests.collect())
+    }
+
     pub(super) fn leave(&mut self, now_ms: i64, token: ReplyToken, request: LeaveRequest) -> Decision<Self> {
         if request.group_id.is_empty() {
             return Decision::reply(token, GroupReply::Leave(Err(GroupError::InvalidGroupId)));

@@ -38,6 +38,8 @@ pub enum GroupRequest {
     Delete(Vec<Name>),
     /// Deletes the offsets of deleted topics, given by name and id. Answered with [`GroupReply::TopicsDeleted`].
     TopicsDeleted(Vec<(Name, Uuid)>),
+    /// Finds the members whose ids end in one of these texts. Answered with [`GroupReply::FindMembers`].
+    FindMembers(Arc<[String]>),
 }
 
 /// The answer to a [`GroupRequest`].
@@ -65,6 +67,8 @@ pub enum GroupReply {
     Delete(Vec<(Name, Result<(), GroupError>)>),
     /// To [`GroupRequest::TopicsDeleted`].
     TopicsDeleted,
+    /// To [`GroupRequest::FindMembers`]: the requests that remove them.
+    FindMembers(Vec<LeaveRequest>),
 }
 
 /// JoinGroup.

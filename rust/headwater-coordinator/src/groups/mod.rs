@@ -272,6 +272,7 @@ impl Shard for GroupShard {
             GroupRequest::Describe(group_ids) => Decision::reply(token, self.describe(group_ids)),
             GroupRequest::List(request) => Decision::reply(token, self.list(&request)),
             GroupRequest::Delete(group_ids) => self.delete_groups(token, group_ids),
+            GroupRequest::FindMembers(endings) => Decision::reply(token, self.find_members(&endings)),
             GroupRequest::TopicsDeleted(topics) => self.forget_topics(token, &topics),
         }
     }

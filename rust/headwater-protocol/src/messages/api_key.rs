@@ -154,11 +154,13 @@ pub enum ApiKey {
     DeleteShareGroupOffsets = 92,
     /// Version 0.
     Peer = 9092,
+    /// Version 0.
+    SchemaRegistry = 9093,
 }
 
 impl ApiKey {
     /// All APIs, in numeric order.
-    pub const ALL: [ApiKey; 73] = [
+    pub const ALL: [ApiKey; 74] = [
         ApiKey::Produce,
         ApiKey::Fetch,
         ApiKey::ListOffsets,
@@ -232,6 +234,7 @@ impl ApiKey {
         ApiKey::AlterShareGroupOffsets,
         ApiKey::DeleteShareGroupOffsets,
         ApiKey::Peer,
+        ApiKey::SchemaRegistry,
     ];
 
     /// Returns the API with this number.
@@ -310,6 +313,7 @@ impl ApiKey {
             91 => ApiKey::AlterShareGroupOffsets,
             92 => ApiKey::DeleteShareGroupOffsets,
             9092 => ApiKey::Peer,
+            9093 => ApiKey::SchemaRegistry,
             _ => return None,
         })
     }
@@ -390,6 +394,7 @@ impl ApiKey {
             ApiKey::AlterShareGroupOffsets => "AlterShareGroupOffsets",
             ApiKey::DeleteShareGroupOffsets => "DeleteShareGroupOffsets",
             ApiKey::Peer => "Peer",
+            ApiKey::SchemaRegistry => "SchemaRegistry",
         }
     }
 
@@ -469,6 +474,7 @@ impl ApiKey {
             ApiKey::AlterShareGroupOffsets => 0..=0,
             ApiKey::DeleteShareGroupOffsets => 0..=0,
             ApiKey::Peer => 0..=0,
+            ApiKey::SchemaRegistry => 0..=0,
         }
     }
 
@@ -548,6 +554,7 @@ impl ApiKey {
             ApiKey::AlterShareGroupOffsets => Some(0),
             ApiKey::DeleteShareGroupOffsets => Some(0),
             ApiKey::Peer => Some(0),
+            ApiKey::SchemaRegistry => Some(0),
         }
     }
 

@@ -65,7 +65,8 @@ const OURS: [(&str, &str); 5] = [
 ];
 
 /// Messages that only Headwater has, between the nodes of a cluster.
-const OUR_MESSAGES: [&str; 2] = ["PeerRequest", "PeerResponse"];
+const OUR_MESSAGES: [&str; 4] =
+    ["PeerRequest", "PeerResponse", "SchemaRegistryRequest", "SchemaRegistryResponse"];
 
 /// The definitions to use from `kafka-storage`; the others belong to tiered storage.
 const STORAGE_ONLY: [&str; 1] = ["ProducerSnapshot"];

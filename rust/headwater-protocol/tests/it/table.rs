@@ -132,6 +132,8 @@ pub(crate) const MESSAGES: &[Entry] = &[
     entry!(messages::sasl_authenticate::SaslAuthenticateResponse),
     entry!(messages::sasl_handshake::SaslHandshakeRequest),
     entry!(messages::sasl_handshake::SaslHandshakeResponse),
+    entry!(messages::schema_registry::SchemaRegistryRequest),
+    entry!(messages::schema_registry::SchemaRegistryResponse),
     entry!(messages::share_acknowledge::ShareAcknowledgeRequest),
     entry!(messages::share_acknowledge::ShareAcknowledgeResponse),
     entry!(messages::share_fetch::ShareFetchRequest),

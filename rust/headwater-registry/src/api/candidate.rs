@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_access::Operation;
 use headwater_schema::{Format, Schema, parse_json, protobuf};
 use serde::Deserialize;
 
@@ -47,6 +48,7 @@ impl Call<'_> {
         }
         for reference in &mut content.references {
             reference.subject = unqualified(&reference.subject).to_owned();
+            self.require(Operation::Read, &reference.subject)?;
             if reference.version == -1 {
                 reference.version =
                     self.state.latest(&reference.subject, false).map_err(|_| dangling(reference))?.version;

@@ -48,6 +48,7 @@ impl Call<'_> {
         self.check_writable(Some(subject))?;
         self.check_unreferenced(version, None)?;
         if is_permanent && self.state.of_subject(subject, true).count() == 1 {
+            records.push((Key::DeleteSubject { subject: subject.to_owned() }, None));
             records.extend(self.tombstones_of_settings(subject));
         }
         write(records, version.version)

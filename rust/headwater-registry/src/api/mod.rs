@@ -3,12 +3,14 @@
 mod candidate;
 mod contract;
 mod delete;
+mod permissions;
 mod read;
 mod register;
 mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use permissions::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -18,6 +20,10 @@ use crate::records::Record;
 use crate::state::State;
 
 const SUBJECT_BYTES_MAX: usize = 1024;
+pub(crate) const FOREIGN: &str = "another schema registry has written to the topic `_schemas`; use its URL, or stop it \
+                                  and run `headwater schema mode --set READWRITE --force`";
+/// The path of the call that fails if the registry accepts no schemas. HTTP does not serve it.
+pub(crate) const HEALTH: &str = "health";
 
 /// The reply is valid once the records directly follow the state that it was decided on.
 pub(crate) struct Decision {
@@ -36,6 +42,7 @@ fn write(records: Vec<Record>, reply: impl Serialize) -> Result<Decision> {
 struct Call<'a> {
     state: &'a State,
     request: &'a Request,
+    caller: Option<&'a dyn Caller>,
     is_awaited: &'a dyn Fn() -> bool,
 }
 
@@ -44,18 +51,23 @@ pub(crate) fn compiles(request: &Request) -> bool {
     request.method == "POST" || !request.parameter("format").is_empty()
 }
 
-pub(crate) fn decide(state: &State, request: &Request, is_awaited: &dyn Fn() -> bool) -> Result<Decision> {
+pub(crate) fn decide(
+    state: &State,
+    request: &Request,
+    caller: Option<&dyn Caller>,
+    is_awaited: &dyn Fn() -> bool,
+) -> Result<Decision> {
     let mut path: Vec<&str> = request.path.iter().map(|segment| unqualified(segment)).collect();
     if let ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..] = &mut *path {
         *subject = settings::alias(state, subject).unwrap_or(subject);
     }
-    let decision = Call { state, request, is_awaited }.route(&path)?;
+    let call = Call { state, request, caller, is_awaited };
+    call.authorize(&path)?;
+    let decision = call.route(&path)?;
+    call.check_share(&decision.records)?;
     let takes_over = request.method == "PUT" && path == ["mode"] && request.flag("force");
     if state.is_foreign && !decision.records.is_empty() && !takes_over {
-        return Code::NotPermitted.fail(
-            "another schema registry has written to the topic `_schemas`; use its URL, or stop it and run \
-             `headwater schema mode --set READWRITE --force`",
-        );
+        return Code::NotPermitted.fail(FOREIGN);
     }
     Ok(decision)
 }
@@ -71,6 +83,8 @@ impl Call<'_> {
         // The subject of a setting, if any.
         let scope = path.get(1).copied().filter(|subject| !subject.is_empty());
         match (&*self.request.method, path) {
+            ("GET", [HEALTH]) if self.state.is_foreign => Code::NotPermitted.fail(FOREIGN),
+            ("GET", [HEALTH]) => self.check_room().and_then(reply),
             ("GET", ["contexts"]) => self.page(["."]),
             ("GET", ["schemas"]) => self.schemas(),
             ("GET", ["schemas", "types"]) => reply(["JSON", "PROTOBUF", "AVRO"]),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_access::Operation;
 use headwater_schema::{Format, Schema};
 use serde::Serialize;
 use serde_json::json;
@@ -40,6 +41,7 @@ impl Call<'_> {
         self.state
             .all()
             .filter(move |one| one.subject.starts_with(prefix) && if one.deleted { deleted } else { live })
+            .filter(|one| self.may(Operation::Read, &one.subject))
     }
 
     pub(super) fn schemas(&self) -> Result<Decision> {
@@ -80,13 +82,16 @@ impl Call<'_> {
         let rank = |one: &&Version| {
             (one.subject != self.request.parameter("subject"), one.subject.starts_with(":."))
         };
-        let found = self.state.all().filter(|one| one.id == number).min_by_key(rank);
-        found.ok_or_else(|| Code::UnknownSchema.error(format_args!("Schema {id} not found")))
+        let mut found: Vec<_> = self.state.all().filter(|one| one.id == number).collect();
+        found.sort_by_key(rank);
+        self.readable(id, &found)
     }
 
     pub(super) fn by_guid(&self, guid: &str) -> Result<&Version> {
-        let found = self.state.all().find(|one| one.guid.eq_ignore_ascii_case(guid));
-        found.ok_or_else(|| Code::UnknownSchema.error(format_args!("Schema {guid} not found")))
+        self.readable(
+            guid,
+            &Vec::from_iter(self.state.all().filter(|one| one.guid.eq_ignore_ascii_case(guid))),
+        )
     }
 
     pub(super) fn by_metadata(&self, subject: &str) -> Result<Decision> {

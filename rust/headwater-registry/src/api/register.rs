@@ -1,5 +1,6 @@
 //! The calls that receive a schema: register it, look it up, or check its compatibility.
 
+use headwater_access::Operation;
 use headwater_schema::{Direction, Format, Schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -7,10 +8,10 @@ use serde_json::{Value, json};
 use super::candidate::Candidate;
 use super::settings::LEVEL;
 use super::{Call, Decision, check_subject, contract, reply, version_number, write};
+use crate::TOPIC;
 use crate::error::{Code, Result};
 use crate::imports::dangling;
 use crate::records::{Content, Version, guid_text};
-use crate::state::STATE_BYTES_MAX;
 
 /// How many characters of the old schema an explanation quotes.
 const QUOTE_MAX: usize = 500;
@@ -68,10 +69,12 @@ impl Call<'_> {
         if let Some(existing) = self.existing(subject, &candidate, id, requested)? {
             return reply(self.answer(existing)?);
         }
-        self.check_writable(Some(subject))?;
-        if self.state.bytes > STATE_BYTES_MAX {
-            return Code::TooLarge.fail("the registry is full; delete unused subjects permanently");
+        self.require(Operation::Write, subject)?;
+        if is_import || self.request.flag("force") {
+            self.require(Operation::AlterConfigs, if is_import { TOPIC } else { subject })?;
         }
+        self.check_writable(Some(subject))?;
+        self.check_room()?;
         let next = successor(self.state.latest(subject, true).map_or(0, |latest| latest.version));
         let number = requested.filter(|number| *number > 0).map_or(next.clone(), Ok)?;
         match (id, is_import) {
@@ -209,10 +212,22 @@ impl Call<'_> {
         // Hash again until the GUID is unused. Two schemas can have the same one, because the hash leaves out the
         // format, and MD5 has known collisions.
         let mut guid = content.guid();
-        while self.by_guid(&guid).is_ok() {
+        while self.state.all().any(|one| one.guid.eq_ignore_ascii_case(&guid)) {
             guid = guid_text(md5::compute(guid).0);
         }
-        Ok((requested.map_or_else(|| successor(self.state.max_id), Ok)?, guid))
+        Ok((requested.unwrap_or_else(|| self.next_id(&guid)), guid))
+    }
+
+    /// One record with the highest id must not end all registrations. After it, ids come from a hash, which makes it
+    /// very unlikely that one of a permanently deleted schema is assigned again.
+    fn next_id(&self, guid: &str) -> i32 {
+        self.state.max_id.checked_add(1).unwrap_or_else(|| {
+            let mut id = (u128::from_be_bytes(md5::compute(guid).0) >> 98) as i32 | 1 << 30;
+            while self.state.all().any(|one| one.id == id) {
+                id -= 1;
+            }
+            id
+        })
     }
 
     /// Explains the conflicts with the first of the `earlier` versions that has any. They start with the newest.
@@ -256,7 +271,5 @@ impl Call<'_> {
 }
 
 fn successor(number: i32) -> Result<i32> {
-    number
-        .checked_add(1)
-        .ok_or_else(|| Code::NotPermitted.error("the highest id or version is already in use"))
+    number.checked_add(1).ok_or_else(|| Code::NotPermitted.error("the highest version is already in use"))
 }

@@ -21,10 +21,15 @@ impl Registry {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut request = Request::at(method, path).with_body(body.clone());
         request.query.extend(query.split_once('=').map(|(name, value)| (name.into(), value.into())));
-        let decision = decide(&self.0, &request, &|| true)?;
+        let decision = decide(&self.0, &request, None, &|| true)?;
         let marker = Marker { sequence: 0, nonce: 0, max_id: self.0.max_id };
         for (key, value) in decision.records.into_iter().chain([(Key::Noop {}, Some(json!(marker)))]) {
-            self.0.replay(None, &key.encode(), value.map(|value| value.to_string().into_bytes()).as_deref());
+            self.0.replay(
+                None,
+                None,
+                &key.encode(),
+                value.map(|value| value.to_string().into_bytes()).as_deref(),
+            );
         }
         Ok(decision.reply)
     }

@@ -4,13 +4,12 @@ mod jks;
 mod pem;
 mod pkcs12;
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use headwater_env::Env;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
-use crate::files;
+use crate::files::Content;
 use crate::settings::{Given, SettingsError};
 
 /// The content of a key store, a trust store or a PEM text.
@@ -68,18 +67,17 @@ impl Store {
             )));
         }
         let failed = |why| SettingsError(format!("cannot use `{}` ({}): {why}", path.value, path.name));
-        match files::read(env, Path::new(&path.value)) {
-            Ok(bytes) => Self::decode(&bytes, passwords).map_err(failed),
-            Err(error) if error.kind() == ErrorKind::IsADirectory => {
-                let files = files::read_all(env, Path::new(&path.value))
-                    .map_err(|error| failed(error.to_string()))?;
-                let stores = files.iter().filter_map(|file| pem::decode(file, None).ok());
-                Ok(Self {
-                    certificates: stores.flat_map(|store| store.certificates).collect(),
-                    ..Self::default()
-                })
+        match &*path.content.clone().unwrap_or_else(|| Content::read(env, Path::new(&path.value)).into()) {
+            Content::File(bytes) => Self::decode(bytes, passwords).map_err(failed),
+            Content::Directory(files) => {
+                let mut all = Self::default();
+                for store in files.iter().filter_map(|file| pem::decode(file, None).ok()) {
+                    all.certificates.extend(store.certificates);
+                    all.revocations.extend(store.revocations);
+                }
+                Ok(all)
             }
-            Err(error) => Err(failed(error.to_string())),
+            Content::Unreadable(why) => Err(failed(why.clone())),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The server's side: TLS and SASL of one listener, configured as in Kafka's `server.properties`.
 
+pub(crate) mod certificates;
 pub(crate) mod jwt;
 pub(crate) mod principal;
 pub(crate) mod sasl;
@@ -8,13 +9,13 @@ pub(crate) mod tls;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use headwater_env::Env;
-use ring::digest::{Context, SHA256};
 
-use crate::files;
+use crate::files::Content;
 use crate::settings::{Given, SettingsError, Unread};
-use crate::{ClientSecurity, SecuritySettings, ServerSasl, ServerTls};
+use crate::{Certificates, ClientSecurity, SecuritySettings, ServerSasl, Tls};
 
 /// The settings that both ends of a connection between nodes use.
 const SHARED_TLS_KEYS: [&str; 14] = [
@@ -33,6 +34,12 @@ const SHARED_TLS_KEYS: [&str; 14] = [
     "ssl.truststore.password",
     "ssl.truststore.type",
 ];
+
+/// The settings whose files are reloaded.
+const STORE_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
+
+/// The content of the files of [`STORE_KEYS`].
+type Stores = [Option<Arc<Content>>; 2];
 
 /// What a listener requires of its connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,20 +89,27 @@ pub struct ListenerSettings {
     protocol: SecurityProtocol,
     prefix: String,
     values: BTreeMap<String, String>,
+    /// Used instead of the files, so that what has been tried cannot change.
+    stores: Stores,
 }
 
 impl ListenerSettings {
     /// `values` are checked settings with names in lower case, including the defaults.
     pub fn new(listener: &str, protocol: SecurityProtocol, values: BTreeMap<String, String>) -> Self {
-        Self { protocol, prefix: format!("listener.name.{}.", listener.to_ascii_lowercase()), values }
+        Self {
+            protocol,
+            prefix: format!("listener.name.{}.", listener.to_ascii_lowercase()),
+            values,
+            stores: [None, None],
+        }
     }
 
     /// Reads the keys and certificates of the listener; `None` if it has no TLS. Blocks for some milliseconds.
     ///
     /// # Errors
     /// If a setting is missing or invalid, a file is unusable, or the certificate has expired.
-    pub fn load_tls(&self, env: &Env) -> Result<Option<ServerTls>, SettingsError> {
-        self.protocol.has_tls().then(|| ServerTls::read(env, self)).transpose()
+    pub fn load_tls(&self, env: &Env) -> Result<Option<Arc<Certificates>>, SettingsError> {
+        self.protocol.has_tls().then(|| Certificates::load(env, self).map(Arc::new)).transpose()
     }
 
     /// Reads the mechanisms of the listener; `None` if it has no SASL. Blocks for some milliseconds.
@@ -114,8 +128,7 @@ impl ListenerSettings {
     /// If the node has no credentials for that.
     pub fn load_client(&self, env: &Env) -> Result<ClientSecurity, SettingsError> {
         let mut settings = self.tls_settings();
-        let named = |name: &str, value: &str| Given { name: name.to_owned(), value: value.to_owned() };
-        settings.put("security.protocol", named("security.inter.broker.protocol", self.protocol.name()));
+        settings.put("security.protocol", Given::new("security.inter.broker.protocol", self.protocol.name()));
         if self.protocol.has_sasl() {
             let chosen = self.get("sasl.mechanism.inter.broker.protocol").map(|given| given.value);
             let enabled = sasl::mechanisms(self)?;
@@ -129,7 +142,7 @@ impl ListenerSettings {
                 let name = self.name_for(&mechanism, "sasl.jaas.config");
                 return Err(SettingsError(format!("set `{name}` to the login of this node")));
             }
-            settings.put("sasl.mechanism", named("sasl.mechanism.inter.broker.protocol", &mechanism));
+            settings.put("sasl.mechanism", Given::new("sasl.mechanism.inter.broker.protocol", &mechanism));
             for key in [
                 "sasl.jaas.config",
                 "sasl.login.callback.handler.class",
@@ -160,33 +173,35 @@ impl ListenerSettings {
     }
 
     /// Returns the settings with which this node connects to the listener on behalf of a user, without a login.
-    ///
-    /// They include the node's certificate only if the listener requires one and also uses SASL. The SASL login then
-    /// determines the principal, so the user never gets the node's rights.
-    pub fn settings_for_users(&self) -> SecuritySettings {
+    /// Such clients follow the reloads of `certificates`.
+    pub fn settings_for_users(&self, certificates: Option<&Certificates>) -> SecuritySettings {
         let mut settings = SecuritySettings::default();
         settings.set("security.protocol", self.protocol.name());
-        let with_key = self.protocol.has_sasl() && self.requires_certificate();
-        for key in SHARED_TLS_KEYS.iter().filter(|key| with_key || !key.starts_with("ssl.key")) {
-            if let Some(given) = self.get(key).filter(|_| self.protocol.has_tls()) {
-                settings.set(key, &given.value);
-            }
-        }
+        settings.tls = certificates.and_then(|certificates| certificates.for_users.clone());
         settings
     }
 
-    /// Returns a value that changes whenever the key store or the trust store does. Reads them.
-    pub fn fingerprint(&self, env: &Env) -> Vec<u8> {
-        let mut hash = Context::new(&SHA256);
-        for file in
-            ["ssl.keystore.location", "ssl.truststore.location"].iter().filter_map(|key| self.get(key))
-        {
-            let path = Path::new(&file.value);
-            let content =
-                files::read(env, path).or_else(|_| files::read_all(env, path).map(|files| files.concat()));
-            hash.update(&content.unwrap_or_default());
+    /// Includes the node's certificate only if the listener requires one and also uses SASL. The SASL login then
+    /// determines the principal, so the user never gets the node's rights.
+    fn tls_for_users(&self, env: &Env) -> Result<Tls, SettingsError> {
+        let mut settings = self.tls_settings();
+        if !(self.protocol.has_sasl() && self.requires_certificate()) {
+            settings.take_all("ssl.key");
         }
-        hash.finish().as_ref().to_vec()
+        Tls::for_brokers(env, &mut settings)
+    }
+
+    /// Reads the key store and the trust store. If `leader` has the same file, takes the content that it uses.
+    fn read_stores(&self, env: &Env, leader: Option<&Self>) -> Stores {
+        std::array::from_fn(|index| {
+            let path = self.get(STORE_KEYS[index])?.value;
+            match leader
+                .filter(|leader| leader.get(STORE_KEYS[index]).is_some_and(|given| given.value == path))
+            {
+                Some(leader) => leader.stores[index].clone(),
+                None => Some(Arc::new(Content::read(env, Path::new(&path)))),
+            }
+        })
     }
 
     fn client_auth(&self) -> Option<Given> {
@@ -199,7 +214,7 @@ impl ListenerSettings {
     }
 
     fn exactly(&self, name: String) -> Option<Given> {
-        Some(Given { value: self.values.get(&name)?.clone(), name })
+        Some(Given { value: self.values.get(&name)?.clone(), name, content: None })
     }
 
     fn get(&self, key: &str) -> Option<Given> {
@@ -218,7 +233,9 @@ impl ListenerSettings {
     fn tls_settings(&self) -> Unread {
         let mut settings = Unread::default();
         for key in SHARED_TLS_KEYS {
-            self.get(key).into_iter().for_each(|given| settings.put(key, given));
+            let Some(given) = self.get(key) else { continue };
+            let store = STORE_KEYS.iter().position(|store| *store == key);
+            settings.put(key, Given { content: store.and_then(|index| self.stores[index].clone()), ..given });
         }
         settings
     }

@@ -37,7 +37,8 @@ pub type ServerTlsStream = tokio_rustls::server::TlsStream<BufReader<TcpStream>>
 
 /// The TLS of one listener.
 pub struct ServerTls {
-    acceptor: TlsAcceptor,
+    pub(super) acceptor: TlsAcceptor,
+    pub(super) verifier: Arc<dyn ClientCertVerifier>,
     /// `None` if a login names the client.
     rules: Option<MappingRules>,
     requires_certificate: bool,
@@ -82,16 +83,20 @@ impl ServerTls {
                 roots.add_parsable_certificates(store.certificates.iter().cloned());
                 let chains =
                     WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
+                        .with_crls(store.revocations)
+                        .only_check_end_entity_revocation()
+                        .allow_unknown_revocation_status()
                         .build();
-                let chains =
-                    chains.map_err(|_| SettingsError("the trust store has no certificate".into()))?;
+                let chains = chains.map_err(|_| {
+                    SettingsError("the trust store has no certificate, or an invalid revocation list".into())
+                })?;
                 Arc::new(Clients { chains, certificates: store.certificates, requires_certificate })
             }
         };
         let mut config = ServerConfig::builder_with_details(provider, Arc::new(Clock(env.clone())))
             .with_protocol_versions(&versions)
             .map_err(|_| tls::no_cipher_suite())?
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::clone(&verifier))
             .with_cert_resolver(Arc::new(identities));
         // Connections live long, so resuming saves little, and it would skip the check of the client's certificate.
         (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
@@ -101,7 +106,7 @@ impl ServerTls {
         let rules = MappingRules::parse(rules.as_ref().map_or("DEFAULT", |given| &given.value))
             .map_err(|why| SettingsError(format!("invalid `ssl.principal.mapping.rules`: {why}")))?;
         let rules = (!listener.protocol.has_sasl()).then_some(rules);
-        Ok(Self { acceptor: Arc::new(config).into(), rules, requires_certificate, expiry })
+        Ok(Self { acceptor: Arc::new(config).into(), verifier, rules, requires_certificate, expiry })
     }
 
     /// Returns whether clients without a certificate are rejected.
@@ -164,7 +169,7 @@ fn first_expiry<'a>(certificates: impl Iterator<Item = &'a CertificateDer<'stati
 }
 
 /// Returns why a handshake has failed, for the server's log.
-fn explain(error: &Error) -> String {
+pub(super) fn explain(error: &Error) -> String {
     match error {
         Error::InvalidMessage(_) => "the client does not use TLS".into(),
         Error::NoCertificatesPresented => {
@@ -172,6 +177,10 @@ fn explain(error: &Error) -> String {
         }
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the client's certificate is not signed by a CA in the trust store".into()
+        }
+        Error::InvalidCertificate(CertificateError::Revoked) => "the client's certificate is revoked".into(),
+        Error::InvalidCertificate(CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }) => {
+            "the client's certificate is only meant for servers; have it issued with the extended key usage `clientAuth`".into()
         }
         Error::InvalidCertificate(CertificateError::Other(why)) => format!("the client's certificate {why}"),
         Error::AlertReceived(AlertDescription::UnknownCA) => {

@@ -9,6 +9,7 @@ use std::{fmt, io};
 
 use headwater_env::Env;
 use headwater_env::net::TcpStream;
+use headwater_env::sync::Mutex;
 use identity::Identities;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
@@ -26,14 +27,35 @@ pub type TlsStream = tokio_rustls::client::TlsStream<TcpStream>;
 
 /// Opens TLS connections. Cheap to clone.
 #[derive(Clone)]
-pub struct Tls {
-    connector: TlsConnector,
-    trust: Arc<Trust>,
+pub struct Tls(Arc<Mutex<Parts>>);
+
+#[derive(Clone)]
+pub(crate) struct Parts {
+    pub(crate) connector: TlsConnector,
+    pub(crate) trust: Arc<Trust>,
     has_identity: bool,
 }
 
+impl PartialEq for Tls {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
 impl Tls {
+    pub(crate) fn parts(&self) -> Parts {
+        self.0.lock().clone()
+    }
+
+    /// Makes all clones use the keys and the trust of `other` for their next connections.
+    pub(crate) fn replace(&self, other: &Self) {
+        *self.0.lock() = other.parts();
+    }
+
     pub(crate) fn for_brokers(env: &Env, settings: &mut Unread) -> Result<Self, SettingsError> {
+        if let Some(loaded) = settings.take_tls() {
+            return Ok(loaded);
+        }
         let mut provider = provider();
         select_cipher_suites(&mut provider.cipher_suites, settings)?;
         let versions = versions(settings)?;
@@ -66,7 +88,7 @@ impl Tls {
             .with_client_cert_resolver(Arc::new(identities));
         // Connections live long, so resuming saves little, and it would skip the check of the certificate's expiry.
         config.resumption = Resumption::disabled();
-        Ok(Self { connector: Arc::new(config).into(), trust, has_identity })
+        Ok(Self(Arc::new(Mutex::new(Parts { connector: Arc::new(config).into(), trust, has_identity }))))
     }
 
     /// Performs the handshake with `host`, whose name is sent (SNI) and compared with its certificate.
@@ -77,7 +99,7 @@ impl Tls {
         let name = ServerName::try_from(host.to_owned()).map_err(|_| {
             io::Error::other(Error::General(format!("`{host}` is not a valid host name for TLS")))
         })?;
-        self.connector.connect(name, stream).await
+        self.parts().connector.connect(name, stream).await
     }
 
     /// Returns the cause and the remedy of an error of the handshake or the first read, or `None` if another attempt
@@ -85,7 +107,7 @@ impl Tls {
     pub fn explain(&self, error: &io::Error) -> Option<String> {
         use AlertDescription as Alert;
         Some(match error.get_ref()?.downcast_ref::<Error>()? {
-            Error::InvalidCertificate(error) => self.trust.explain(error),
+            Error::InvalidCertificate(error) => self.parts().trust.explain(error),
             Error::General(text) => text.clone(),
             Error::InvalidMessage(_) => "it does not answer with TLS; check the port and the protocol".into(),
             Error::PeerIncompatible(_) | Error::AlertReceived(Alert::ProtocolVersion | Alert::InsufficientSecurity) => {
@@ -98,7 +120,7 @@ impl Tls {
                 "it rejected the TLS handshake ({alert:?}); check the host name, `ssl.cipher.suites`, and whether it \
                  requires a client certificate"
             ),
-            Error::AlertReceived(alert) if self.has_identity => format!(
+            Error::AlertReceived(alert) if self.parts().has_identity => format!(
                 "it rejected the client certificate ({alert:?}); use one that is valid for client authentication and \
                  signed by a CA that the server trusts"
             ),

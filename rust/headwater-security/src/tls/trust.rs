@@ -1,5 +1,6 @@
 //! Which servers the client trusts. rustls verifies the chain; this adds Kafka's options and explains each rejection.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use headwater_env::Env;
@@ -17,12 +18,12 @@ use crate::keys::{Password, Passwords, Store};
 use crate::settings::{Given, SettingsError, Unread, at_most_one};
 
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(crate) struct Trust {
     provider: Arc<CryptoProvider>,
     /// `None` accepts every certificate.
     chains: Option<Arc<WebPkiServerVerifier>>,
     certificates: Vec<CertificateDer<'static>>,
-    checks_name: bool,
+    pub(crate) checks_name: bool,
     /// The end of the sentence "its certificate is not signed by a CA".
     unknown_issuer: String,
 }
@@ -60,14 +61,18 @@ impl Trust {
         }
         let (store, source) = read_store(env, settings)?.unzip();
         let mut store = store.unwrap_or_else(system_store);
-        if let Some(path) = settings.take("ssl.crl.location") {
+        let lists = settings.take("ssl.crl.location");
+        if let Some(path) = &lists {
             let passwords = Passwords { store: Password::new("ssl.truststore.password", None), key: None };
-            store.revocations = Store::of_file(env, &path, passwords)?.revocations;
+            store.revocations = Store::of_file(env, path, passwords)?.revocations;
             if store.revocations.is_empty() {
                 return Err(path.expects("a PEM file with a certificate revocation list"));
             }
         }
-        Ok(Self { checks_name, ..Self::new(store, source.as_ref(), "ssl.truststore.location", provider)? })
+        Ok(Self {
+            checks_name,
+            ..Self::new(store, source.as_ref(), "ssl.truststore.location", lists.is_some(), provider)?
+        })
     }
 
     pub(super) fn in_token_endpoint(
@@ -83,14 +88,16 @@ impl Trust {
             Some(path) => Store::of_file(env, path, Passwords { store: password, key: None })?,
             None => system_store(),
         };
-        Self::new(store, file.as_ref(), "https.ca.location", provider)
+        Self::new(store, file.as_ref(), "https.ca.location", false, provider)
     }
 
     /// `source` is the setting that `store` comes from, `None` for the system; `setting` is the one to recommend then.
+    /// With `needs_lists`, an issuer without a revocation list is not trusted.
     fn new(
         store: Store,
         source: Option<&Given>,
         setting: &str,
+        needs_lists: bool,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, SettingsError> {
         let (origin, remedy) = match source {
@@ -109,7 +116,8 @@ impl Trust {
         }
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider))
             .with_crls(store.revocations)
-            .only_check_end_entity_revocation()
+            .only_check_end_entity_revocation();
+        let chains = if needs_lists { chains } else { chains.allow_unknown_revocation_status() }
             .build()
             .map_err(|error| SettingsError(format!("cannot use the certificate revocation list: {error}")))?;
         Ok(Self {
@@ -121,7 +129,17 @@ impl Trust {
         })
     }
 
-    pub(super) fn explain(&self, error: &CertificateError) -> String {
+    /// Checks everything about a server's chain but its names.
+    pub(crate) fn check_chain(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), String> {
+        let (own, others) = chain.split_first().ok_or("it has no certificate")?;
+        match self.verify_server_cert(own, others, &Ipv4Addr::UNSPECIFIED.into(), &[], now) {
+            Ok(_) | Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => Ok(()),
+            Err(Error::InvalidCertificate(error)) => Err(self.explain(&error)),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    pub(crate) fn explain(&self, error: &CertificateError) -> String {
         use CertificateError as Problem;
         let problem = match error {
             Problem::UnknownIssuer | Problem::BadSignature => {

@@ -37,7 +37,11 @@ pub(crate) async fn handle(
                 Str::from_static("a request can change a user only once"),
             ));
         };
-        Ok(AccessRequest::AlterUser(user.to_string(), code, verifier(code, upsertion)?))
+        let verifier = verifier(code, upsertion)?;
+        if let Some(session) = &call.context.connection.session {
+            session.expect_change(&call.context.access.users, user, verifier.as_ref());
+        }
+        Ok(AccessRequest::AlterUser(user.to_string(), code, verifier))
     });
     let outcomes = submit(&call, controller, requests.collect(), false).await;
     let results = by_user.into_keys().zip(&outcomes).map(|(user, outcome)| {

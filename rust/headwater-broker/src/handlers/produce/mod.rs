@@ -28,6 +28,7 @@ use headwater_log::{AppendError, Appended, Confirmation, Origin};
 use headwater_protocol::messages::produce::{ProduceRequest, TopicProduceData};
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
+use headwater_registry::{Service, TOPIC as SCHEMAS};
 pub(crate) use legacy::reject;
 use response::{Rejection, Target};
 use tokio::time::Instant;
@@ -39,7 +40,7 @@ use crate::coordinator::TransactionCoordinator;
 use crate::handlers::error_codes;
 use crate::metrics::Metrics;
 use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteError};
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::{Order, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
@@ -90,6 +91,7 @@ pub(crate) struct Parts<'a> {
     pub(super) compute_pool: &'a ComputePool,
     pub(super) quotas: &'a QuotaUsage,
     pub(super) metrics: &'a Metrics,
+    pub(super) registry: Option<&'a Service>,
 }
 
 /// Handles a Produce request.
@@ -232,6 +234,22 @@ async fn join_transaction(
     }
 }
 
+/// Rejects a direct write to `_schemas` while the built-in registry uses it. Such a write could replace any schema, and
+/// `Write` on all topics is a common ACL. Another registry that has the topic to itself is not affected.
+async fn protect_schemas(call: &Call, registry: &Service) -> Result<(), Rejection> {
+    if is_allowed(&call.context, Operation::Alter, Resource::Cluster) {
+        return Ok(());
+    }
+    let _hold = call.order.hold();
+    if !registry.is_in_use().await.ok_or(ErrorCode::NotLeaderOrFollower)? {
+        return Ok(());
+    }
+    call.context.connection.log_denial(Operation::Write, Resource::Topic(SCHEMAS));
+    let message =
+        "the schema registry uses this topic, so a direct write needs Alter on the cluster; use its API";
+    Err(Rejection::new(ErrorCode::TopicAuthorizationFailed, message))
+}
+
 /// Checks a batch and appends it to the leader's log.
 async fn append(
     call: &Call,
@@ -240,6 +258,9 @@ async fn append(
     write: Write,
 ) -> Result<AppendedBatch, Rejection> {
     let Write { partition, records, confirmed } = write;
+    if let Some(registry) = parts.registry.filter(|_| &*partition.id().topic == SCHEMAS) {
+        protect_schemas(call, registry).await?;
+    }
     let (settings, version, now_ms) = (partition.settings(), call.version(), params.now_ms);
     let mut batch = match batch::validate_quickly(&records, &settings, now_ms) {
         Some(valid) => batch::convert(records, &valid?, &settings, version)?,

@@ -157,7 +157,8 @@ fn check_name(kind: ResourceType, name: &str, is_prefix: bool) -> Result<(), Fai
         let hint = "`*` alone means all; for names that start with `logs-`, write `logs- --prefix`";
         return Err(Failure::usage(format!("the `*` in `{name}` would not be a wildcard")).hint(hint));
     }
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    // The subjects of imported Protobuf files have slashes, and the ACLs of the topic with their name.
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
     if kind == ResourceType::Topic && name != "*" && !name.bytes().all(is_legal) {
         let hint = "for several topics, write `topic flights topic airports`";
         return Err(Failure::usage(format!("no topic can have the name `{name}`")).hint(hint));

@@ -26,6 +26,7 @@ const SERVER_FILE: &str = "server.properties";
     "headwater secure init --hosts a.example,b.example,c.example",
     "headwater secure add --hosts d.example",
     "headwater secure renew",
+    "headwater secure revoke",
 ))]
 pub(crate) struct Secure {
     #[command(subcommand)]
@@ -68,9 +69,15 @@ enum Action {
     /// Issue new certificates for all nodes
     ///
     /// Replaces node.pem in the folder of each node. Copy it to the node, which loads it without a restart.
-    /// Certificates are valid for 27 months, and their authority for ten years.
+    /// Certificates are valid for 27 months, and their authority for ten years. The old ones stay valid until `revoke`.
     #[command(after_help = examples!("headwater secure renew --dir /etc/headwater"))]
     Renew,
+    /// Make the nodes reject all certificates that `renew` has replaced, for example after a key has leaked
+    ///
+    /// Adds a revocation list to ca.pem in the folder of each node. Copy it to the node, which loads it once all running
+    /// nodes use their new certificates, and then closes the connections that use an old one.
+    #[command(after_help = examples!("headwater secure revoke --dir /etc/headwater"))]
+    Revoke,
 }
 
 impl Secure {
@@ -86,7 +93,27 @@ impl Secure {
             Action::Renew => {
                 let (secrets, nodes) = self.open(&session.env)?;
                 for (index, node) in nodes.iter().enumerate() {
-                    secrets.issue(&folder(index), std::slice::from_ref(&node.host)).map_err(not_written)?;
+                    if !secrets
+                        .renew(&folder(index), std::slice::from_ref(&node.host))
+                        .map_err(not_written)?
+                    {
+                        print_to_stderr(&format!(
+                            "warning: `{}` had no certificate; to revoke the old one, append it to replaced.pem",
+                            folder(index)
+                        ));
+                    }
+                }
+                print_to_stderr("the old keys still work; `headwater secure revoke` ends that");
+                (nodes, 0)
+            }
+            Action::Revoke => {
+                let (secrets, nodes) = self.open(&session.env)?;
+                match secrets.revoke(&Vec::from_iter((0..nodes.len()).map(folder))).map_err(not_written)? {
+                    0 => {
+                        return Err(Failure::new("no certificate has been replaced")
+                            .hint("run `headwater secure renew` first"));
+                    }
+                    count => print_to_stderr(&format!("revoked certificates: {count}")),
                 }
                 (nodes, 0)
             }
@@ -140,6 +167,7 @@ impl Secure {
             let (host, folder) = (&node.host, self.dir.join(folder(*index)));
             match self.action {
                 Action::Renew => format!("# Copy {} to {host}\n", quoted(&folder.join(Secrets::NODE_FILE))),
+                Action::Revoke => format!("# Copy {} to {host}\n", quoted(&folder.join(Secrets::CA_FILE))),
                 _ => format!(
                     "# On {host} ({}), with a copy of {}:\n{}\n",
                     node.ports(),

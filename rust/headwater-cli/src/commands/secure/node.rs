@@ -108,9 +108,6 @@ impl Node {
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
              super.users=User:{admin};User:CN={node}\n\
              \n\
-             # After this time, a deleted user or an old password stops working on open connections.\n\
-             connections.max.reauth.ms=3600000\n\
-             \n\
              # As without a configuration file.\n\
              group.initial.rebalance.delay.ms=200\n\
              {initial_users}"

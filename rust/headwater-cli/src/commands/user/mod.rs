@@ -55,7 +55,7 @@ enum Action {
     List(List),
     /// Change the password of a user
     ///
-    /// Creates a random password, unless you provide one. Open connections continue until they have to log in again.
+    /// Creates a random password, unless you provide one. Headwater closes the connections that use the old one.
     #[command(
         alias = "passwd",
         after_help = examples!("headwater user password alice", "headwater user password bob --password-file bob.txt")
@@ -230,8 +230,8 @@ impl List {
 
 /// Delete users
 ///
-/// Their ACLs and quotas remain, and would apply to a new user with the same name. Open connections continue until they
-/// have to log in again; removing the ACLs ends the access at once.
+/// Their ACLs and quotas remain, and would apply to a new user with the same name. Headwater closes their
+/// connections at once, and removes their members from groups. In Apache Kafka, also remove their ACLs.
 #[derive(Debug, Args)]
 #[command(after_help = examples!("headwater user delete alice", "headwater user delete alice bob --if-exists"))]
 struct Delete {

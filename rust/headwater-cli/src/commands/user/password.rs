@@ -4,11 +4,11 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::Env;
 use rustix::termios::{self, LocalModes, OptionalActions, Termios};
 
 use crate::failure::{Failure, print_to_stderr};
-use crate::input::Input;
+use crate::input::{Input, read_file};
 
 const PASSWORD_BYTES_MAX: usize = 4096;
 
@@ -26,7 +26,8 @@ impl PasswordSource {
     /// Returns the password that the user provides, if any.
     pub(super) async fn read(&self, env: &Env) -> Result<Option<String>, Failure> {
         let bytes = match &self.password_file {
-            Some(path) => crashsafe::read_file(&Disk::REAL, path, PASSWORD_BYTES_MAX)
+            Some(path) => read_file(env, path, PASSWORD_BYTES_MAX)
+                .await
                 .map_err(|error| Failure::io(format!("cannot read `{}`", path.display()), &error))?,
             None if !self.password_stdin => return Ok(None),
             None if io::stdin().is_terminal() => prompt(env).await?,

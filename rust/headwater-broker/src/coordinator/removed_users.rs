@@ -1,0 +1,80 @@
+//! Removes the group members of a user whose password was replaced or deleted. They would otherwise keep their
+//! partitions until a session timeout that they have chosen themselves.
+//!
+//! The last twelve digits of a member id are a hash of its user. So the next coordinator also knows whose member it is,
+//! although Kafka's records have no field for that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use headwater_coordinator::groups::{GroupReply, GroupRequest};
+
+use super::GroupCoordinator;
+use crate::request::context::Order;
+
+const HASH_MASK: u128 = (1 << 48) - 1;
+/// The time for the user's connections to close, so that no join arrives after the removal.
+const CLOSE_WAIT: Duration = Duration::from_millis(100);
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Returns the `random` part of a new member id with the hash of its user. This is FNV-1a, which is the same in every
+/// version.
+pub(crate) fn member_id_of(user: &str, random: u128) -> u128 {
+    let hash = user.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+    });
+    random & !HASH_MASK | u128::from(hash) & HASH_MASK
+}
+
+impl GroupCoordinator {
+    /// Follows the users in the metadata until the future is dropped.
+    pub(crate) async fn follow_users(self: Arc<Self>) {
+        let mut images = self.context.cluster.controller.watch();
+        let mut known = images.borrow_and_update().access.clone();
+        while images.changed().await.is_ok() {
+            if Arc::ptr_eq(&known, &images.borrow_and_update().access) {
+                continue;
+            }
+            let before = std::mem::replace(&mut known, images.borrow().access.clone());
+            let removed = before.users.iter().filter(|(user, old)| {
+                known
+                    .users
+                    .get(user)
+                    .is_none_or(|new| old.iter().any(|(code, verifier)| new.get(code) != Some(verifier)))
+            });
+            let endings: Arc<[_]> =
+                removed.map(|(user, _)| format!("-{:012x}", member_id_of(user, 0))).collect();
+            if !endings.is_empty() {
+                tokio::time::sleep(CLOSE_WAIT).await;
+                join_all(
+                    self.runtime.terms().into_keys().map(|index| self.remove_members(index, endings.clone())),
+                )
+                .await;
+            }
+        }
+    }
+
+    async fn remove_members(&self, partition: i32, endings: Arc<[String]>) {
+        // After a timeout, the request below fails.
+        let _ = tokio::time::timeout(LOAD_WAIT_MAX, self.runtime.wait_until_loaded(partition)).await;
+        let order = Order::default();
+        let found = self.request_partition(partition, GroupRequest::FindMembers(endings), &order).await;
+        let Ok(GroupReply::FindMembers(requests)) = found else {
+            return tracing::warn!(
+                partition,
+                "cannot look for the group members of a removed user; their sessions will expire"
+            );
+        };
+        for request in requests {
+            let (group, members) = (request.group_id.clone(), request.members.len());
+            if self.request_partition(partition, GroupRequest::Leave(request), &order).await.is_ok() {
+                tracing::info!(
+                    group = &*group,
+                    members,
+                    "removed members: their password was replaced or deleted"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Checks the certificates of the listeners at the start, reloads them when their files change, and warns before they
+//! expire.
+//!
+//! The listener between nodes also tries new files with every node that it reaches now, in both directions. Rejected
+//! files are tried again at each check, so the order in which the nodes get them does not matter.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use headwater_controller::Peer;
+use headwater_security::{CertificateSet, Certificates, Expiry, NodeCheck};
+
+use crate::cluster::addresses;
+use crate::config::{BrokerConfig, ConfigError};
+use crate::network::Entrance;
+use crate::security::{SecuredListener, Security};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const DAY_MS: i64 = 24 * 3600 * 1000;
+/// From this long before the expiry, a warning is logged once a day.
+const WARNING_MS: i64 = 30 * DAY_MS;
+/// From this long before the expiry, it is a problem of the node; but only in the last quarter of a short validity.
+const PROBLEM_MS: i64 = 7 * DAY_MS;
+
+/// Fails if this node is meant for a cluster, but no other node could work with its certificate.
+pub(super) fn check_at_start(security: &Security, config: &BrokerConfig) -> Result<(), ConfigError> {
+    let name = &security.between_nodes.listener;
+    let Some(tls) = security.between_nodes.tls.as_ref().filter(|_| joins(config)) else { return Ok(()) };
+    let checked = tls.current().check(configured_host(config, name).as_deref(), true);
+    checked
+        .map(drop)
+        .map_err(|why| ConfigError::Contradiction(format!("nodes cannot use the listener {name}: {why}")))
+}
+
+fn joins(config: &BrokerConfig) -> bool {
+    addresses::configured(config).is_ok_and(|all| !all.is_empty())
+}
+
+fn configured_host(config: &BrokerConfig, name: &str) -> Option<String> {
+    let listener = config.advertised(name).or(config.listeners().iter().find(|one| one.name == name))?;
+    (!listener.is_on_all_interfaces()).then(|| listener.host.clone())
+}
+
+/// Watches the files of one listener.
+pub(super) struct Watch {
+    pub(super) entrance: Arc<Entrance>,
+    pub(super) config: BrokerConfig,
+    pub(super) listener: Arc<SecuredListener>,
+    pub(super) tls: Arc<Certificates>,
+}
+
+impl Watch {
+    pub(super) async fn run(self: Arc<Self>) {
+        let (env, name) = (self.entrance.tasks.env(), &*self.listener.name);
+        let (mut warned_at_ms, mut checked, mut defect, mut reported) = (i64::MIN, None, None, None);
+        loop {
+            let (host, as_node) = (self.host(), self.serves_nodes());
+            if checked.replace((host.clone(), as_node)) != checked {
+                host.iter().for_each(|host| self.tls.add_host(host));
+                let outcome = self.tls.current().check(host.as_deref(), as_node);
+                defect = outcome.err().map(|why| format!("connections to the listener {name} fail: {why}"));
+            }
+            let Expiry { subject, date, valid_ms } = self.tls.server().expiry().clone();
+            let (now_ms, left_ms) = (env.wall_ms(), valid_ms.end - env.wall_ms());
+            let expires = if left_ms > 0 { "expires" } else { "has expired" };
+            let warning =
+                format!("the certificate `{subject}` of the listener {name} {expires} on {date}; renew it");
+            if left_ms < WARNING_MS && now_ms.saturating_sub(warned_at_ms) >= DAY_MS {
+                tracing::warn!("{warning}");
+                warned_at_ms = now_ms;
+            }
+            let is_urgent = left_ms < PROBLEM_MS.min((valid_ms.end - valid_ms.start) / 4);
+            let rejection = self
+                .tls
+                .rejection()
+                .map(|why| format!("the listener {name} keeps its previous certificates: {why}"));
+            let problem = rejection.or(defect.clone()).or(is_urgent.then_some(warning));
+            match (self.entrance.server(), problem.clone(), format!("certificates of {name}")) {
+                (Some(server), Some(message), subject) => server.cluster.problems.report(subject, message),
+                (Some(server), None, subject) => server.cluster.problems.clear(&subject),
+                (None, Some(message), _) if problem != reported => tracing::error!("{message}"),
+                (None, ..) => {}
+            }
+            reported = problem;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if self.reload().await {
+                tracing::info!(listener = name, "loaded new certificates");
+                (warned_at_ms, checked) = (i64::MIN, None);
+            }
+        }
+    }
+
+    async fn reload(self: &Arc<Self>) -> bool {
+        let between_nodes = &self.entrance.security.between_nodes;
+        if !self.listener.is_between_nodes {
+            return self.tls.reload(between_nodes.tls.as_deref(), None).await;
+        }
+        let own = self.clone();
+        let check: &NodeCheck = &move |set| own.clone().try_with_nodes(set).boxed();
+        if !self.tls.reload(None, Some(check)).await {
+            return false;
+        }
+        let set = self.tls.current();
+        between_nodes.set_credentials(self.entrance.tasks.env().blocking(move || set.load_client()).await);
+        if let Some(server) = self.entrance.server() {
+            // Open connections have the old certificate, and may lead to a node that is no longer trusted.
+            server.cluster.peers.reconnect();
+        }
+        true
+    }
+
+    async fn try_with_nodes(self: Arc<Self>, set: Arc<CertificateSet>) -> Result<(), String> {
+        if !self.serves_nodes() {
+            return Ok(());
+        }
+        let host = self.host();
+        let load = move || set.check(host.as_deref(), true).map(|chain| (chain, set.load_client()));
+        let (chain, credentials) = self.entrance.tasks.env().blocking(load).await?;
+        let (Some(server), others) = (self.entrance.server(), self.others()) else { return Ok(()) };
+        let security = Arc::new(self.entrance.security.between_nodes.with_credentials(credentials));
+        let trials =
+            others.iter().map(|peer| server.cluster.peers.try_certificates(peer, security.clone(), &chain));
+        join_all(trials).await.into_iter().collect()
+    }
+
+    fn serves_nodes(&self) -> bool {
+        self.listener.is_between_nodes && (joins(&self.config) || !self.others().is_empty())
+    }
+
+    fn others(&self) -> Vec<Peer> {
+        let Some(server) = self.entrance.server() else { return Vec::new() };
+        let (cluster, image) = (&server.cluster, server.cluster.controller.image());
+        let ids = image.brokers.iter().map(|broker| broker.node_id);
+        ids.filter(|id| *id != cluster.node_id).filter_map(|id| cluster.peer(id)).collect()
+    }
+
+    /// Returns the host that the listener advertises, once it is known.
+    fn host(&self) -> Option<String> {
+        configured_host(&self.config, &self.listener.name).or_else(|| {
+            let cluster = &self.entrance.server()?.cluster;
+            let image = cluster.controller.image();
+            let host = &image.brokers.get(cluster.node_id)?.endpoint(&self.listener.name)?.host;
+            (!host.is_empty()).then(|| host.clone())
+        })
+    }
+}

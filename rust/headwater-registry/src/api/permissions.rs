@@ -1,0 +1,109 @@
+//! What a caller may do with a subject, and how much it may store.
+//!
+//! A subject has the ACLs of a topic, so Kafka's tools manage them: `orders-key` and `orders-value` those of `orders`,
+//! and any other subject those of its own name. An ACL on `_schemas` applies to all subjects. Whatever affects the
+//! subjects of others, such as choosing an id, needs `AlterConfigs` on `_schemas`.
+
+use headwater_access::Operation::{self, AlterConfigs, Delete, Read, Write};
+
+use super::Call;
+use crate::TOPIC;
+use crate::error::{Code, Result};
+use crate::records::{Record, Version};
+use crate::state::{STATE_BYTES_MAX, USER_BYTES_MAX, USER_RECORDS_MAX, weight};
+
+/// A client for which a node runs calls.
+pub trait Caller: Send + Sync {
+    /// Returns `User:<name>`.
+    fn principal(&self) -> &str;
+    /// Returns whether the ACLs allow an operation on a topic.
+    fn may(&self, operation: Operation, topic: &str) -> bool;
+    /// Logs that a call has failed, because they do not.
+    fn log_denial(&self, operation: Operation, topic: &str);
+}
+
+fn topic_of(subject: &str) -> &str {
+    subject.strip_suffix("-value").or(subject.strip_suffix("-key")).unwrap_or(subject)
+}
+
+impl Call<'_> {
+    /// Without a caller, the broker checks the access to `_schemas` instead.
+    pub(super) fn may(&self, operation: Operation, subject: &str) -> bool {
+        let Some(caller) = self.caller else { return true };
+        // Serializers look schemas up before they write.
+        let on = |topic| caller.may(operation, topic) || (operation == Read && caller.may(Write, topic));
+        on(TOPIC) || on(topic_of(subject))
+    }
+
+    pub(super) fn require(&self, operation: Operation, subject: &str) -> Result<()> {
+        let Some(caller) = self.caller.filter(|_| !self.may(operation, subject)) else { return Ok(()) };
+        let (principal, topic) = (caller.principal(), topic_of(subject));
+        caller.log_denial(operation, topic);
+        Code::Denied.fail(format_args!(
+            "this call of the schema registry needs the permission {operation:?} on the topic `{topic}`; ask an \
+             administrator to allow that for {principal}"
+        ))
+    }
+
+    /// Returns the first version that the caller may read. A denial does not name the subjects.
+    pub(super) fn readable<'a>(&self, id: &str, versions: &[&'a Version]) -> Result<&'a Version> {
+        match (versions.iter().find(|one| self.may(Read, &one.subject)), versions.first().zip(self.caller)) {
+            (Some(found), _) => Ok(found),
+            (None, None) => Code::UnknownSchema.fail(format_args!("Schema {id} not found")),
+            (None, Some((first, caller))) => {
+                caller.log_denial(Read, topic_of(&first.subject));
+                Code::Denied.fail(format_args!(
+                    "schema {id} needs the permission Read on the topic of one of its subjects, or on `{TOPIC}`; ask \
+                     an administrator to allow that for {}",
+                    caller.principal()
+                ))
+            }
+        }
+    }
+
+    /// Checks the subjects that a request names, whether they exist or not. Lists and ids are checked when they are read.
+    pub(super) fn authorize(&self, path: &[&str]) -> Result<()> {
+        let (subject, is_setting) = match *path {
+            ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..] => (subject, false),
+            ["config" | "mode"] | ["config" | "mode", ""] if self.request.method == "GET" => return Ok(()),
+            ["config" | "mode"] | ["config" | "mode", ""] => (TOPIC, true),
+            ["config" | "mode", subject] => (subject, true),
+            _ => return Ok(()),
+        };
+        let operation = match &*self.request.method {
+            "GET" => Read,
+            _ if is_setting => AlterConfigs,
+            "DELETE" => Delete,
+            // A registration of a known schema only reads. `register` checks the rest.
+            _ if matches!(path, ["subjects", _, "versions"]) && !self.may(Read, subject) => Write,
+            _ => Read,
+        };
+        self.require(operation, subject)
+    }
+
+    /// Fails if the records do not fit into the caller's share. Deletions always fit.
+    pub(super) fn check_share(&self, records: &[Record]) -> Result<()> {
+        let is_limited =
+            !records.is_empty() && self.request.method != "DELETE" && !self.may(AlterConfigs, TOPIC);
+        let Some(principal) = self.caller.filter(|_| is_limited).map(Caller::principal) else {
+            return Ok(());
+        };
+        let (count, bytes) = self.state.usage.get(principal).copied().unwrap_or_default();
+        let added: usize = records.iter().filter_map(|(_, value)| value.as_ref()).map(weight).sum();
+        if count >= USER_RECORDS_MAX || bytes + added > USER_BYTES_MAX {
+            return Code::TooLarge.fail(format_args!(
+                "{principal} has used its share of the registry, {USER_RECORDS_MAX} versions and settings or {} MiB; \
+                 delete unused subjects permanently",
+                USER_BYTES_MAX >> 20
+            ));
+        }
+        self.check_room()
+    }
+
+    pub(super) fn check_room(&self) -> Result<()> {
+        if self.state.bytes > STATE_BYTES_MAX {
+            return Code::TooLarge.fail("the registry is full; delete unused subjects permanently");
+        }
+        Ok(())
+    }
+}

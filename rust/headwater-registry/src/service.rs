@@ -1,0 +1,97 @@
+//! The registry inside a node with ACLs. Clients send it their calls, so they need no access to `_schemas`.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+
+use headwater_client::Admin;
+use headwater_env::sync::Mutex;
+
+use crate::error::{Code, Error, Result};
+use crate::state::{USER_BYTES_MAX, weight};
+use crate::topic::Topic;
+use crate::{Cache, Caller, Request, parse_json};
+
+/// The limits of a call, as at the HTTP port.
+const BODY_BYTES_MAX: usize = 2 << 20;
+const TARGET_BYTES_MAX: usize = 64 << 10;
+
+/// Boxed, so that callers do not compile the registry again.
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Runs the calls of many users.
+pub struct Service {
+    admin: Admin,
+    cache: Arc<Cache>,
+    /// The calls of one principal take turns, so it cannot fill the queues that all share.
+    turns: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+}
+
+impl Service {
+    /// Creates the service. No ACLs may apply to `admin`.
+    pub fn new(admin: Admin) -> Self {
+        Self { admin, cache: Arc::default(), turns: Mutex::default() }
+    }
+
+    /// Runs a call with this method, target and body. Returns the status and the body of the answer, or `None` if the
+    /// node must create the topic first.
+    pub fn call<'a>(
+        &'a self,
+        caller: Arc<dyn Caller>,
+        call: (&'a str, &'a str, &'a [u8]),
+        has_topic: bool,
+    ) -> Boxed<'a, Option<(i32, String)>> {
+        Box::pin(async move {
+            let _turn = self.turn_of(caller.principal()).lock_owned().await;
+            let topic = self.topic(Some(caller));
+            let outcome = match parse(call) {
+                Err(error) => Err(error),
+                Ok(request) if has_topic => topic.call(request).await,
+                Ok(request) => match topic.decide_on_nothing(request).await {
+                    Ok(decision) if !decision.records.is_empty() => return None,
+                    outcome => outcome.map(|decision| decision.reply),
+                },
+            };
+            Some(outcome.map_or_else(answer, |reply| (200, reply.to_string())))
+        })
+    }
+
+    /// Returns the answer to a call that the node cannot complete.
+    pub fn failure(message: &str) -> (i32, String) {
+        answer(Code::Store.error(message))
+    }
+
+    /// Returns whether this registry has made the last change of the topic; `None` if the topic is unreadable.
+    pub fn is_in_use(&self) -> Boxed<'_, Option<bool>> {
+        Box::pin(async { self.topic(None).is_in_use().await.ok() })
+    }
+
+    fn topic(&self, caller: Option<Arc<dyn Caller>>) -> Topic {
+        Topic { admin: self.admin.clone(), cache: Arc::clone(&self.cache), caller }
+    }
+
+    fn turn_of(&self, principal: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut turns = self.turns.lock();
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let turn = turns.get(principal).and_then(Weak::upgrade).unwrap_or_default();
+        turns.insert(principal.to_owned(), Arc::downgrade(&turn));
+        turn
+    }
+}
+
+fn answer(Error { code, message }: Error) -> (i32, String) {
+    (code.cast_signed(), message)
+}
+
+fn parse((method, target, body): (&str, &str, &[u8])) -> Result<Request> {
+    let too_large = || {
+        Code::TooLarge.fail("the call is too large for the schema registry; split the schema with references")
+    };
+    if target.len() > TARGET_BYTES_MAX || body.len() > BODY_BYTES_MAX {
+        return too_large();
+    }
+    match parse_json(body).map_err(|error| Code::InvalidBody.error(error))? {
+        body if weight(&body) > USER_BYTES_MAX / 2 => too_large(),
+        body => Ok(Request::of_target(method, target).with_body(body)),
+    }
+}

@@ -1,0 +1,316 @@
+//! The certificates of a listener. Changed files are tried before they are used.
+//!
+//! ```text
+//!  files ─► a handshake with itself ─► compared with the set in use ─► the other nodes ─► in use
+//! ```
+//!
+//! A listener cannot know what its clients trust, or under which names they reach it. So the rule is: what works with
+//! the set in use must also work with the new one. A restart skips this comparison.
+//!
+//! If both stores have changed and fail together, each is tried alone. Otherwise nodes that get a new authority and its
+//! certificates at the same time would wait for each other forever.
+
+use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_env::Env;
+use headwater_env::sync::Mutex;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConnection, Connection, Error, ServerConnection};
+use tokio::sync::watch;
+use x509_parser::oid_registry::OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER;
+use x509_parser::parse_x509_certificate;
+
+use super::{Stores, tls};
+use crate::settings::{Given, Unread};
+use crate::{ClientSecurity, ListenerSettings, ServerTls, ServerTlsStream, SettingsError, Tls};
+
+/// Asks the other nodes whether they would work with a set, and returns why not.
+pub type NodeCheck =
+    dyn Fn(Arc<CertificateSet>) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> + Send + Sync;
+
+/// A certificate and those of its issuers, in DER.
+#[derive(Clone)]
+pub struct Chain(pub Vec<Vec<u8>>);
+
+/// The keys and the trust of a listener, which change with their files.
+pub struct Certificates {
+    env: Env,
+    current: watch::Sender<Arc<CertificateSet>>,
+    hosts: Mutex<BTreeSet<String>>,
+    rejection: Mutex<Option<String>>,
+    pub(super) for_users: Option<Tls>,
+}
+
+/// One version of a listener's key store and trust store.
+pub struct CertificateSet {
+    env: Env,
+    settings: ListenerSettings,
+    server: Arc<ServerTls>,
+    /// A client with the same stores. It fails if there is nothing to trust.
+    client: Result<Tls, SettingsError>,
+    /// A client that accepts any certificate, so that a trial finds all defects and not only the first.
+    trusting_client: Tls,
+}
+
+/// The outcome of a listener's handshake with itself.
+struct Trial {
+    chain: Chain,
+    name: Result<(), String>,
+    trust: Result<(), String>,
+    /// Whether the listener accepts its own certificate from a client.
+    as_client: Result<(), String>,
+}
+
+impl Certificates {
+    pub(super) fn load(env: &Env, settings: &ListenerSettings) -> Result<Self, SettingsError> {
+        let set = CertificateSet::load(env, settings, settings.read_stores(env, None))?;
+        let (for_users, (hosts, rejection)) = (set.settings.tls_for_users(env).ok(), Default::default());
+        Ok(Self { env: env.clone(), current: watch::Sender::new(Arc::new(set)), hosts, rejection, for_users })
+    }
+
+    /// Returns the set in use.
+    pub fn current(&self) -> Arc<CertificateSet> {
+        Arc::clone(&self.current.borrow())
+    }
+
+    /// Returns the TLS for a new connection.
+    pub fn server(&self) -> Arc<ServerTls> {
+        Arc::clone(&self.current.borrow().server)
+    }
+
+    /// Adds a name at which clients may reach the listener. A new certificate must not lose it.
+    pub fn add_host(&self, host: &str) {
+        self.hosts.lock().insert(host.to_owned());
+    }
+
+    /// Returns why the files are not in use, if they are not.
+    pub fn rejection(&self) -> Option<String> {
+        self.rejection.lock().clone()
+    }
+
+    /// Uses the files if they have changed and pass all checks. Returns whether the set in use has changed.
+    ///
+    /// Files that `leader` also uses change only when it has accepted them.
+    pub async fn reload(&self, leader: Option<&Self>, nodes: Option<&NodeCheck>) -> bool {
+        let (old, leader) = (self.current(), leader.map(Self::current));
+        let own = Arc::clone(&old);
+        let read = move || own.settings.read_stores(&own.env, leader.as_ref().map(|set| &set.settings));
+        let ([keys, trust], [old_keys, old_trust]) =
+            (self.env.blocking(read).await, old.settings.stores.clone());
+        let candidates = match (keys == old_keys, trust == old_trust) {
+            (true, true) => Vec::new(),
+            (false, false) => vec![[keys.clone(), trust.clone()], [old_keys, trust], [keys, old_trust]],
+            _ => vec![[keys, trust]],
+        };
+        let mut rejection = None;
+        for stores in candidates {
+            match self.try_stores(stores, nodes).await {
+                Ok(()) => {
+                    // If one store remains, the next reload tries it again.
+                    *self.rejection.lock() = None;
+                    return true;
+                }
+                Err(why) => rejection = rejection.or(Some(why)),
+            }
+        }
+        *self.rejection.lock() = rejection;
+        false
+    }
+
+    async fn try_stores(&self, stores: Stores, nodes: Option<&NodeCheck>) -> Result<(), String> {
+        let (old, hosts) = (self.current(), self.hosts.lock().clone());
+        let load = move || {
+            let new = CertificateSet::load(&old.env, &old.settings, stores).map_err(|error| error.0)?;
+            new.check_replaces(&old, None)?;
+            hosts.iter().try_for_each(|host| new.check_replaces(&old, Some(host)))?;
+            Ok::<_, String>((new.settings.tls_for_users(&new.env), Arc::new(new)))
+        };
+        let (for_users, new) = self.env.blocking(load).await?;
+        if let Some(check) = nodes {
+            check(Arc::clone(&new)).await?;
+        }
+        if let Some(shared) = &self.for_users {
+            shared.replace(&for_users.map_err(|error| error.0)?);
+        }
+        self.current.send_replace(new);
+        Ok(())
+    }
+
+    /// Waits until the trust store no longer accepts the certificate of a connected client.
+    pub async fn distrusted(&self, chain: &Chain) {
+        let is_distrusted = |set: &Arc<CertificateSet>| {
+            let check = |(own, others)| set.server.verifier.verify_client_cert(own, others, set.now());
+            chain.der().split_first().is_some_and(|chain| check(chain).is_err())
+        };
+        // Cannot fail: `self` owns the sender.
+        drop(self.current.subscribe().wait_for(is_distrusted).await);
+    }
+}
+
+impl CertificateSet {
+    fn load(env: &Env, settings: &ListenerSettings, stores: Stores) -> Result<Self, SettingsError> {
+        let settings = ListenerSettings { stores, ..settings.clone() };
+        let server = Arc::new(ServerTls::read(env, &settings)?);
+        let (mut trusting, key) = (settings.tls_settings(), "enable.ssl.certificate.verification");
+        trusting.put(key, Given::new(key, "false"));
+        let client = Tls::for_brokers(env, &mut settings.tls_settings());
+        Ok(Self {
+            env: env.clone(),
+            server,
+            client,
+            trusting_client: Tls::for_brokers(env, &mut trusting)?,
+            settings,
+        })
+    }
+
+    /// Returns how a node with this set connects to others. Blocks for some milliseconds.
+    ///
+    /// # Errors
+    /// If it has no credentials for that.
+    pub fn load_client(&self) -> Result<ClientSecurity, SettingsError> {
+        self.settings.load_client(&self.env)
+    }
+
+    /// Tries the set as a server at `host`, and returns the chain that it sends. With `as_node`, a node with the same
+    /// stores must be able to connect, as in Kafka.
+    ///
+    /// # Errors
+    /// What is wrong, and what to do.
+    pub fn check(&self, host: Option<&str>, as_node: bool) -> Result<Chain, String> {
+        let Trial { chain, name, trust, as_client } = self.trial(host)?;
+        if as_node {
+            trust.and(as_client)?;
+        }
+        name.map(|()| chain)
+    }
+
+    /// Checks that a client with this trust store accepts the chain of a server, whatever its names.
+    ///
+    /// # Errors
+    /// Why it does not.
+    pub fn check_trusts(&self, chain: &Chain) -> Result<(), String> {
+        self.client.as_ref().map_err(ToString::to_string)?.parts().trust.check_chain(&chain.der(), self.now())
+    }
+
+    fn check_replaces(&self, old: &Self, host: Option<&str>) -> Result<(), String> {
+        let expiry = self.server.expiry();
+        if expiry.valid_ms.end < self.env.wall_ms() && expiry != old.server.expiry() {
+            return Err(format!("`{}` in its chain expired on {}; renew it", expiry.subject, expiry.date));
+        }
+        let after = self.trial(host)?;
+        let Ok(before) = old.trial(host) else { return Ok(()) };
+        let was_trusted = before.trust.is_ok();
+        // Among the listeners without SASL, only that between nodes is its own client, and it has further checks.
+        let is_own_client = self.settings.protocol.has_sasl() && self.settings.requires_certificate();
+        for (has_worked, outcome) in [
+            (before.name.is_ok(), &after.name),
+            (was_trusted, &after.trust),
+            (is_own_client && before.as_client.is_ok(), &after.as_client),
+        ] {
+            if has_worked {
+                outcome.clone()?;
+            }
+        }
+        let is_public = || {
+            let system = Tls::for_brokers(&self.env, &mut Unread::default());
+            system
+                .is_ok_and(|system| system.parts().trust.check_chain(&after.chain.der(), self.now()).is_ok())
+        };
+        let has_same_issuer = || !before.chain.issuers().is_disjoint(&after.chain.issuers());
+        if old.check_trusts(&after.chain).is_ok() || (!was_trusted && (has_same_issuer() || is_public())) {
+            return Ok(());
+        }
+        Err("its certificate is from another CA, which clients may not trust; first add that CA to the trust stores, \
+             beside the old one, or else restart the node"
+            .into())
+    }
+
+    /// Fails if no client at all could connect.
+    fn trial(&self, host: Option<&str>) -> Result<Trial, String> {
+        let name = host.and_then(|host| ServerName::try_from(host.to_owned()).ok());
+        let (chain, outcome) = self.handshake(name.clone()).map_err(|error| error.to_string())?;
+        let as_client = outcome
+            .map_err(|error| format!("a connection to itself fails, because {}", tls::explain(&error)));
+        let der = chain.der();
+        let Some(own) = der.first() else { return Err(as_client.err().unwrap_or_default()) };
+        let is_for_servers = parse_x509_certificate(own).is_ok_and(|(_, parsed)| {
+            parsed.extended_key_usage().ok().flatten().is_none_or(|usage| usage.value.server_auth)
+        });
+        if !is_for_servers {
+            return Err("its certificate is not meant for servers; have it issued with the extended key usage `serverAuth`".into());
+        }
+        let checks_name = self.client.as_ref().map_or(true, |client| client.parts().trust.checks_name);
+        let has_name = |name: &ServerName<'_>| {
+            ParsedCertificate::try_from(own)
+                .and_then(|own| rustls::client::verify_server_name(&own, name))
+                .is_ok()
+        };
+        let name = match name.filter(|name| checks_name && !has_name(name)) {
+            Some(name) => Err(format!(
+                "its certificate is not valid for `{}`; have it issued with this subject alternative name",
+                name.to_str()
+            )),
+            None => Ok(()),
+        };
+        Ok(Trial { name, trust: self.check_trusts(&chain), as_client, chain: chain.clone() })
+    }
+
+    /// Connects to the listener in memory. Returns its chain, which is empty after an early failure, and the outcome.
+    fn handshake(&self, name: Option<ServerName<'static>>) -> Result<(Chain, Result<(), Error>), Error> {
+        let name = name.unwrap_or_else(|| std::net::Ipv4Addr::LOCALHOST.into());
+        let config = Arc::clone(self.trusting_client.parts().connector.config());
+        let mut client = Connection::from(ClientConnection::new(config, name)?);
+        let mut server = Connection::from(ServerConnection::new(Arc::clone(self.server.acceptor.config()))?);
+        let mut outcome = Ok(());
+        while outcome.is_ok() && client.wants_write() {
+            outcome = transfer(&mut client, &mut server).and_then(|()| transfer(&mut server, &mut client));
+        }
+        Ok((Chain::of(client.peer_certificates().unwrap_or_default()), outcome))
+    }
+
+    fn now(&self) -> UnixTime {
+        UnixTime::since_unix_epoch(Duration::from_millis(self.env.wall_ms().try_into().unwrap_or(0)))
+    }
+}
+
+fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
+    let (mut bytes, failed) = (Vec::new(), |error: std::io::Error| Error::General(error.to_string()));
+    while from.wants_write() {
+        from.write_tls(&mut bytes).map_err(failed)?;
+    }
+    let mut rest = &bytes[..];
+    while !rest.is_empty() && to.read_tls(&mut rest).map_err(failed)? > 0 {
+        to.process_new_packets()?;
+    }
+    Ok(())
+}
+
+impl Chain {
+    /// Returns the chain of a connection's client, if it has sent one.
+    pub fn of_client(stream: &ServerTlsStream) -> Option<Self> {
+        stream.get_ref().1.peer_certificates().map(Self::of)
+    }
+
+    fn of(certificates: &[CertificateDer<'_>]) -> Self {
+        Self(certificates.iter().map(|certificate| certificate.to_vec()).collect())
+    }
+
+    fn der(&self) -> Vec<CertificateDer<'_>> {
+        self.0.iter().map(|bytes| bytes.as_slice().into()).collect()
+    }
+
+    /// Returns the name and the key id of each issuer. A self-signed certificate may be renewed with another key.
+    fn issuers(&self) -> BTreeSet<Vec<u8>> {
+        let issuer = |bytes: &Vec<u8>| {
+            let (_, parsed) = parse_x509_certificate(bytes).ok()?;
+            let key = parsed.get_extension_unique(&OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER).ok()?;
+            let key = key.filter(|_| self.0.len() > 1 || parsed.issuer() != parsed.subject());
+            Some([parsed.issuer().as_raw(), key.map_or(&[], |key| key.value)].concat())
+        };
+        self.0.iter().filter_map(issuer).collect()
+    }
+}
