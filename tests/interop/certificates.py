@@ -33,7 +33,9 @@ def join(folder: Path, name: str, *parts: str) -> None:
     (folder / name).write_text("".join((folder / part).read_text() for part in parts))
 
 
-def issue(folder: Path, name: str, *extensions: Any, by: str = "ca", days: int = 2, key: Any = None) -> None:
+def issue(
+    folder: Path, name: str, *extensions: Any, by: str = "ca", days: int = 2, starts_in: int = -2, key: Any = None
+) -> None:
     """Writes `NAME.key`, `NAME.crt`, and `NAME.pem` with both. The certificate expires in `days`."""
     key, now = key or ec.generate_private_key(ec.SECP256R1()), datetime.now(timezone.utc)
     text = key.private_bytes(Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
@@ -45,7 +47,7 @@ def issue(folder: Path, name: str, *extensions: Any, by: str = "ca", days: int =
         .issuer_name(x509.Name.from_rfc4514_string(f"CN={by}"))
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - timedelta(days=2))
+        .not_valid_before(now + timedelta(days=starts_in))
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)

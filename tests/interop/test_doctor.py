@@ -18,7 +18,7 @@ from secured_server import SERVERS, SecuredServer, produce_request, secured_serv
 from server import Server, free_port, headwater
 from wire import batch
 
-CHECKS = ["connection", "nodes", "partitions", "disks", "rebalances", "retention", "transactions"]
+CHECKS = ["connection", "nodes", "partitions", "disks", "rebalances", "retention", "transactions", "schemas"]
 DAY_MS = 86_400_000
 
 

@@ -9,6 +9,7 @@ import ssl
 import stat
 import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import headwater
@@ -17,6 +18,8 @@ import server as servers
 from certificates import AUTHORITY, issue
 from cluster import all_at_once, until
 from server import Server, free_port
+from web.rest import Rest
+from wire import Connection
 
 
 class Secured:
@@ -173,6 +176,54 @@ def test_certificates_are_reloaded_and_a_broken_file_is_reported(cluster: Secure
     shutil.copy(cluster.secrets / "node-3" / "node.pem", file)
     until(lambda: cluster.certificate(2) != before, "the new certificate is used")
     cluster.until_healthy()
+
+
+def test_a_leaked_key_is_replaced_without_downtime(cluster: Secured) -> None:
+    leaked = ssl.create_default_context(cafile=cluster.secrets / "ca.pem")
+    leaked.load_cert_chain(cluster.nodes[0].data.parent / "node.pem")
+
+    def works(connection: Connection) -> bool:
+        try:
+            return bool(connection.call("DescribeUserScramCredentials", 0)["results"])
+        except OSError:
+            return False
+
+    def connect() -> list[Connection]:
+        return [stack.enter_context(Connection(node["node_address"], tls=leaked)) for node in cluster.described]
+
+    with ExitStack() as stack:
+        opened = connect()
+        assert all(map(works, opened))
+        producer = stack.enter_context(
+            headwater.Producer(cluster.described[0]["address"], config_file=cluster.admin_file)
+        )
+        for action in ("renew", "revoke"):
+            servers.headwater("secure", action, "--dir", str(cluster.secrets))
+        for number, node in enumerate(cluster.nodes, 1):
+            for name in ("node.pem", "ca.pem"):
+                shutil.copy(cluster.secrets / f"node-{number}" / name, node.data.parent)
+
+        def is_revoked() -> bool:
+            producer.produce("rotation", "still works")
+            producer.flush()
+            return not any(map(works, opened))
+
+        until(is_revoked, cluster.nodes[0].log_text)
+        assert not any(map(works, connect()))
+    until(lambda: "certificate is revoked" in "".join(list(cluster.nodes[0].log)), "the audit entry")
+    cluster.until_healthy()
+
+
+def test_every_node_serves_the_subjects_of_a_user_until_it_is_deleted(cluster: Secured) -> None:
+    cluster.run("user create erin --password-stdin", stdin="erin-secret")
+    cluster.run("acl allow erin write topic erin --prefix")
+    login = {"auth": ("erin", "erin-secret"), "verify": str(cluster.secrets / "ca.pem")}
+    callers = [Rest(node.http_url, **login) for node in cluster.nodes]
+    until(lambda: all(rest.send("GET", "/subjects/erin/versions").status_code == 404 for rest in callers), "the ACL")
+    for number, (rest, kind) in enumerate(zip(callers, ["int", "long", "double"], strict=True), 1):
+        assert rest.call("POST", "/subjects/erin-value/versions", {"schema": f'"{kind}"'})["id"] == number
+    cluster.run("user delete erin")
+    until(lambda: all(rest.send("GET", "/subjects").status_code == 401 for rest in callers), "the deletion")
 
 
 def test_recover_does_not_mistake_secured_nodes_for_lost_ones(cluster: Secured) -> None:

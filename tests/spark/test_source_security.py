@@ -71,6 +71,18 @@ def test_a_registry_with_a_login_and_its_own_ca(bootstrap: str, topic: str) -> N
         assert "hunter2" not in str(error.value)
 
 
+def test_avro_needs_only_the_acls_of_the_topic() -> None:
+    with headwater.Broker(secure=True) as broker, headwater.Admin(broker) as admin:
+        admin.create_topic("t")
+        admin.set_scram_credentials("alice", PASSWORD)
+        admin.create_acls([headwater.Acl("alice", operation, "topic", "t") for operation in ("read", "write")])
+        login, address = broker.client_settings("alice", PASSWORD), broker.bootstrap_servers
+        options = {f"kafka.{name.replace('_', '.')}": value for name, value in login.items()} | {"valueFormat": "avro"}
+        writer = source(address, topic="t", **options).writer(StructType().add("id", "long"), overwrite=False)
+        writer.write(iter([pa.record_batch({"id": [1]})]))
+        assert Frame(address, subscribe="t", **options).rows("id") == [(1,)]
+
+
 def test_planning_uses_the_security_settings(bootstrap: str, tmp_path: Path) -> None:
     (tmp_path / "client.properties").write_text(f"sasl.jaas.config={JAAS}\n")
     options = {"kafka.bootstrap.servers": bootstrap, "subscribe": "t", "kafka.sasl.mechanism": "PLAIN"}

@@ -1,0 +1,169 @@
+"""Removed users, the audit log, and the recipes for passwords, on a node with the files of `headwater secure init`."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import re
+import ssl
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import headwater
+import pytest
+from cluster import until
+from secured_server import fetch_request
+from server import Server, free_port
+from server import headwater as command
+from web.rest import Rest, console
+from wire import Connection, errors, values
+
+PASSWORD = "first-secret"
+
+
+class Node:
+    def __init__(self, folder: Path) -> None:
+        self.secrets, port, self.node_port = folder / "secrets", free_port(), free_port()
+        self.address, self.file = f"127.0.0.1:{port}", str(self.secrets / "client.properties")
+        command("secure", "init", "--dir", str(self.secrets), "--hosts", f"{self.address}:{self.node_port}")
+        settings = "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0"
+        self.server = Server(folder / "data", *settings, config_file=self.secrets / "node-1/server.properties")
+        self.tls = ssl.create_default_context(cafile=self.secrets / "ca.pem")
+        self.admin = headwater.Admin(self.address, config_file=self.file)
+
+    def add_user(self, user: str) -> None:
+        self.admin.set_scram_credentials(user, PASSWORD)
+        self.admin.create_acls([headwater.Acl(user, "read", kind, user) for kind in ("topic", "group")])
+
+    def log_in(self, user: str, **options: str) -> Connection:
+        connection = Connection(self.address, tls=self.tls, **options)
+        assert errors(connection.authenticate("PLAIN", f"\0{user}\0{PASSWORD}".encode())) == []
+        return connection
+
+    def join(self, user: str) -> None:
+        """Adds a member that would stay for half an hour without a connection."""
+        with self.log_in(user) as connection:
+            connection.call_until_ok("FindCoordinator", 1, key=user)
+            request = {"session_timeout_ms": 1_800_000, "protocol_type": "test", "protocols": [{"name": "p"}]}
+            joined = connection.call_until_ok("JoinGroup", 0, group_id=user, **request)
+            member = {name: joined[name] for name in ("member_id", "generation_id")}
+            connection.call_until_ok("SyncGroup", 0, group_id=user, **member)
+
+    def rest(self, **options: object) -> Rest:
+        return Rest(self.server.http_url, verify=str(self.secrets / "ca.pem"), **options)
+
+    def lines(self, *parts: str) -> list[str]:
+        return [line for line in list(self.server.log) if all(part in line for part in parts)]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    node = Node(tmp_path_factory.mktemp("access"))
+    with node.server, node.admin:
+        node.add_user("other")
+        node.admin.create_acls([headwater.Acl("other", "describe", "group", "*")])
+        node.join("other")
+        yield node
+
+
+def members(connection: Connection, group: str) -> list[str]:
+    return values(connection.call_until_ok("DescribeGroups", 0, groups=[group]), "member_id")
+
+
+@pytest.mark.parametrize("user", ["deleted", "changed", "recreated"])
+def test_access_ends_with_the_password(node: Node, user: str) -> None:
+    node.add_user(user)
+    node.admin.create_topic(user)
+    node.join(user)
+    caller = node.rest(auth=(user, PASSWORD))
+    session = node.rest(headers={"Headwater-Token": caller.call("POST", "session")["token"]})
+    events = session.tail(user)
+    next(events)
+    with node.log_in(user) as idle, node.log_in(user) as waiting, node.log_in("other") as other:
+        waiting.write_frame(waiting.encode("Fetch", 12, **fetch_request(user), min_bytes=1, max_wait_ms=3_600_000))
+        assert members(other, user)
+        if user != "changed":
+            node.admin.delete_scram_credentials(user)
+        if user != "deleted":
+            node.admin.set_scram_credentials(user, PASSWORD if user == "recreated" else "second-secret")
+        session.fails(401, "GET", "session")
+        assert caller.send("GET", "session").status_code == (200 if user == "recreated" else 401)
+        for connection in (idle, waiting):
+            with pytest.raises(ConnectionError):
+                connection.read_frame()
+        assert [event["data"]["code"] for event in events] == ["LOGIN_REQUIRED"]
+        until(lambda: not members(other, user), "the member is removed")
+        assert members(other, "other")
+    until(lambda: node.lines("access ended", f"User:{user}"), "the audit entry")
+
+
+def test_the_next_coordinator_knows_the_user_of_a_member(node: Node) -> None:
+    node.add_user("absent")
+    node.join("absent")
+    node.server.stop()
+    node.server.start()
+    with node.log_in("other") as other:
+        assert members(other, "absent")
+        node.admin.delete_scram_credentials("absent")
+        until(lambda: not members(other, "absent"), "the member is removed")
+
+
+def test_a_separate_console_notices_a_deleted_user(node: Node) -> None:
+    node.add_user("remote")
+    with console("-F", node.file, "--login") as (url, _):
+        caller = Rest(url, auth=("remote", PASSWORD))
+        caller.get("topics")
+        node.admin.delete_scram_credentials("remote")
+        caller.fails(401, "GET", "topics")
+
+
+def test_users_can_change_and_delete_themselves(node: Node) -> None:
+    node.add_user("self")
+    node.admin.create_acls([headwater.Acl("self", "alter", "cluster", "kafka-cluster")])
+    # This mechanism is the first to change.
+    login = ["-F", node.file, "-Xsasl.mechanism=SCRAM-SHA-256", "-Xsasl.username=self"]
+    command("user", "password", "self", "--password-stdin", *login, f"-Xsasl.password={PASSWORD}", stdin="new")
+    command("user", "delete", "self", *login, "-Xsasl.password=new")
+    assert "self" not in node.admin.describe_scram_credentials()
+
+
+def test_the_recipe_for_a_lost_password(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.admin.set_scram_credentials("forgetful", "lost")
+    guide = (Path(__file__).parents[2] / "docs/guides/security.md").read_text()
+    recipe = re.search(r"headwater (user password admin --bootstrap[^`]*)", guide)[1].replace("\\", "")
+    recipe = recipe.replace("admin", "forgetful").replace("a.example:9192", f"127.0.0.1:{node.node_port}")
+    monkeypatch.setenv("HEADWATER_CLIENT_CONFIG_FILE", node.file)
+    monkeypatch.chdir(node.secrets / "node-1")
+    done = command(*recipe.split(), "--password-file", "/dev/stdin", stdin=f"{PASSWORD}\n")
+    assert b"ignoring" not in done.stderr
+    with node.log_in("forgetful"):
+        pass
+
+
+def test_every_denial_is_logged_or_counted_for_its_user(node: Node) -> None:
+    node.add_user("noisy")
+    with node.log_in("noisy") as noisy, node.log_in("other") as other:
+        for _ in range(2):
+            noisy.call("DeleteGroups", 0, groups_names=[f"g{number}" for number in range(500)])
+        other.call("DeleteGroups", 0, groups_names=["payroll\nforged line"])
+    node.server.stop()
+    logged = len(node.lines("access denied", "User:noisy"))
+    counts = re.findall(r"(?:repeated|dropped)=(\d+)", "".join(node.lines("entries left out", "User:noisy")))
+    node.server.start()
+    assert (logged < 500, logged + sum(map(int, counts))) == (True, 1000)
+    assert node.lines("access denied", "User:other", "payroll", "forged line")
+
+
+@pytest.mark.linux("a second loopback address")
+@pytest.mark.parametrize(("password", "entry"), [(PASSWORD, "access denied"), ("wrong", "login failed")])
+def test_http_entries_have_the_address_of_the_connection(node: Node, password: str, entry: str) -> None:
+    login = base64.b64encode(f"other:{password}".encode()).decode()
+    address = node.server.http_url.removeprefix("https://")
+    with closing(http.client.HTTPSConnection(address, context=node.tls, source_address=("127.0.0.7", 0))) as client:
+        client.request(
+            "GET", "/api/v1/users", headers={"Authorization": f"Basic {login}", "X-Forwarded-For": "9.9.9.9"}
+        )
+        client.getresponse().read()
+    until(lambda: node.lines(entry, "other", "peer=/127.0.0.7", "GET /api/v1/users", 'listener="HTTP"'), entry)
+    assert not node.lines("9.9.9.9")
