@@ -167,6 +167,7 @@ nav:
       - Configuration: configuration.md
       - Security settings: reference/security.md
       - Authorization: reference/authorization.md
+      - Certificates of nodes: reference/certificates.md
       - Connectors: reference/connectors.md
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md

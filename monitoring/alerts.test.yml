@@ -125,6 +125,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'headwater_certificate_rejected{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterCertificateRejected"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'headwater_scrape_errors{job="headwater"}', values: 0x29 1x30}
     promql_expr_test:
       - *quiet

@@ -99,6 +99,14 @@ groups:
           summary: "A transaction in {{ $labels.topic }}-{{ $labels.partition }} has been open for more than 20 minutes"
           description: "Consumers with `read_committed` cannot get past it. Run `headwater doctor`."
 
+      - alert: HeadwaterCertificateRejected
+        expr: headwater_certificate_rejected > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejects its new certificate files"
+          description: "Fix them before the node restarts. `headwater doctor` gives the reason."
+
       - alert: HeadwaterCertificateExpires
         expr: headwater_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 5m

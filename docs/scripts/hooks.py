@@ -123,7 +123,11 @@ def protocol_versions() -> str:
     rows = re.findall(r"^ +(\w+) +(\d+)\.\.=(\d+) +\[", table, re.MULTILINE)
     if not rows:
         log.warning("no APIs found; did the format of the broker's API table change?")
-    lines = [f"| {name} | {numbers.get(name, '')} | {first} | {last} |" for name, first, last in rows if name != "Peer"]
+    lines = [
+        f"| {name} | {numbers.get(name, '')} | {first} | {last} |"
+        for name, first, last in rows
+        if name not in ("Peer", "SchemaRegistry")
+    ]
     return "\n".join(["| API | key | first version | last version |", "|---|---|---|---|", *lines])
 
 
