@@ -35,6 +35,15 @@ def read(target: Any, topic: str, schema: Any) -> pl.DataFrame:
     return pl.DataFrame(headwater.scan(topic, target, value_format="json", value_schema=schema, columns=["value"]))
 
 
+def read_current(target: Any, topic: str, schema: Any, value_format: str = "json") -> pl.DataFrame:
+    """Returns the rows that compaction would keep."""
+    columns = ["partition", "key", "__tombstone", "value"]
+    records = pl.DataFrame(
+        headwater.scan(topic, target, value_format=value_format, value_schema=schema, columns=columns)
+    )
+    return records.unique(columns[:2], keep="last").filter(~pl.col("__tombstone")).drop(columns[:3])
+
+
 def assert_same_rows(actual: pl.DataFrame, expected: pl.DataFrame) -> None:
     assert len(expected)
     assert_frame_equal(actual[expected.columns], expected, check_row_order=False, check_dtypes=False)

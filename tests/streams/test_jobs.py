@@ -178,11 +178,17 @@ def test_all_types_survive_a_restart(broker: Broker) -> None:
     job = streams.Job("job", broker)
     stream = job.stream("two", EVENTS).with_columns(**values).key_by("category", "nanoseconds")
     result = stream.agg(total=streams.sum("money"), **{f"first {name}": streams.first(name) for name in values})
+    top = stream.top(2, by="money").top(1, by="rank", rank="again")
+    distinct = {f"distinct {name}": streams.count_distinct(name) for name in values}
+    counts = [stream.agg(**distinct), stream.session("1d").agg(**distinct)]
     for _ in range(2):
         add(broker, 1, topic="two")
         job.catch_up()
     expected = pl.select(**{f"first {name}": value for name, value in values.items()}, total=values["money"] * 2)
     assert result.state()[expected.columns].equals(expected)
+    assert top.state().select(*values, "rank").equals(pl.select(**values, rank=2))
+    for each in counts:
+        assert each.state().select(*distinct).rows() == [tuple(int(name != "null") for name in values)]
 
 
 def test_a_table_is_read_first_and_follows_updates_and_deletions(broker: Broker) -> None:

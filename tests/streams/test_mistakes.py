@@ -74,3 +74,21 @@ def test_a_wrong_type_points_to_the_schema(broker: Broker) -> None:
     job.stream("one", "price long").to("out")
     with pytest.raises(streams.RecordError, match="hint: correct the job's schema"):
         job.catch_up()
+
+
+def test_an_input_that_reaches_no_output(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
+    job = streams.Job("job", broker)
+    job.stream("one", EVENTS, key="k").agg(n=streams.count())
+    job.stream("two", EVENTS).to("out")
+    job.start().stop()
+    assert "reads `one`, but writes its results to no topic" in caplog.text
+    assert "`two`" not in caplog.text
+
+
+def test_a_key_without_the_rank(caplog: pytest.LogCaptureFixture) -> None:
+    stream = streams.Job("job").stream("one", EVENTS, key="k")
+    stream.top(1, by="v").to("best", key="k")
+    stream.top(3, by="v").to("by-time", key=["k", "t"])
+    assert not caplog.text
+    stream.top(3, by="v").to("out", key="k")
+    assert "lacks the rank" in caplog.text

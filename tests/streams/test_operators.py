@@ -204,7 +204,27 @@ def test_expressions_of_one_row_are_accepted(expression: pl.Expr) -> None:
         (lambda s: s.select(v.shift()), "size of a batch"),
         (lambda s: s.select(v.drop_nulls()), "size of a batch"),
         (lambda s: s.with_columns(pl.col("k").str.head(1)).agg(n=streams.count()), "key_by"),
-        (lambda s: s.agg(n=streams.count()).agg(n=streams.sum("n")), "emits updates"),
+        (lambda s: s.agg(n=streams.count()).window("1h"), "emits updates"),
+        (lambda s: s.top(1, by="v").session("1h"), "emits updates"),
+        (lambda s: s.join(s.top(1, by="v"), within=None), "emits updates"),
+        (lambda s: s.agg(n=streams.count()).key_by("n").to("out"), "out of order"),
+        (lambda s: s.top(0, by="v"), "at least 1"),
+        (lambda s: s.top(1, by=-v), "with_columns"),
+        (lambda s: s.top(1, by="v", descending=[True, False]), "one for each"),
+        (lambda s: s.top(2, by="v").top(1, by="t"), "another name"),
+        (lambda s: s.window("1h").agg(n=streams.count()).window("1d").top(1, by="n"), "two columns `window_start`"),
+        (lambda s: s.per_window(), "results of windows"),
+        (lambda s: s.window("1d", time_zone="Berlin"), "unknown time zone"),
+        (lambda s: s.join(s, within=None, how="left"), "must be `inner`"),
+        (lambda s: s.join(s, within=None, grace="1s"), "no late rows"),
+        (lambda s: s.agg(n=streams.count().filter(v)), "true or false"),
+        (lambda s: s.agg(n=streams.count().filter(v > v.mean())), "size of a batch"),
+        (lambda s: s.to("out", value_format="csv"), "`json` or `avro`"),
+        (lambda s: s.to("out", schema_registry="http://x"), "does not use"),
+        (lambda s: (s.to("out"), s.select("v").to("out", value_format="avro")), "another format"),
+        (lambda _: streams.Job("a").stream("in", EVENTS, time="t.x"), "unknown field"),
+        (lambda _: streams.Job("a").stream("in", EVENTS, time=v.cum_max()), "size of a batch"),
+        (lambda _: streams.Job("a").stream("in", EVENTS, time=v / 2), "has the type Float64"),
         (lambda s: s.agg(n=v.sum()), "streams.sum"),
         (lambda s: s.agg(n=streams.sum("k")), "of the type String"),
         (lambda s: s.agg(n=streams.sum("w")), "unknown column `w`"),
@@ -249,4 +269,4 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
     others = {
         name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
     }
-    assert others == {"headwater._headwater.murmur2"}
+    assert others == {"headwater._headwater.murmur2", "headwater._runtime.dead_letters.HEADERS"}

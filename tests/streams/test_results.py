@@ -50,7 +50,7 @@ def test_each_window_has_its_own_key_and_a_second_job_reads_them(
     assert second.catch_up(close_windows=True).late == 0
     assert read(broker, "sums", "n long")["n"].to_list() == [10] * 16
     assert totals.state().rows() == [(k, 20) for k in "abcd"]
-    with pytest.raises(streams.RecordError, match="exactly one field"):
+    with pytest.raises(streams.RecordError, match="must list all fields"):
         second.table("out", "n long", key="k").state()
 
 

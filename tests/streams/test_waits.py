@@ -17,8 +17,9 @@ from test_jobs import add, broker, stuck_instance, totals  # noqa: F401
 
 @pytest.fixture(autouse=True)
 def _report_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.streams._runner.progress._DESCRIBE_SECONDS", 0.05)
-    monkeypatch.setattr("headwater.streams._runner.progress._SILENT_SECONDS_MAX", 0)
+    monkeypatch.setattr("headwater._runtime.waits._DESCRIBE_SECONDS", 0.05)
+    monkeypatch.setattr("headwater.streams._runner.progress.GROUP_SILENT_SECONDS_MAX", 0)
+    monkeypatch.setattr("headwater._runtime.waits.GROUP_SILENT_SECONDS_MAX", 0)
 
 
 def interrupt_while_waiting(job: streams.Job, what: str, *, close_windows: bool = False) -> None:
@@ -99,3 +100,13 @@ def test_a_commit_during_an_outage_is_reported_and_can_be_stopped():
         with job:
             until(lambda: is_down.is_set() and job.progress.blocked_by == "an answer from the cluster")
         assert (job.progress.state, job.progress.written) == ("stopped", 0)
+
+
+def test_a_retry_has_no_hint_for_users_of_a_consumer(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
+    with stuck_instance(broker) as job, Admin(broker) as admin:
+        admin.remove_group_members("job", admin.describe_group("job").members[0].member_id)
+    with job:
+        assert job.catch_up().written == 1
+    assert "retrying in" in caplog.text
+    assert "`batch_timeout` of the job" in caplog.text
+    assert "poll" not in caplog.text

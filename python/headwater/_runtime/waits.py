@@ -1,7 +1,7 @@
 """Reports what a worker is waiting for, and interrupts the wait when it stops.
 
 A thread that is blocked in a database driver can do neither. So it marks each blocking call with `waiting`, and a
-second thread watches the marks.
+second thread watches the marks. A thread that must keep polling while it waits calls `Waits.note` instead.
 """
 
 from __future__ import annotations
@@ -19,9 +19,15 @@ from headwater._headwater import set_stop_check
 
 # A shorter wait is normal, and is not logged.
 SILENT_SECONDS_MAX = 2.0
+# The same for a consumer group. A broker delays its first rebalance by 3 seconds.
+GROUP_SILENT_SECONDS_MAX = 5.0
+_DESCRIBE_SECONDS = 0.5
 _WATCH_SECONDS = 0.25
 _POLL_SECONDS = 0.05
 T = TypeVar("T")
+
+# What a loop waits for, or a function that finds this out; "" if it makes progress.
+Obstacle = str | Callable[[], str]
 
 
 class Stopped(BaseException):
@@ -40,12 +46,18 @@ class Waits:
     """The waits of one thread, the outermost first."""
 
     def __init__(
-        self, name: str, log: logging.Logger, stopping: threading.Event, redact: Callable[[str], str] = str
+        self,
+        name: str,
+        log: logging.Logger,
+        stopping: threading.Event | None = None,
+        redact: Callable[[str], str] = str,
     ) -> None:
         self._log = log
-        self._name, self.stopping, self._redact = name, stopping, redact
+        self._name, self.stopping, self._redact = name, stopping or threading.Event(), redact
         self.open: list[_Wait] = []
         self.stop_check: Callable[[], None] | None = None
+        self._noted = self._logged = ""
+        self._progressed_at = self._noted_at = time.monotonic()
 
     def attach(self) -> None:
         """Collects the waits of the calling thread from now on."""
@@ -54,15 +66,31 @@ class Waits:
     def _long(self) -> list[_Wait]:
         return [wait for wait in list(self.open) if time.monotonic() >= wait.report_at]
 
+    def blocking_call(self) -> str | None:
+        """Returns what a marked call has been waiting for unusually long, or None."""
+        return next((self._redact(wait.what) for wait in self._long()), None)
+
     def describe(self) -> str | None:
         """Returns what the thread has been waiting for unusually long, or None."""
-        return next((self._redact(wait.what) for wait in self._long()), None)
+        return self.blocking_call() or self._noted or None
+
+    def note(self, obstacle: Obstacle) -> None:
+        """Reports a wait that does not block, and logs it once if it is long. Call this in each round of a loop."""
+        now = time.monotonic()
+        if not obstacle:
+            self._noted = self._logged = ""
+            self._progressed_at = self._noted_at = now
+        elif now >= self._noted_at + _DESCRIBE_SECONDS:
+            self._noted, self._noted_at = self._redact(obstacle() if callable(obstacle) else obstacle), now
+            if now >= self._progressed_at + GROUP_SILENT_SECONDS_MAX and self._noted != self._logged:
+                self._logged = self._noted
+                self._log.warning("%s: waiting for %s", self._name, self._noted)
 
     def watch(self, ended: threading.Event) -> None:
         """Logs long waits until `ended` is set, and cancels them once `stopping` is set."""
         what = None
         while not ended.wait(_WATCH_SECONDS):
-            logged, what = what, self.describe()
+            logged, what = what, self.blocking_call()
             if what not in (None, logged):
                 self._log.warning("%s: waiting for %s", self._name, what)
             if self.stopping.is_set():
@@ -81,7 +109,7 @@ _current: ContextVar[Waits] = ContextVar("waits")
 
 
 def _waits() -> Waits:
-    return _current.get(None) or Waits("", logging.getLogger("headwater"), threading.Event())
+    return _current.get(None) or Waits("", logging.getLogger("headwater"))
 
 
 @contextmanager
@@ -117,7 +145,7 @@ def interruptible(*, only_long_waits: bool = False) -> Iterator[None]:
     waits = _waits()
 
     def check() -> None:
-        if waits.stopping.is_set() and (not only_long_waits or waits.describe()):
+        if waits.stopping.is_set() and (not only_long_waits or waits.blocking_call()):
             raise Stopped
 
     outer, waits.stop_check = waits.stop_check, check
@@ -137,7 +165,7 @@ def wait_while(is_blocked: Callable[[], object], what: str) -> None:
 
 def watched(name: str, action: Callable[[], T], log: logging.Logger) -> T:
     """Runs `action` in another thread, so that the calling one can report its waits and receive Ctrl-C."""
-    waits, ended = Waits(name, log, threading.Event()), threading.Event()
+    waits, ended = Waits(name, log), threading.Event()
     results: list[T] = []
     errors: list[BaseException] = []
 

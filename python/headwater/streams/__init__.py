@@ -15,7 +15,19 @@ _require("polars", "streams")
 
 from headwater.streams._errors import RecordError, StateError
 from headwater.streams._job import Job
-from headwater.streams._operators.aggregates import Aggregate, count, first, last, max, mean, min, sum
+from headwater.streams._operators.aggregates import (
+    Aggregate,
+    count,
+    count_distinct,
+    first,
+    last,
+    max,
+    max_by,
+    mean,
+    min,
+    min_by,
+    sum,
+)
 from headwater.streams._runner.progress import Progress
 from headwater.streams._stream import Stream, Table, Windows
 
@@ -29,10 +41,13 @@ __all__ = [
     "Table",
     "Windows",
     "count",
+    "count_distinct",
     "first",
     "last",
     "max",
+    "max_by",
     "mean",
     "min",
+    "min_by",
     "sum",
 ]

@@ -14,8 +14,11 @@ from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
 from headwater._types import Position, Target
 from headwater.errors import MisuseError
+from headwater.streams._mistakes import warn_of_unwritten_input
 from headwater.streams._operators.inputs import OPERATION, Source, TableSource
+from headwater.streams._operators.keys import is_key_type
 from headwater.streams._operators.node import Node
+from headwater.streams._operators.rows import column_names
 from headwater.streams._picture import draw
 from headwater.streams._runner.instance import ClosingGoal, Instance
 from headwater.streams._runner.progress import Progress
@@ -94,8 +97,8 @@ class Job(Runnable[Instance, Progress]):
         topic: str,
         schema: Any,
         *,
-        key: str | None = None,
-        time: str | None = None,
+        key: str | Sequence[str] | None = None,
+        time: str | pl.Expr | None = None,
         start: Position = "earliest",
         future: Duration | None = "1h",
         **decoding: Any,
@@ -106,10 +109,11 @@ class Job(Runnable[Instance, Progress]):
             schema: the fields of the values, like `"origin string, delay long"`; see `value_schema` of `scan`.
                 `__type string` adds the full name of each value's Avro or Protobuf type.
             key: the name of a column for the record's key, which makes `key_by` unnecessary. Keys are text, or JSON
-                objects with this field. The column is a string unless the schema makes it an integer. Operators
-                with state require each key in the partition that Kafka's Java producer chooses for its text.
-            time: the column with the event time: a timestamp, a date, or a `long` with milliseconds since 1970;
-                default: the record's timestamp.
+                objects with this field. The column is a string unless the schema gives it a type. Operators
+                with state require each key in the partition that Kafka's Java producer chooses for its text. A list
+                names several fields; such a stream needs `key_by` if its topic has several partitions.
+            time: the event time, as a column, a nested field like "meta.time", or a Polars expression. It is a
+                timestamp, a date, or a `long` with milliseconds since 1970; default: the record's timestamp.
             start: where the first run starts: "earliest", "latest", offsets or a time, as in `scan`. The job stores the
                 offsets, and ignores this argument until `reset`.
             future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its
@@ -117,21 +121,28 @@ class Job(Runnable[Instance, Progress]):
             decoding: `value_format` (default: "json"), `key_format`, `envelope` and `schema_registry`, as in `scan`.
                 With `envelope="debezium"`, the stream has the new rows, or all changes if the schema has `__op string`.
         """
+        key = column_names(key)
         fields, decoding = self._fields(topic, schema, key, decoding)
         if topic == self._settings.dead_letters:
             raise MisuseError(f"the job would read its own dead letters from `{topic}`", hint="use another topic")
         future_ms = None if future is None else milliseconds("future", future)
         source = Source(
-            f"stream {topic}", topic, fields, decoding, key=key, time_column=time, future_ms=future_ms, start=start
+            f"stream {topic}", topic, fields, decoding, key=key, time=time, future_ms=future_ms, start=start
         )
         return Stream(self, source)
 
-    def table(self, topic: str, schema: Any, *, key: str, **decoding: Any) -> Table:
+    def table(self, topic: str, schema: Any, *, key: str | Sequence[str], **decoding: Any) -> Table:
         """Reads a compacted topic as the latest value of each key, for `Stream.join_table`. A tombstone deletes a key.
 
         Each instance holds the whole table, so its partitions need not match the stream's. Arguments as in `stream`.
         With `envelope="debezium"`, the table follows the inserts, updates and deletions of a database table.
+
+        Args:
+            key: the column for the record's key, or a list with all fields of a composite key.
         """
+        if not key:
+            raise MisuseError("a table needs a `key`")
+        key = column_names(key)
         fields, decoding = self._fields(topic, schema, key, decoding)
         return Table(self, TableSource(f"table {topic}", topic, fields, decoding, key=key))
 
@@ -193,6 +204,7 @@ class Job(Runnable[Instance, Progress]):
     def _create_workers(self) -> Sequence[Instance]:
         if not any(node.stores or node.topics for node in self._nodes):
             raise MisuseError(f"the job `{self.name}` has no results", hint="end a stream with `to(TOPIC)`")
+        warn_of_unwritten_input(self.name, self._nodes)
         return [Instance(self._settings, list(self._nodes))]
 
     def _add(self, node: Node) -> None:
@@ -209,7 +221,7 @@ class Job(Runnable[Instance, Progress]):
         return f"{kind}-{1 + sum(node.name.startswith(kind) for node in self._nodes)}"
 
     def _fields(
-        self, topic: str, schema: Any, key: str | None, decoding: Mapping[str, Any]
+        self, topic: str, schema: Any, key: Sequence[str], decoding: Mapping[str, Any]
     ) -> tuple[pl.Schema, dict[str, Any]]:
         """Returns the types of the fields, and the arguments with which the client decodes them."""
         if unknown := decoding.keys() - {"value_format", "key_format", "envelope", "schema_registry"}:
@@ -224,8 +236,12 @@ class Job(Runnable[Instance, Progress]):
         # A scan with a schema does not connect.
         parsed = scan(topic, self._settings.cluster or "localhost:9092", **options).value_schema
         fields = pl.Schema(parsed)
-        if key is not None and key in fields and not (fields[key] == pl.String or fields[key].is_integer()):
-            raise MisuseError(f"the key `{key}` must be a string or an integer", hint="`key_by` accepts more types")
+        for name in key:
+            if name in fields and not is_key_type(fields[name]):
+                raise MisuseError(
+                    f"the key `{name}` must be a string, an integer, a boolean, a date or a timestamp",
+                    hint="`key_by` accepts more types",
+                )
         if decoding.get("envelope") == "debezium" and OPERATION not in fields:
             # The text of the schema has encodings, such as `[base64]`, which the types of Polars lack.
             columns = f"{parsed}, {OPERATION} string"

@@ -8,9 +8,11 @@ from collections.abc import Iterable, Iterator, Sequence
 import polars as pl
 
 from headwater.streams._errors import log
+from headwater.streams._operators.groups import Grouping
 from headwater.streams._operators.inputs import TOMBSTONE, Source, TableSource
 from headwater.streams._operators.node import REASON, Node
 from headwater.streams._operators.transforms import Sink
+from headwater.streams._operators.windows import BOUNDS
 
 # How long after the first record an optional field has to show a value.
 _SAMPLE_SECONDS = 10
@@ -36,13 +38,38 @@ def warn_of_second_output(job: str, sink: Sink, nodes: Iterable[Node]) -> None:
 
 def warn_of_key_without_window(job: str, sink: Sink, key: Sequence[str]) -> None:
     """Warns if the user's key is the same for all windows of a group."""
-    if sink.is_windowed and key and set(key) <= set(sink.key) - {"window_start", "window_end"}:
+    if sink.is_windowed and key and set(key) <= set(sink.key) - set(BOUNDS):
         log.warning(
             "job %s: the key of `%s` lacks the window, so compaction and upserts keep only one window of each key; "
             "omit `key` to keep them all",
             job,
             sink.topic,
         )
+
+
+def warn_of_key_without_rank(job: str, sink: Sink, key: Sequence[str]) -> None:
+    """Warns if the user's key is the same for several rows of a `top`."""
+    groupings = [node for node in sink.lineage() if isinstance(node, Grouping)]
+    if key and groupings and groupings[-1].has_several_results and set(key) <= {*groupings[-1].key, *BOUNDS}:
+        log.warning(
+            "job %s: the key of `%s` lacks the rank, so compaction and upserts keep only one row of each `top`; "
+            "omit `key` to keep them all",
+            job,
+            sink.topic,
+        )
+
+
+def warn_of_unwritten_input(job: str, nodes: Sequence[Node]) -> None:
+    """Warns of streams that reach no output. The job still commits their offsets."""
+    written = {node for sink in nodes if isinstance(sink, Sink) for node in sink.lineage()}
+    for node in nodes:
+        if isinstance(node, Source) and not isinstance(node, TableSource) and node not in written:
+            log.warning(
+                "job %s reads `%s`, but writes its results to no topic; unless you only need `state()`, end the stream "
+                "with `to(TOPIC)`, and call `job.reset()` to read these records again",
+                job,
+                node.topic,
+            )
 
 
 class Sample:
@@ -86,17 +113,20 @@ class Sample:
             self._null_fields = []
 
     def _warn_of_seconds(self, records: pl.DataFrame) -> None:
-        if (name := self._source.time_column) is None:
+        if self._source.time is None:
             return
-        times = records[name].drop_nulls()
+        try:
+            times = records.select(self._source.time).to_series().drop_nulls()
+        except (Exception, pl.exceptions.PanicException):
+            # The source reports the record that makes the expression fail.
+            return
         if len(times) and times.dtype == pl.Int64 and times.is_between(*_LIKELY_SECONDS).all():
             log.warning(
                 "job %s: the event time `%s` of `%s` looks like seconds, but is read as milliseconds, so it is in "
-                "1970; declare it as `%s timestamp` in the schema, and reset the job",
+                "1970; declare the field as `timestamp` in the schema, and reset the job",
                 self._job,
-                name,
+                self._source.time_name,
                 self._source.topic,
-                name,
             )
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal
 
 import polars as pl
@@ -12,13 +13,16 @@ from headwater._durations import Duration, milliseconds
 from headwater.errors import MisuseError
 from headwater.streams import _testing
 from headwater.streams._errors import log
-from headwater.streams._mistakes import warn_of_key_without_window, warn_of_second_output
-from headwater.streams._operators.aggregates import Aggregate
+from headwater.streams._mistakes import warn_of_key_without_rank, warn_of_key_without_window, warn_of_second_output
+from headwater.streams._operators.aggregates import Aggregate, condition_column
+from headwater.streams._operators.deduplication import Deduplication
+from headwater.streams._operators.groups import Aggregation, Grouping, Reaggregation, Sessions
 from headwater.streams._operators.inputs import Repartition, TableSource
-from headwater.streams._operators.joins import TableJoin, WindowJoin
+from headwater.streams._operators.joins import TableJoin, UnlimitedJoin, WindowJoin
 from headwater.streams._operators.node import Node, Output
-from headwater.streams._operators.rows import HIDDEN, record_key, require_columns
+from headwater.streams._operators.rows import HIDDEN, column_names, require_columns, require_sortable
 from headwater.streams._operators.store import Store
+from headwater.streams._operators.summaries import Aggregates, Top
 from headwater.streams._operators.transforms import (
     BatchFunction,
     Sink,
@@ -27,9 +31,8 @@ from headwater.streams._operators.transforms import (
     on_visible,
     require_row_wise,
 )
-from headwater.streams._operators.windows import COPIES_MAX, Aggregation, Deduplication, Window
+from headwater.streams._operators.windows import BOUNDS, COPIES_MAX, SameWindow, SessionWindow, TimeWindow, Window
 from headwater.streams._runner.changelog import Restoration
-from headwater.streams._runner.progress import Wait
 from headwater.streams._runner.reader import TableReader
 from headwater.streams._runner.topics import make_plan
 
@@ -48,7 +51,7 @@ class Stream:
 
     def __init__(self, job: Job, node: Node) -> None:
         self._job, self._node = job, node
-        self._outputs: list[tuple[str, list[str]]] = []
+        self._outputs: list[tuple[str, tuple[str, ...]]] = []
         job._add(node)
 
     def __repr__(self) -> str:
@@ -65,7 +68,7 @@ class Stream:
         return self._node.key
 
     def filter(self, *conditions: pl.Expr) -> Stream:
-        """Keeps the rows for which all conditions are true."""
+        """Keeps the rows for which all conditions are true. An update that fails them deletes its result."""
         require_row_wise(self.schema, conditions)
         keep = pl.all_horizontal(*conditions)
         return self._transform("filter", lambda rows: rows.filter(rows.drop(*HIDDEN).select(keep).to_series()))
@@ -111,11 +114,13 @@ class Stream:
         key = self.key if all(other.key == self.key for other in others) else ()
         return Stream(self._job, Node("merge", [self._node, *(other._node for other in others)], self.schema, key))
 
-    def key_by(self, column: str, *more: str) -> Stream:
-        """Makes these columns the key, and moves the rows through a repartition topic. Null is a key like any other."""
-        key = (column, *more)
+    def key_by(self, *columns: str) -> Stream:
+        """Makes these columns the key, and moves the rows through a repartition topic. Null is a key like any other.
+
+        Without columns, all rows form one group, which one instance processes.
+        """
+        key = column_names(columns)
         require_columns(self.schema, key)
-        self._require_events("key_by")
         for each in key:
             if self.schema[each].is_nested() or self.schema[each] in (pl.Binary, pl.Duration):
                 raise MisuseError(f"the key `{each}` cannot have the type {self.schema[each]}", hint="make it a string")
@@ -129,7 +134,7 @@ class Stream:
             within: how far the clock of the partition may move between two copies. A dropped copy extends the time, so
                 copies at 0, 9 and 18 s give one row with "10s". None remembers all rows forever.
         """
-        self._require_key("deduplicate")
+        self._require_keyed_events("deduplicate")
         require_columns(self.schema, columns)
         within_ms = None if within is None else milliseconds("within", within, 1)
         return Stream(self._job, Deduplication(self._job._next_name("deduplicate"), self._node, columns, within_ms))
@@ -137,15 +142,40 @@ class Stream:
     def agg(self, **aggregates: Aggregate) -> Stream:
         """Aggregates all rows of each key, as in `agg(total=streams.sum("price"))`.
 
-        The result has one update for each key that a batch changes.
+        The result has one update for each key that a batch changes. If this stream has updates itself, only the
+        current row of each of its results counts.
         """
         return self._aggregate(aggregates, None)
+
+    def top(
+        self,
+        n: int,
+        *,
+        by: str | Sequence[str],
+        descending: bool | Sequence[bool] = True,
+        ties: bool = False,
+        rank: str = "rank",
+    ) -> Stream:
+        """Keeps the `n` rows of each key with the largest values. The result has an update for each rank that changes.
+
+        Of rows with equal values, the earliest comes first. Nulls come last. If this stream has updates itself, only
+        the current row of each of its results counts.
+
+        Args:
+            by: the column or the columns to order by.
+            descending: False keeps the smallest values; a list has a direction for each column.
+            ties: also keep the rows with the same values as row `n`.
+            rank: the name of a new column that numbers the rows from 1, also equal ones. It is part of the record key.
+        """
+        return self._top(None, n, by=by, descending=descending, ties=ties, rank=rank)
 
     def window(
         self,
         size: Duration,
         *,
         every: Duration | None = None,
+        time_zone: str = "UTC",
+        offset: Duration = "0s",
         grace: Duration = "0s",
         emit: Literal["final", "updates"] = "final",
         late: str | None = None,
@@ -153,7 +183,11 @@ class Stream:
         """Groups the rows of each key in windows of event time, which include their start but not their end.
 
         Args:
-            every: the time between two starts, counted from 1970 in UTC; default: `size`, for tumbling windows.
+            every: the time between two starts; default: `size`, for tumbling windows. Days start at midnight, and
+                weeks on Monday.
+            time_zone: a name like "Europe/Berlin". Windows that start more than an hour apart follow its clocks, so a
+                day can have 23 or 25 hours.
+            offset: moves all windows: "6h" for days from 6:00, or "-1d" for weeks from Sunday.
             grace: how long after its end a window still accepts rows, in the event time of their partition.
             emit: "final" gives one result when the window closes, "updates" one for each batch that changes it.
             late: a topic for rows that missed one or more of their windows. They are counted in any case.
@@ -162,16 +196,64 @@ class Stream:
         every_ms = size_ms if every is None else milliseconds("every", every, -(-size_ms // COPIES_MAX))
         if every_ms > size_ms:
             raise MisuseError(f"`every` ({every}) exceeds `size` ({size}), so some rows would be in no window")
-        if emit not in ("final", "updates"):
-            raise MisuseError(f"`emit` expects `final` or `updates`, got {emit!r}")
-        label = f"window {size}" + (f" every {every}" if every else "")
-        return Windows(self, Window(size_ms, every_ms, milliseconds("grace", grace), emit == "final", late, label))
+        _require_time_zone(time_zone)
+        self._require_events("window")
+        window = TimeWindow(
+            size_ms,
+            every_ms,
+            _offset_ms(offset) % every_ms,
+            label=f"window {size}" + (f" every {every}" if every else ""),
+            is_final=_is_final(emit),
+            grace_ms=milliseconds("grace", grace),
+            time_zone=time_zone,
+            late=late,
+        )
+        return Windows(self, window)
+
+    def session(
+        self,
+        gap: Duration,
+        *,
+        grace: Duration | None = None,
+        emit: Literal["final", "updates"] = "final",
+        late: str | None = None,
+    ) -> Windows:
+        """Groups the rows of each key in sessions, which last from their first row until `gap` after their last.
+
+        Args:
+            gap: the longest pause in event time between two rows of one session, inclusive.
+            grace: how far a row may be behind the newest one of its partition; default: `gap`. Within this limit, the
+                order of the rows does not matter. A session closes this long after its end.
+            emit: "final" gives one result when the session closes. "updates" gives one for each batch that changes it,
+                and deletes the result with its earlier bounds.
+            late: a topic for the rows that are further behind. They are counted in any case.
+        """
+        self._require_events("session")
+        gap_ms = milliseconds("gap", gap, 1)
+        grace_ms = gap_ms if grace is None else milliseconds("grace", grace)
+        window = SessionWindow(gap_ms, label=f"session {gap}", is_final=_is_final(emit), grace_ms=grace_ms, late=late)
+        return Windows(self, window)
+
+    def per_window(self) -> Windows:
+        """Groups the results of windows by their key and the window that they already have.
+
+        `counts.key_by().per_window().top(3, by="n")` gives the three highest counts of each window. The new results are
+        final if these are, and otherwise updates.
+        """
+        start = self.schema.get("window_start")
+        if not self._node.is_windowed or not isinstance(start, pl.Datetime):
+            raise MisuseError(
+                "`per_window` needs the results of windows, with their column `window_start`",
+                hint="use `window` or `session` for other rows",
+            )
+        time_zone = start.time_zone or "UTC"
+        return Windows(self, SameWindow(label="per window", is_final=not self._node.updaters, time_zone=time_zone))
 
     def join(
         self,
         other: Stream,
         *,
-        within: Duration | tuple[Duration, Duration],
+        within: Duration | tuple[Duration, Duration] | None,
         how: Literal["inner", "left"] = "inner",
         grace: Duration | None = None,
         late: str | None = None,
@@ -182,7 +264,9 @@ class Stream:
         A result has the event time of the row of this stream. A null key has no partner.
 
         Args:
-            within: how much earlier or later the other row may be, inclusive; or a pair `(earlier, later)`.
+            within: how much earlier or later the other row may be, inclusive; or a pair `(earlier, later)`. None
+                is an inner join without a limit: all rows stay in the state, up to `state_bytes_max`, none is late, and
+                a result has the later time of its two rows.
             how: "left" also returns rows without a partner, as soon as none can arrive any more.
             grace: how far a row may be behind the newest one of its partition; default: the longer of `within`.
             late: a topic for the rows of both streams that are further behind. They are counted in any case.
@@ -190,91 +274,131 @@ class Stream:
         """
         if not isinstance(other, Stream):
             raise MisuseError("`join` expects a stream", hint="use `join_table` for a table")
-        self._require_key("join")
-        other._require_key("join")
+        self._require_keyed_events("join")
+        other._require_keyed_events("join")
+        name = self._job._next_name("join")
+        if within is None:
+            if how != "inner":
+                raise MisuseError(
+                    f"a join without a time limit must be `inner`, because a partner can always arrive, got {how!r}",
+                    hint="set `within`, or use `join_table`",
+                )
+            if grace is not None or late is not None:
+                raise MisuseError("a join without a time limit has no late rows", hint="omit `grace` and `late`")
+            return Stream(self._job, UnlimitedJoin(name, self._node, other._node, suffix))
         earlier, later = within if isinstance(within, tuple) else (within, within)
         within_ms = milliseconds("within", earlier), milliseconds("within", later)
         grace_ms = max(within_ms) if grace is None else milliseconds("grace", grace)
-        name = self._job._next_name("join")
         node = WindowJoin(
             name, self._node, other._node, how=how, suffix=suffix, within_ms=within_ms, grace_ms=grace_ms, late=late
         )
         return Stream(self._job, node)
 
     def join_table(
-        self, table: Table, *, on: str | None = None, how: Literal["inner", "left"] = "inner", suffix: str = "_right"
+        self,
+        table: Table,
+        *,
+        on: str | Sequence[str] | None = None,
+        how: Literal["inner", "left"] = "inner",
+        suffix: str = "_right",
     ) -> Stream:
         """Adds the columns of the table's current row. The table is read to its end before each batch.
 
         Args:
-            on: the column of this stream that holds the table's key; default: the one with the same name.
+            on: the columns of this stream that hold the table's key, in its order; default: those with the same names.
             how: "left" also keeps the rows that the table has no row for.
             suffix: added to the names of columns of the table that this stream has too.
         """
         if not isinstance(table, Table):
             raise MisuseError("`join_table` expects the result of `job.table`", hint="use `join` for a stream")
-        columns = (on,) if on else table._node.key
+        columns = column_names(on) or table._node.key
         require_columns(self.schema, columns)
         return Stream(self._job, TableJoin(self._node, table._node, columns, how, suffix))
 
-    def to(self, topic: str, *, key: str | Sequence[str] | None = None, timestamp: str | None = None) -> None:
-        """Writes each row as a JSON object. A missing topic is created with the partitions and replicas of the input.
+    def to(
+        self,
+        topic: str,
+        *,
+        key: str | Sequence[str] | None = None,
+        timestamp: str | None = None,
+        value_format: Literal["json", "avro"] = "json",
+        schema_registry: str | Mapping[str, Any] | None = None,
+    ) -> None:
+        """Writes each row as a record. A missing topic is created with the partitions and replicas of the input.
 
-        Each call adds an output. The job warns if it already writes rows of the same input to this topic.
+        Each call adds an output. The job warns if it already writes rows of the same input to this topic. When an
+        update deletes a result, its key gets a tombstone.
 
         Args:
             key: one column, written as text, or several, written as JSON; default: the key that the row has. For the
                 result of a window, that is a JSON object with its key columns, `window_start` and `window_end`.
+                `top` adds the rank.
             timestamp: the column with the record's timestamp; default: now, because retention deletes by this time.
+            value_format: "avro" uses or registers a schema under the subject `TOPIC-value`, as `send_arrow` does. If
+                the registry rejects it, the job stops with a `MisuseError`.
+            schema_registry: for Avro, as in `scan`; default: the registry of the cluster.
         """
-        names = [key] if isinstance(key, str) else list(key or ())
+        names = column_names(key)
         require_columns(self.schema, [*names, timestamp] if timestamp else names)
         if (topic, names) in self._outputs:
             raise MisuseError(f"this stream would write each row to `{topic}` twice", hint="call `to` only once")
-        columns = {"key": record_key(self.schema, names)} if names else {}
-        if timestamp:
-            if self.schema[timestamp] not in (pl.Datetime, pl.Int64):
-                raise MisuseError(
-                    f"the timestamp `{timestamp}` has the type {self.schema[timestamp]}", hint="cast it to `Datetime`"
-                )
-            columns["timestamp"] = pl.col(timestamp)
-        sink = Sink(self._node, topic, columns)
+        if timestamp and self.schema[timestamp] not in (pl.Datetime, pl.Int64):
+            raise MisuseError(
+                f"the timestamp `{timestamp}` has the type {self.schema[timestamp]}", hint="cast it to `Datetime`"
+            )
+        if any(isinstance(node, Repartition) for node in self._node.updaters):
+            raise MisuseError(
+                "after `key_by`, the updates of one result could be written out of order",
+                hint="call `to` before `key_by`, or after the next `agg` or `top`",
+            )
+        encoding = _encoding(value_format, schema_registry)
+        if any(
+            isinstance(node, Sink) and node.topic == topic and node.encoding != encoding for node in self._job._nodes
+        ):
+            raise MisuseError(f"the job already writes `{topic}` with another format or registry")
+        name = self._job._next_name("output")
+        sink = Sink(name, self._node, topic, key=names, timestamp=timestamp, encoding=encoding)
         self._job._add(sink)
         warn_of_second_output(self._job.name, sink, self._job._nodes)
         warn_of_key_without_window(self._job.name, sink, names)
+        warn_of_key_without_rank(self._job.name, sink, names)
         self._outputs.append((topic, names))
 
     def state(self) -> pl.DataFrame:
         """Returns the committed state of all instances, which it reads from the changelog. The job need not run.
 
-        That is the current results of `agg` (with windows: of the open ones), the rows of both sides that a `join`
-        keeps, or the rows that `deduplicate` remembers. Each partition is shown as of one commit.
+        That is the current results of `agg` or `top` (with windows: of the open ones), the rows of both sides that a
+        `join` keeps, or the rows that `deduplicate` remembers. Each partition is shown as of one commit.
         """
         node, settings = self._node, self._job._settings
-        if not node.stores:
-            raise MisuseError("only the streams that `agg`, `join` and `deduplicate` return have a state")
+        if not node.stores or isinstance(node, Repartition):
+            raise MisuseError("only the streams that `agg`, `top`, `join` and `deduplicate` return have a state")
         with settings.clients.admin() as admin:
             if settings.changelog not in admin.list_topics():
                 return node.state({name: Store(schema) for name, schema in node.stores.items()})
-            plan, wait = make_plan(admin, self._job._nodes), Wait(settings.name)
+            plan, waits = make_plan(admin, self._job._nodes), settings.waits()
             with closing(Restoration(admin, settings, plan, range(plan.count))) as restoration:
-                while not restoration.poll(wait.note):
+                while not restoration.poll(waits.note):
                     pass
         states = (node.state(task.stores) for task in restoration.tasks.values())
-        return pl.concat(states).sort(self.key, maintain_order=True)
+        return pl.concat(states).sort(self.key, maintain_order=True) if self.key else pl.concat(states)
 
-    def test(self, data: pl.DataFrame | Mapping[str, pl.DataFrame], *, close_windows: bool = True) -> pl.DataFrame:
+    def test(
+        self, data: pl.DataFrame | Mapping[str, pl.DataFrame], *, close_windows: bool = True, current: bool = False
+    ) -> pl.DataFrame:
         """Returns the rows of this stream for some input. Needs no broker, and starts with an empty state.
 
         Args:
             data: the rows of the input topic in their order, or a DataFrame for each topic. The column `timestamp`
                 stands for the record's timestamp.
             close_windows: also return the results of the windows that are open at the end.
+            current: omit the updates that were replaced or deleted, which leaves the rows of an upserted table.
         """
-        return _testing.run(self._node, self._job._settings, data, close_windows=close_windows)
+        return _testing.run(self._node, self._job._settings, data, close_windows=close_windows, current=current)
 
-    def _transform(self, label: str, function: BatchFunction, computed: Sequence[str] = ()) -> Stream:
-        return Stream(self._job, Transform(label, self._node, function, keeps_key=set(self.key).isdisjoint(computed)))
+    def _transform(self, label: str, function: BatchFunction, computed: Sequence[str] | None = None) -> Stream:
+        """Adds a function that either keeps all rows and changes the `computed` columns, or may drop rows."""
+        return Stream(self._job, Transform(label, self._node, function, computed or (), drops_rows=computed is None))
 
     def _computed(self, columns: Sequence[_Columns], named: Mapping[str, pl.Expr | str]) -> list[str]:
         """Checks expressions, and returns the names of those that do more than select a column."""
@@ -286,27 +410,106 @@ class Stream:
         return pl.DataFrame(schema=self.schema).select(*computed, **named).columns
 
     def _aggregate(self, aggregates: Mapping[str, Aggregate], window: Window | None) -> Stream:
-        self._require_key("agg")
+        kind = self._grouping("agg", window)
         if not aggregates:
             raise MisuseError("`agg` needs at least one aggregate, such as `count=streams.count()`")
-        return Stream(self._job, Aggregation(self._job._next_name("agg"), self._node, aggregates, window))
+        conditions = {}
+        for name, each in aggregates.items():
+            if not isinstance(each, Aggregate):
+                raise MisuseError(f'`{name}` expects an aggregate like `streams.sum("column")`, got `{each}`')
+            if each.condition is not None:
+                if self._node.empty.select(each.condition).dtypes != [pl.Boolean]:
+                    raise MisuseError(f"the filter of `{name}` must be true or false, got `{each.condition}`")
+                conditions[condition_column(name)] = each.condition
+        summary = Aggregates(aggregates, self.schema, has_fixed_groups=kind is Aggregation)
+        parent = self.with_columns(**conditions) if conditions else self
+        return Stream(self._job, kind(self._job._next_name("agg"), parent._node, summary, window))
+
+    def _top(
+        self,
+        window: Window | None,
+        n: int,
+        *,
+        by: str | Sequence[str],
+        descending: bool | Sequence[bool],
+        ties: bool,
+        rank: str,
+    ) -> Stream:
+        kind, names = self._grouping("top", window), column_names(by)
+        require_sortable(self.schema, names)
+        if not isinstance(n, int) or n < 1:
+            raise MisuseError(f"`top` expects a number of rows of at least 1, got {n!r}")
+        directions = [descending] * len(names) if isinstance(descending, bool) else descending
+        if not names or len(directions) != len(names):
+            raise MisuseError("`by` needs at least one column, and `descending` one value or one for each column")
+        if rank in self.schema:
+            raise MisuseError(f"the stream already has a column `{rank}`", hint="pass another name as `rank`")
+        group = [*self.key, *BOUNDS] if isinstance(window, SameWindow) else self.key
+        shown = [name for name in self.schema if name not in group]
+        summary = Top(n, dict(zip(names, directions, strict=True)), shown, ties=ties, rank=rank)
+        return Stream(self._job, kind(self._job._next_name("top"), self._node, summary, window))
+
+    def _grouping(self, method: str, window: Window | None) -> type[Grouping]:
+        """Checks the key, and returns the operator for these rows and windows."""
+        if not self.key and not self._node.is_gathered:
+            raise MisuseError(
+                f"`{method}` needs a stream with a key", hint="call `key_by` first, without columns to group all rows"
+            )
+        if window and not isinstance(window, SameWindow) and (twice := BOUNDS.keys() & self.key):
+            raise MisuseError(f"the result would have two columns `{min(twice)}`", hint="use `per_window`")
+        if self._node.updaters:
+            return Reaggregation
+        return Sessions if isinstance(window, SessionWindow) else Aggregation
 
     def _require_events(self, method: str) -> None:
-        if self._node.is_updates:
+        if self._node.updaters:
             raise MisuseError(
                 f"`{method}` cannot follow an aggregation that emits updates, because it would take each for a new "
                 "event",
                 hint='use a window with `emit="final"`, or start from the original stream',
             )
 
-    def _require_key(self, method: str) -> None:
+    def _require_keyed_events(self, method: str) -> None:
         self._require_events(method)
         if not self.key:
-            raise MisuseError(f"`{method}` needs a stream with a key", hint="call `key_by` first")
+            raise MisuseError(f"`{method}` needs a stream with a key", hint="call `key_by` with a column first")
+
+
+def _is_final(emit: str) -> bool:
+    if emit not in ("final", "updates"):
+        raise MisuseError(f"`emit` expects `final` or `updates`, got {emit!r}")
+    return emit == "final"
+
+
+def _offset_ms(offset: Duration) -> int:
+    """Reads a duration that may be negative."""
+    value = offset.total_seconds() if isinstance(offset, timedelta) else offset
+    if str(value).startswith("-"):
+        return -milliseconds("offset", value[1:] if isinstance(value, str) else -value)
+    return milliseconds("offset", value)
+
+
+def _require_time_zone(name: str) -> None:
+    with suppress(pl.exceptions.PolarsError):
+        if name and isinstance(name, str):
+            pl.Series([0], dtype=pl.Datetime("ms")).dt.replace_time_zone(name)
+            return
+    raise MisuseError(f"unknown time zone {name!r}", hint='use a name like "Europe/Berlin", or `offset`')
+
+
+def _encoding(value_format: str, schema_registry: object) -> dict[str, Any]:
+    """Returns the arguments for `send_arrow`."""
+    if value_format == "avro":
+        return {"value_format": value_format, "schema_registry": schema_registry}
+    if value_format != "json":
+        raise MisuseError(f"`value_format` expects `json` or `avro`, got {value_format!r}")
+    if schema_registry is not None:
+        raise MisuseError("JSON output does not use `schema_registry`", hint='pass `value_format="avro"`')
+    return {}
 
 
 class Windows:
-    """The windows of a stream, from `Stream.window`."""
+    """The windows of a stream, from `Stream.window`, `Stream.session` or `Stream.per_window`."""
 
     def __init__(self, stream: Stream, window: Window) -> None:
         self._stream, self._window = stream, window
@@ -318,6 +521,18 @@ class Windows:
         """
         return self._stream._aggregate(aggregates, self._window)
 
+    def top(
+        self,
+        n: int,
+        *,
+        by: str | Sequence[str],
+        descending: bool | Sequence[bool] = True,
+        ties: bool = False,
+        rank: str = "rank",
+    ) -> Stream:
+        """Returns the top rows of each key and window, with `window_start` and `window_end`. See `Stream.top`."""
+        return self._stream._top(self._window, n, by=by, descending=descending, ties=ties, rank=rank)
+
 
 class Table:
     """The latest value of each key of a topic, from `Job.table`."""
@@ -328,12 +543,12 @@ class Table:
 
     def state(self) -> pl.DataFrame:
         """Reads the topic, and returns its current rows in the order of their keys."""
-        output, wait = Output(self._settings.dead_letters), Wait(self._settings.name)
+        output, waits = Output(self._settings.dead_letters), self._settings.waits()
         with self._settings.clients.admin() as admin:
             reader = TableReader(self._settings, self._node, admin)
             with reader.consumer:
                 for obstacle in reader.load(admin, output):
-                    wait.note(obstacle)
+                    waits.note(obstacle)
         if output.counts["dead_letters"]:
             output.warnings.add(f"skipped bad records of `{self._node.topic}`: {output.counts['dead_letters']:,}")
         for warning in sorted(output.warnings):

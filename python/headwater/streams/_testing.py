@@ -10,14 +10,19 @@ import polars as pl
 from headwater.errors import MisuseError
 from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
 from headwater.streams._operators.node import REASON, Node, Output
-from headwater.streams._operators.rows import KEY, TIME, record_key, require_columns
+from headwater.streams._operators.rows import KEY, RESULT, TIME, record_key, require_columns
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.task import Plan, Task
 from headwater.streams._runner.topics import Settings
 
 
 def run(
-    node: Node, settings: Settings, data: pl.DataFrame | Mapping[str, pl.DataFrame], *, close_windows: bool
+    node: Node,
+    settings: Settings,
+    data: pl.DataFrame | Mapping[str, pl.DataFrame],
+    *,
+    close_windows: bool,
+    current: bool,
 ) -> pl.DataFrame:
     """Implements `Stream.test`."""
     topics = [each.topic for each in node.lineage() if isinstance(each, Source)]
@@ -32,7 +37,10 @@ def run(
 
     def step(records: dict[Node, pl.DataFrame]) -> None:
         output = Output(settings.dead_letters)
-        results.append(task.step(records, tables, output, settings.state_bytes_max)[node])
+        done = task.step(records, tables, output, settings.state_bytes_max)
+        if current and len(replaced := done.replaced_in(node)):
+            results[:] = [pl.concat(results).join(replaced, on=RESULT, how="anti", maintain_order="left")]
+        results.append(done.rows[node])
         sent = dict(output.records)
         if moved := [each for each in plan.repartitions if each.topic in sent]:
             step({each: sent[each.topic].rename({"key": KEY}) for each in moved})
@@ -48,15 +56,15 @@ def run(
 
 def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> pl.DataFrame:
     rows = pl.DataFrame(frames[source.topic])
-    needs_timestamp = source in plan.peers and not source.time_column
+    needs_timestamp = source in plan.peers and not source.time_name
     require_columns(rows.schema, [*source.schema, *(["timestamp"] if needs_timestamp else [])])
-    has_timestamp = "timestamp" in rows and not (source.time_column and "timestamp" in source.schema)
+    has_timestamp = "timestamp" in rows and not (source.time_name and "timestamp" in source.schema)
     if source.has_changes and OPERATION not in rows:
         rows = rows.with_columns(pl.lit("c").alias(OPERATION))
     return rows.select(
         *(pl.col(name).cast(source.fields.get(name, pl.String)) for name in source.decoded_columns),
         record_key(rows.schema, source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
-        (pl.col("timestamp") if has_timestamp else pl.lit(None if source.time_column else 0, pl.Int64)).alias(TIME),
+        (pl.col("timestamp") if has_timestamp else pl.lit(None if source.time_name else 0, pl.Int64)).alias(TIME),
         pl.lit(0, pl.Int32).alias("@@partition"),
         pl.int_range(pl.len()).alias("@@offset"),
         pl.lit(None, pl.String).alias(REASON),

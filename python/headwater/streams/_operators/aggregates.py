@@ -2,23 +2,34 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import cast
 
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._operators.rows import ORIGIN, TIME, require_columns
+from headwater.streams._operators.rows import ORIGIN, TIME, identity, require_columns, require_sortable
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Aggregate:
-    """An argument of `agg`, from `count`, `sum`, `mean`, `min`, `max`, `first` or `last`."""
+    """An argument of `agg`, from a function such as `count`, `sum` or `max_by`."""
 
     function: str
     column: str | None
+    by: str | None = None
+    condition: pl.Expr | None = None
+
+    def filter(self, condition: pl.Expr) -> Aggregate:
+        """Uses only the rows for which the condition is true, as in `streams.count().filter(pl.col("price") > 9)`."""
+        if not isinstance(condition, pl.Expr):
+            raise MisuseError(f"`filter` expects a Polars expression, got {condition!r}")
+        return replace(self, condition=condition if self.condition is None else self.condition & condition)
 
     def __repr__(self) -> str:
-        return f"{self.function}({self.column or ''})"
+        # Jobs store this text, so it omits the expression, whose text may change with Polars.
+        call = f"{self.function}({', '.join(name for name in (self.column, self.by) if name)})"
+        return call if self.condition is None else f"{call}.filter(...)"
 
 
 @dataclass
@@ -31,19 +42,43 @@ class Recipe:
     prepare: tuple[pl.Expr, ...] = ()
 
 
-def recipe(aggregate: Aggregate, name: str, schema: pl.Schema) -> Recipe:
-    """Returns how to compute the column `name` from rows with this schema."""
-    if not isinstance(aggregate, Aggregate):
-        raise MisuseError(f'`{name}` expects an aggregate like `streams.sum("column")`, got `{aggregate}`')
+def condition_column(name: str) -> str:
+    """Names the column with the condition of an aggregate. A transformation computes it, because it may fail."""
+    return f"__filter of {name}"
+
+
+def is_new_column(name: str) -> str:
+    """Names the column that marks the rows that add a value to a distinct count."""
+    return f"@@new {name}"
+
+
+def is_included(aggregate: Aggregate, name: str) -> pl.Expr:
+    """Returns whether the aggregate uses a row."""
+    return pl.lit(True) if aggregate.condition is None else pl.col(condition_column(name)).fill_null(False)
+
+
+def recipe(aggregate: Aggregate, name: str, schema: pl.Schema, *, has_fixed_groups: bool) -> Recipe:
+    """Returns how to compute the column `name` from rows with this schema.
+
+    In fixed groups, a distinct count adds up the marks of new values. If groups can merge or lose rows, its partial
+    result must be the values themselves.
+    """
     function, column, own = aggregate.function, aggregate.column, pl.col(name)
-    if column is None:
-        return Recipe([pl.lit(1, pl.Int64).alias(name)], [own.sum()], own)
-    require_columns(schema, [column])
-    value, dtype = pl.col(column).alias(name), schema[column]
+    included = is_included(aggregate, name)
+    counts_rows = function == "count" and column is None
+    require_columns(schema, [] if counts_rows else [cast(str, column)])
+    if function == "count" or column is None:
+        counted = included if column is None else included & pl.col(column).is_not_null()
+        return Recipe([counted.cast(pl.Int64).alias(name)], [own.sum()], own)
+    value = (pl.col(column) if aggregate.condition is None else pl.when(included).then(column)).alias(name)
+    dtype = schema[column]
     present = value.is_not_null().cast(pl.Int64)
     is_number = dtype.is_numeric() or dtype == pl.Boolean
-    if function == "count":
-        return Recipe([present], [own.sum()], own)
+    if function == "count_distinct":
+        values = pl.concat_list(pl.when(value.is_not_null()).then(identity(schema, [column]))).alias(name)
+        union = own.explode(empty_as_null=False).drop_nulls().unique()
+        marks = Recipe([pl.col(is_new_column(name)).cast(pl.Int64).alias(name)], [own.sum()], own)
+        return marks if has_fixed_groups else Recipe([values], [union], own.list.len().cast(pl.Int64))
     if function == "sum" and is_number:
         return _sum(value, own, dtype)
     if function == "mean" and is_number:
@@ -52,15 +87,28 @@ def recipe(aggregate: Aggregate, name: str, schema: pl.Schema) -> Recipe:
         return Recipe(partials, [own.sum(), number.sum()], pl.when(number > 0).then(own / number))
     if function in ("min", "max") and not dtype.is_nested():
         return Recipe([value], [own.min() if function == "min" else own.max()], own)
-    if function in ("first", "last"):
-        rank = pl.col(f"@@rank {name}")
-        return Recipe(
-            [pl.struct(TIME, *ORIGIN, value).alias(name)],
-            [own.get(rank.arg_min() if function == "first" else rank.arg_max())],
-            own.struct.field(name),
-            prepare=(own.arg_sort().arg_sort().alias(f"@@rank {name}"),),
-        )
+    if function in ("first", "last", "min_by", "max_by"):
+        return _value_of_one_row(aggregate, name, schema, value)
     raise MisuseError(f"cannot compute `{aggregate}` of the type {dtype}")
+
+
+def _value_of_one_row(aggregate: Aggregate, name: str, schema: pl.Schema, value: pl.Expr) -> Recipe:
+    own, rank, included = pl.col(name), f"@@rank {name}", is_included(aggregate, name)
+    if aggregate.function in ("first", "last"):
+        row = pl.struct(TIME, *ORIGIN, value)
+        order = own.arg_sort(descending=aggregate.function == "last", nulls_last=True)
+    else:
+        by = cast(str, aggregate.by)
+        require_sortable(schema, [by])
+        row, included = pl.struct(TIME, *ORIGIN, value, pl.col(by).alias("@@by")), included & pl.col(by).is_not_null()
+        descending = [aggregate.function == "max_by", False]
+        order = pl.arg_sort_by(own.struct.field("@@by"), own, descending=descending, nulls_last=True)
+    return Recipe(
+        [pl.when(included).then(row).alias(name)],
+        [own.get(pl.col(rank).arg_min())],
+        own.struct.field(name),
+        prepare=(order.arg_sort().alias(rank),),
+    )
 
 
 def _sum(value: pl.Expr, own: pl.Expr, dtype: pl.DataType) -> Recipe:
@@ -77,6 +125,11 @@ def _sum(value: pl.Expr, own: pl.Expr, dtype: pl.DataType) -> Recipe:
 def count(column: str | None = None) -> Aggregate:
     """The number of rows, or of the values in `column` that are not null."""
     return Aggregate("count", column)
+
+
+def count_distinct(column: str) -> Aggregate:
+    """The exact number of different values that are not null. The state holds the values until their window closes."""
+    return Aggregate("count_distinct", column)
 
 
 def sum(column: str) -> Aggregate:
@@ -97,6 +150,19 @@ def min(column: str) -> Aggregate:
 def max(column: str) -> Aggregate:
     """The largest value that is not null."""
     return Aggregate("max", column)
+
+
+def min_by(column: str, by: str) -> Aggregate:
+    """The value in the row with the smallest `by` that is not null. Of equal rows, the earliest wins."""
+    return Aggregate("min_by", column, by)
+
+
+def max_by(column: str, by: str) -> Aggregate:
+    """The value in the row with the largest `by` that is not null. Of equal rows, the earliest wins.
+
+    `top(1, by=...)` gives the whole row.
+    """
+    return Aggregate("max_by", column, by)
 
 
 def first(column: str) -> Aggregate:

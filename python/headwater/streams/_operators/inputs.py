@@ -9,13 +9,15 @@ from typing import Any
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._operators.node import REASON, Node, Output
+from headwater.streams._operators.keys import read_keys
+from headwater.streams._operators.node import REASON, Node, Output, Step
 from headwater.streams._operators.rows import (
     CLOCK,
     CLOCK_OFFSET,
     END,
     KEY,
     ORIGIN,
+    RESULT,
     START,
     TIME,
     describe_columns,
@@ -26,20 +28,49 @@ from headwater.streams._operators.rows import (
     unsigned_zero,
 )
 from headwater.streams._operators.store import ID, UNTIL, Store
+from headwater.streams._operators.transforms import apply_or_reject, require_row_wise
+from headwater.streams._operators.updates import destinations, exchange_destinations
 
 TOMBSTONE = "@@tombstone"
 OPERATION = "__op"
+_EVENT_TIME, _IS_REMOVAL = "@@event time", "@@is removal"
 _CHUNK_BYTES_MAX = 512 << 10
 _YEARS_1_TO_9999_MS = -62_135_596_800_000, 253_402_300_799_999
 # Stands for a large value that an update of a PostgreSQL row has not changed.
 _UNCHANGED = "__debezium_unavailable_value"
 
 
-def _utf8(data: bytes | None) -> str | None:
-    try:
-        return None if data is None else data.decode()
-    except UnicodeDecodeError:
-        return None
+def _field(schema: pl.Schema, path: str) -> pl.Expr:
+    """Returns a column, or a field of a struct by a path like `meta.time`."""
+    first, *rest = path.split(".") if isinstance(path, str) and path not in schema else [path]
+    require_columns(schema, [first])
+    value, dtype = pl.col(first), schema[first]
+    for name in rest:
+        fields: Any = dtype.to_schema() if isinstance(dtype, pl.Struct) else {}
+        if name not in fields:
+            raise MisuseError(f"unknown field `{path}`", hint=f"`{first}` has the type {schema[first]}")
+        value, dtype = value.struct.field(name), fields[name]
+    return value
+
+
+def _event_time(schema: pl.Schema, time: str | pl.Expr) -> tuple[pl.Expr, str]:
+    """Checks the argument `time`. Returns its expression, and a name that does not change with Polars."""
+    if isinstance(time, pl.Expr):
+        require_row_wise(schema, [time])
+        value, name = time, f"expression of {', '.join(sorted(set(time.meta.root_names())))}"
+    else:
+        value, name = _field(schema, time), time
+    value = value.alias(_EVENT_TIME)
+    if (dtype := pl.DataFrame(schema=schema).select(value).dtypes[0]) not in (pl.Datetime, pl.Date, pl.Int64):
+        raise MisuseError(
+            f"the event time `{name}` has the type {dtype}",
+            hint="declare the field as `timestamp` in the schema, or convert it with an expression",
+        )
+    return value, name
+
+
+def _listed(values: Sequence[object]) -> str:
+    return ", ".join(map(repr, values))
 
 
 def _epoch_ms(schema: pl.Schema, name: str) -> pl.Expr:
@@ -50,6 +81,8 @@ class Source(Node):
     """Checks the decoded records of a topic, and gives them a key and an event time."""
 
     _KEY_ADVICE = "to group by a field, use `key_by`"
+    # A stream may use some of the fields, such as the key of a window's result without the window.
+    _HAS_EXACT_KEY = False
 
     def __init__(
         self,
@@ -58,26 +91,24 @@ class Source(Node):
         fields: pl.Schema,
         decoding: Mapping[str, Any],
         *,
-        key: str | None,
-        time_column: str | None = None,
+        key: tuple[str, ...],
+        time: str | pl.Expr | None = None,
         future_ms: int | None = None,
         start: Any = "earliest",
     ) -> None:
-        schema = pl.Schema({key: pl.String(), **fields}) if key and key not in fields else fields
-        if time_column:
-            require_columns(schema, [time_column])
-            if schema[time_column] not in (pl.Datetime, pl.Date, pl.Int64):
-                raise MisuseError(
-                    f"the event time `{time_column}` has the type {schema[time_column]}",
-                    hint=f"declare it as `{time_column} timestamp` in the schema",
-                )
-        super().__init__(topic, [], schema, (key,) if key else ())
+        schema = pl.Schema({**{name: pl.String() for name in key if name not in fields}, **fields})
+        super().__init__(topic, [], schema, key)
+        # Without `time`, the event time is the record's timestamp.
+        self.time: pl.Expr | None = None
+        self.time_name: str | None = None
+        if time is not None:
+            self.time, self.time_name = _event_time(schema, time)
         self.name, self.topic, self.fields, self.decoding = name, topic, fields, decoding
-        self.time_column, self.start, self._future_ms = time_column, start, future_ms
+        self.start, self._future_ms = start, future_ms
         self.has_changes = decoding.get("envelope") == "debezium"
         # A job always decodes the operation of a change, but only shows it if the schema has it.
         self.decoded_columns = [*fields, OPERATION] if self.has_changes and OPERATION not in fields else [*fields]
-        self.definition = f"key {key}, time {time_column}"
+        self.definition = f"key {key}, time {self.time_name}"
 
     def inputs(self) -> list[Node]:
         return [self]
@@ -92,24 +123,32 @@ class Source(Node):
         """Returns the valid rows of one partition. The record at `clock_offset` had moved its clock to `clock`."""
         events = self._events(records, output)
         output.counts.update(records=len(records), skipped=len(records) - len(events))
-        name = self.time_column or "timestamp"
-        time, written = (_epoch_ms(records.schema, column) for column in (self.time_column or TIME, TIME))
+        events = self._with_event_time(self._valid(self._with_keys(events), output), output)
+        name = self.time_name or "timestamp"
+        time, written = (_epoch_ms(events.schema, column) for column in (_EVENT_TIME, TIME))
         problems = {"is null": time.is_null() & ~self.is_operation("d", "t")}
         if is_timed:
             problems["is not in the years 1 to 9999"] = ~time.is_between(*_YEARS_1_TO_9999_MS)
-        if is_timed and self.time_column and self._future_ms is not None:
+        if is_timed and self.time_name and self._future_ms is not None:
             ahead = f"is more than `future` ({self._future_ms / 1000:g} s) ahead of the record's timestamp"
             problems[f"{ahead}, and would make other records late"] = time > written + self._future_ms
         checks = [pl.when(test).then(pl.lit(f"the event time `{name}` {text}")) for text, test in problems.items()]
-        rows = self._valid(events, output, checks).with_columns(
-            time.fill_null(clock).cum_max().clip(clock).alias(CLOCK)
-        )
+        rows = self._valid(events.with_columns(pl.coalesce(REASON, *checks)), output)
+        rows = rows.with_columns(time.fill_null(clock).cum_max().clip(clock).alias(CLOCK))
         now = pl.col(CLOCK)
         mover = pl.when(now > now.shift(fill_value=clock)).then("@@offset").forward_fill()
         # A deletion usually has only the key of its row. With the time of the clock, it makes no other row late.
         time = pl.coalesce(time, pl.when(now > START).then(now), written, 0)
         mover = mover.fill_null(pl.lit(clock_offset, pl.Int64))
-        return rows.select(*self.schema, time.alias(TIME), CLOCK, mover.alias(CLOCK_OFFSET), KEY, *ORIGIN)
+        no_result = pl.lit(None, pl.String).alias(RESULT)
+        return rows.select(*self.schema, time.alias(TIME), CLOCK, mover.alias(CLOCK_OFFSET), KEY, no_result, *ORIGIN)
+
+    def _with_event_time(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
+        def add(rows: pl.DataFrame) -> pl.DataFrame:
+            times = rows[TIME] if self.time is None else rows[self.schema.names()].with_columns(self.time)[_EVENT_TIME]
+            return rows.hstack([times.alias(_EVENT_TIME)])
+
+        return pl.concat(apply_or_reject(add, "time", records, output) or [add(records.clear())])
 
     def _events(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Drops tombstones, and the database changes that this stream does not include."""
@@ -135,54 +174,42 @@ class Source(Node):
         Accepting any partitioner would require the partition of every key that any instance has ever read.
         """
         if len(wrong := rows.filter(partitions_of(rows, self.key, count) != rows["@@partition"])):
-            key, topic, partition, offset = wrong.select(*self.key, *ORIGIN).row(0)
+            *key, topic, partition, offset = wrong.select(*self.key, *ORIGIN).row(0)
             raise MisuseError(
-                f"the input and the state are not partitioned alike: the key {key!r} in topic `{topic}`, "
+                f"the input and the state are not partitioned alike: the key {_listed(key)} in topic `{topic}`, "
                 f"partition {partition}, offset {offset} is not where Kafka's default partitioner (murmur2) puts it",
-                hint=f"call `key_by({self.key[0]!r})` on this stream, and reset the job",
+                hint=f"call `key_by({_listed(self.key)})` on this stream, and reset the job",
             )
 
-    def _valid(self, records: pl.DataFrame, output: Output, checks: Sequence[pl.Expr]) -> pl.DataFrame:
-        columns = [pl.lit(self.topic).alias("@@topic")]
-        for name in self.key:
-            key = pl.lit(self._keys(records[KEY], name))
+    def _with_keys(self, records: pl.DataFrame) -> pl.DataFrame:
+        """Adds the topic and the key columns, and a `REASON` to the records with a bad key."""
+        columns, checks = [pl.lit(self.topic).alias("@@topic")], []
+        types = {name: self.schema[name] for name in self.key}
+        keys = read_keys(records[KEY], types, is_exact=self._HAS_EXACT_KEY) if types else {}
+        for name, values in keys.items():
+            key = pl.lit(values)
             is_wrong = key.is_null() | (key != pl.col(name)) if name in self.fields else key.is_null()
             reason = f"the record's key is missing or is not its `{name}`; {self._KEY_ADVICE}"
             # Avro and big-endian numbers are often valid UTF-8, but would never equal the same key as text.
             is_binary = pl.col(KEY).bin.starts_with(b"\0")
             not_text = pl.lit('the key is not text; if it has a schema id, pass `key_format="auto"`')
-            checks = [*checks, pl.when(is_binary).then(not_text).when(is_wrong).then(pl.lit(reason))]
+            checks.append(pl.when(is_binary).then(not_text).when(is_wrong).then(pl.lit(reason)))
             columns.append(key.alias(name))
-        checked = records.with_columns(*columns, pl.coalesce(REASON, *checks))
+        return records.with_columns(*columns, pl.coalesce(REASON, *checks))
+
+    def _valid(self, checked: pl.DataFrame, output: Output) -> pl.DataFrame:
         if checked[REASON].null_count() == len(checked):
             return checked
         output.reject(checked.drop_nulls(REASON))
         return checked.filter(pl.col(REASON).is_null())
 
-    def _keys(self, raw: pl.Series, name: str) -> pl.Series:
-        """Reads keys that are text, or JSON objects with the field `name`. Invalid ones become null."""
-        try:
-            text = raw.cast(pl.String)
-        except pl.exceptions.PolarsError:
-            text = pl.Series([_utf8(each) for each in raw], dtype=pl.String)
-        if text.str.starts_with("{").any():
-            # Kafka Connect wraps keys with their schema.
-            payload = pl.when(text.str.contains(r'^\{\s*"schema"')).then(text.str.json_path_match("$.payload"))
-            text = pl.select(pl.coalesce(payload, text)).to_series()
-            field = text.str.json_path_match(f"$['{name}']")
-            has_field = text.str.contains(rf'^\{{(?s:.*,)?\s*"{pl.escape_regex(name)}"\s*:') | field.is_not_null()
-            text = pl.select(pl.when(~has_field).then(text).when(self._accepts_key(text)).then(field)).to_series()
-        return pl.Series(text.cast(self.schema[name], strict=False))
-
-    def _accepts_key(self, objects: pl.Series) -> pl.Series | bool:
-        """A stream may use one field of several, such as the key of a window's result without the window."""
-        return True
-
 
 class TableSource(Source):
     """The latest value of each key. The topic is its own changelog."""
 
-    _KEY_ADVICE = "the key of a table has exactly one field"
+    _KEY_ADVICE = "the `key` of a table must list all fields of the record's key"
+    # Otherwise rows with different keys would replace each other.
+    _HAS_EXACT_KEY = True
 
     def inputs(self) -> list[Node]:
         return []
@@ -202,7 +229,7 @@ class TableSource(Source):
                 reason = "its partitions do not tell which rows are older"
                 output.warnings.add(f"the table `{self.topic}` keeps its rows after a truncate event, because {reason}")
         is_deleted = pl.col(TOMBSTONE) | self.is_operation("d")
-        changes = self._valid(records, output, []).with_columns(
+        changes = self._valid(self._with_keys(records), output).with_columns(
             identity(self.schema, self.key).alias(ID), pl.when(~is_deleted).then(END).alias(UNTIL)
         )[store.schema.names()]
         if partition_count > 1:
@@ -228,32 +255,40 @@ class TableSource(Source):
         """Partitions have no common order, so a key in two of them has no latest value."""
         columns = [*self.key, "@@partition"]
         places = pl.concat([store.find(changes[ID])[columns], changes[columns]]).unique()
-        if len(moved := places.filter(pl.col(self.key).is_duplicated())):
-            key, partitions = moved.group_by(self.key).all().row(0)
+        if len(moved := places.filter(pl.struct(self.key).is_duplicated())):
+            *key, partitions = moved.group_by(self.key).all().row(0)
             raise MisuseError(
-                f"the key {key!r} is in the partitions {sorted(partitions)} of `{self.topic}`: the topic has "
+                f"the key {_listed(key)} is in the partitions {sorted(partitions)} of `{self.topic}`: the topic has "
                 "grown, or its producers use different partitioners",
                 hint="write the current rows to a new topic, and use that as the table",
             )
 
-    def _accepts_key(self, objects: pl.Series) -> pl.Series:
-        """Accepts only objects with one field. Otherwise rows with different keys would replace each other."""
-        return objects.str.contains(r'^\{\s*"[^"]*"\s*:\s*("([^"\\]|\\.)*"|[^,"]*)\s*\}$')
-
 
 class Repartition(Node):
-    """Moves rows to the partition of their new key, as chunks of Arrow IPC with their hidden columns."""
+    """Moves rows to the partition of their new key, as chunks of Arrow IPC with their hidden columns.
+
+    An update is preceded by a removal of its earlier row, which goes to the partition of that row's key.
+    """
 
     def __init__(self, name: str, topic: str, parent: Node, key: tuple[str, ...]) -> None:
-        super().__init__(f"key by {', '.join(key)}", [parent], parent.schema, key)
+        super().__init__(f"key by {', '.join(key) or 'nothing'}", [parent], parent.schema, key)
         self.name, self.topic = name, topic
         self.definition = f"{key} of {describe_columns(parent.schema)}"
+        self.is_gathered, self.result_key = not key, parent.result_key
+        if parent.updaters:
+            self.updaters, self.stores = [self], {name: destinations(self.empty, key).schema}
 
     def inputs(self) -> list[Node]:
         return [self]
 
-    def chunks(self, rows: pl.DataFrame, count: int) -> dict[int, list[bytes]]:
+    def chunks(self, step: Step, rows: pl.DataFrame, count: int) -> dict[int, list[bytes]]:
         """Returns the encoded rows for each partition that gets some."""
+        if self.updaters:
+            removals = exchange_destinations(step, self, rows, self.key).with_columns(pl.lit(True).alias(_IS_REMOVAL))
+            # A removal stays next to its new row, so that both usually arrive in the same step.
+            rows = pl.concat([self.empty, removals, rows], how="diagonal").sort(RESULT, maintain_order=True)
+            # Only the records of one sender are in order, so a removal must not affect those of another.
+            rows = rows.with_columns((f"{self.name}/{step.partition}/" + pl.col(RESULT)).alias(RESULT))
         if rows.is_empty():
             return {}
         rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if self.schema[name].is_float())
@@ -262,9 +297,15 @@ class Repartition(Node):
         parts = rows.partition_by("@@to", as_dict=True, include_key=False)
         return {partition: list(_encoded(part)) for (partition,), part in parts.items()}
 
-    def rows(self, chunks: pl.Series) -> pl.DataFrame:
-        """Decodes chunks."""
-        return pl.concat([self.empty, *(pl.read_ipc_stream(io.BytesIO(chunk)) for chunk in chunks if chunk)])
+    def rows(self, step: Step, chunks: pl.Series) -> pl.DataFrame:
+        """Decodes chunks. Announces their removals, and omits the rows that these have already replaced."""
+        rows = pl.concat([pl.read_ipc_stream(io.BytesIO(chunk)) for chunk in chunks if chunk] or [self.empty])
+        if _IS_REMOVAL not in rows:
+            return rows
+        step.replaced[self] = rows.filter(_IS_REMOVAL)[[RESULT, *self.key]]
+        numbered = rows.with_row_index("@@row", 1)
+        removed_at = pl.when(_IS_REMOVAL).then("@@row").otherwise(0).max().over(RESULT)
+        return numbered.filter(pl.col("@@row") > removed_at)[self.empty.columns]
 
 
 def _encoded(rows: pl.DataFrame) -> Iterator[bytes]:

@@ -1,8 +1,7 @@
-"""Joins of a stream with a table, and of two streams within a time window."""
+"""Joins of a stream with a table, and of two streams with or without a time limit."""
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Sequence
 from typing import Literal
 
@@ -10,10 +9,11 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import Node, Step
-from headwater.streams._operators.rows import CLOCK, KEY, ORIGIN, TIME, identity
-from headwater.streams._operators.store import BUCKET, ID, UNTIL
+from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, ORIGIN, TIME, identity
+from headwater.streams._operators.store import BUCKET, ID, UNTIL, with_new_ids
 
 _UNMATCHED, _RIGHT_TIME = "@@unmatched", "@@right time"
+_RIGHT_CLOCK = {name: f"{name} of right" for name in (CLOCK, CLOCK_OFFSET, *ORIGIN)}
 _CELL_BYTES = 8
 
 
@@ -39,11 +39,16 @@ class _Join(Node):
         if twice := [name for name in added if name in left.schema]:
             raise MisuseError(f"the join would have two columns `{twice[0]}`", hint="pass another `suffix`")
         super().__init__(f"{how} join", [left, right], pl.Schema({**left.schema, **added}), left.key)
-        self.is_windowed = left.is_windowed
+        self.is_windowed, self.is_gathered = left.is_windowed, left.is_gathered
 
 
 class TableJoin(_Join):
     """Looks rows up in a table, which all partitions of an instance share."""
+
+    def __init__(self, left: Node, right: Node, on: Sequence[str], how: Literal["inner", "left"], suffix: str) -> None:
+        super().__init__(left, right, on, how, suffix)
+        self.result_key = left.result_key
+        self.has_deletions |= how == "inner"
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         rows = batches[0].with_columns(identity(self.schema, self._on).alias(ID))
@@ -51,7 +56,64 @@ class TableJoin(_Join):
         return rows.join(found, on=ID, how=self._how, maintain_order="left")[self.empty.columns]
 
 
-class WindowJoin(_Join):
+class _StreamJoin(_Join):
+    def _candidates(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
+        """Returns the pairs with the same bucket, unless they exceed the memory limit."""
+        pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
+        if len(lefts) * len(rights) * pair_bytes > step.state_bytes_max:
+            sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY)).join(rights.group_by(BUCKET).len(), on=BUCKET)
+            sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
+            if len(sizes):
+                most, key = sizes.top_k(1, by="len").row(0)
+                what = f"one batch of `{self.name}`, with {most:,} pairs of the key {key!r}"
+                step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, "use a shorter `within` or a finer key")
+        return lefts.join(rights, on=BUCKET)
+
+    def _right_key(self) -> list[pl.Expr]:
+        """Returns the key of the right side with the names and types of the left one, for `state`."""
+        names = zip(self.key, self.parents[1].key, strict=True)
+        return [pl.col(theirs).cast(self.schema[ours], strict=False).alias(ours) for ours, theirs in names]
+
+
+class UnlimitedJoin(_StreamJoin):
+    """Keeps the rows of both sides forever.
+
+    A result has the later time of its two rows, and the later clock with its origin. With the time of the left row, a
+    partner that comes much later would make the result late for the next window.
+    """
+
+    def __init__(self, name: str, left: Node, right: Node, suffix: str) -> None:
+        super().__init__(left, right, left.key, "inner", suffix)
+        self.name, self.definition, self.is_windowed = name, f"on {left.key} and {right.key} without limit", False
+        self.stores = {
+            f"{name}-left": self._stored(left.empty, left).schema,
+            f"{name}-right": self._rights(right.empty).schema,
+        }
+
+    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        if not any(map(len, batches)):
+            return self.empty
+        left_store, right_store = (step.stores[name] for name in self.stores)
+        lefts, rights = self._stored(batches[0], self.parents[0]), self._rights(batches[1])
+        right_store.add(rights)
+        sides = (left_store.find(rights[BUCKET]), rights), (lefts, right_store.find(lefts[BUCKET]))
+        pairs = pl.concat(self._candidates(step, left, right.drop(ID, UNTIL, *self.key)) for left, right in sides)
+        left_store.add(lefts)
+        is_right_later = pl.col(_RIGHT_CLOCK[CLOCK]) > pl.col(CLOCK)
+        clock = {ours: pl.when(is_right_later).then(theirs).otherwise(ours) for ours, theirs in _RIGHT_CLOCK.items()}
+        return pairs.with_columns(pl.max_horizontal(TIME, _RIGHT_TIME), **clock)[self.empty.columns].sort(TIME, *ORIGIN)
+
+    def _stored(self, rows: pl.DataFrame, side: Node) -> pl.DataFrame:
+        bucket = identity(side.schema, side.key).alias(BUCKET)
+        return with_new_ids(rows.drop_nulls(side.key).with_columns(bucket, pl.lit(END + 1).alias(UNTIL)))
+
+    def _rights(self, rows: pl.DataFrame) -> pl.DataFrame:
+        hidden = (pl.col(name).alias(renamed) for name, renamed in {TIME: _RIGHT_TIME, **_RIGHT_CLOCK}.items())
+        stored = self._stored(rows, self.parents[1])
+        return stored.select(*self._right_columns, *self._right_key(), *hidden, BUCKET, ID, UNTIL)
+
+
+class WindowJoin(_StreamJoin):
     """Keeps the rows of both sides until no partner can arrive. A result has the time and origin of its left row.
 
     Rows are in buckets of one key and one period as long as the window. The partners of a row are thus in two buckets,
@@ -84,14 +146,14 @@ class WindowJoin(_Join):
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         left_store, right_store = (step.stores[name] for name in self.stores)
         results = []
-        if len(rights := self._on_time(step, batches[1])):
+        if len(rights := step.output.on_time(batches[1], self._grace_ms, self._late)):
             rights = rights.drop_nulls(self.parents[1].key)
             probes = self._probes(rights, self.parents[1], self._after_ms)
             pairs = self._pairs(step, left_store.find(probes[BUCKET]), self._as_right(probes))
             left_store.add(left_store.take(pairs.filter(_UNMATCHED)).with_columns(pl.lit(False).alias(_UNMATCHED)))
             right_store.add(self._rights(rights))
             results.append(pairs)
-        if len(lefts := self._on_time(step, batches[0])):
+        if len(lefts := step.output.on_time(batches[0], self._grace_ms, self._late)):
             lefts = self._lefts(lefts)
             probes = self._probes(lefts, self.parents[0], self._before_ms)
             pairs = self._pairs(step, probes, right_store.find(probes[BUCKET]).drop(ID, UNTIL, *self.key))
@@ -105,13 +167,6 @@ class WindowJoin(_Join):
         joined = pl.concat([self.empty, *results], how="diagonal")[self.empty.columns]
         return joined.with_columns(pl.col(TIME).alias(CLOCK)).sort(TIME, *ORIGIN)
 
-    def _on_time(self, step: Step, rows: pl.DataFrame) -> pl.DataFrame:
-        if rows.is_empty():
-            return rows
-        is_late = pl.col(TIME) + self._grace_ms < pl.col(CLOCK)
-        step.output.late(rows.filter(is_late), self._late)
-        return rows.filter(~is_late)
-
     def _bucket(self, side: Node, back_ms: int = 0, shift: int = 0) -> pl.Expr:
         period = (pl.col(TIME) - back_ms) // (self._before_ms + self._after_ms + 1) + shift
         return identity(side.schema, side.key, period).alias(BUCKET)
@@ -120,31 +175,19 @@ class WindowJoin(_Join):
         return pl.concat(rows.with_columns(self._bucket(side, back_ms, shift)) for shift in (0, 1))
 
     def _pairs(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
-        pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
-        if len(lefts) * len(rights) * pair_bytes > step.state_bytes_max:
-            sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY)).join(rights.group_by(BUCKET).len(), on=BUCKET)
-            sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
-            if len(sizes):
-                most, key = sizes.top_k(1, by="len").row(0)
-                what = f"one batch of `{self.name}`, with {most:,} pairs of the key {key!r}"
-                step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, "use a shorter `within` or a finer key")
         distance = pl.col(_RIGHT_TIME) - pl.col(TIME)
-        return lefts.join(rights, on=BUCKET).filter(distance.is_between(-self._before_ms, self._after_ms))
+        return self._candidates(step, lefts, rights).filter(distance.is_between(-self._before_ms, self._after_ms))
 
     def _stored(self, rows: pl.DataFrame, side: Node, ahead_ms: int) -> pl.DataFrame:
-        # Offsets cannot be ids: one record can become several equal rows.
-        unique = pl.format("{}#{}", BUCKET, secrets.token_hex(8) + pl.int_range(pl.len()).cast(pl.String))
         until = pl.col(TIME) + (ahead_ms + self._grace_ms + 1)
-        return rows.with_columns(self._bucket(side)).with_columns(unique.alias(ID), until.alias(UNTIL))
+        return with_new_ids(rows.with_columns(self._bucket(side), until.alias(UNTIL)))
 
     def _lefts(self, rows: pl.DataFrame) -> pl.DataFrame:
         stored = self._stored(rows, self.parents[0], self._after_ms)
         return stored.with_columns(pl.lit(self._how == "left").alias(_UNMATCHED))
 
     def _rights(self, rows: pl.DataFrame) -> pl.DataFrame:
-        names = zip(self.key, self.parents[1].key, strict=True)
-        key = (pl.col(theirs).cast(self.schema[ours], strict=False).alias(ours) for ours, theirs in names)
-        return self._as_right(self._stored(rows, self.parents[1], self._before_ms), ID, UNTIL, *key)
+        return self._as_right(self._stored(rows, self.parents[1], self._before_ms), ID, UNTIL, *self._right_key())
 
     def _as_right(self, rows: pl.DataFrame, *more: str | pl.Expr) -> pl.DataFrame:
         return rows.select(*self._right_columns, pl.col(TIME).alias(_RIGHT_TIME), BUCKET, *more)

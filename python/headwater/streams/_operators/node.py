@@ -11,7 +11,18 @@ import polars as pl
 from headwater._runtime.dead_letters import HEADERS
 from headwater.errors import MisuseError
 from headwater.streams._errors import RecordError, StateError
-from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, HIDDEN, KEY, ORIGIN, PREFIX, START, TIME, empty
+from headwater.streams._operators.rows import (
+    CLOCK,
+    CLOCK_OFFSET,
+    HIDDEN,
+    KEY,
+    ORIGIN,
+    PREFIX,
+    RESULT,
+    START,
+    TIME,
+    empty,
+)
 from headwater.streams._operators.store import Store
 
 # Why a row is bad, and the bytes of its record's value and key.
@@ -52,6 +63,14 @@ class Output:
             if topic:
                 self.write(topic, rows)
 
+    def on_time(self, rows: pl.DataFrame, grace_ms: int, topic: str | None) -> pl.DataFrame:
+        """Returns the rows that are at most `grace_ms` behind their clock, and reports the others."""
+        if rows.is_empty():
+            return rows
+        is_late = pl.col(TIME) + grace_ms < pl.col(CLOCK)
+        self.late(rows.filter(is_late), topic)
+        return rows.filter(~is_late)
+
     def reject(self, rows: pl.DataFrame, cause: BaseException | None = None) -> None:
         """Writes rows with a `REASON` to the dead-letter topic, or raises an error for the first."""
         if self.dead_letters is None:
@@ -77,6 +96,15 @@ class Step:
     partition_counts: Mapping[Node, int]
     # The lowest watermark of the operator's inputs, after this batch.
     watermark: int = START
+    # The rows that have left each node.
+    rows: dict[Node, pl.DataFrame] = field(default_factory=dict)
+    # `RESULT` and the key columns of the results that each node has replaced or deleted.
+    replaced: dict[Node, pl.DataFrame] = field(default_factory=dict)
+
+    def replaced_in(self, node: Node, key: Sequence[str] = ()) -> pl.DataFrame:
+        """Returns the results whose earlier rows in the output of `node` no longer count."""
+        found = [node.empty, *(self.replaced[each] for each in node.updaters if each in self.replaced)]
+        return pl.concat(each[[RESULT, *key]] for each in found)
 
     def require_memory(self, size_bytes: int, what: str, remedy: str) -> None:
         """Stops an operator that multiplies rows. The check of the whole state after the step would be too late."""
@@ -92,7 +120,10 @@ class Node:
 
     Attributes:
         key: the columns by which the rows are partitioned, if known.
-        is_updates: whether a row replaces the previous one of its key.
+        is_gathered: whether all rows are in one partition, after `key_by()` without columns.
+        updaters: the nearest nodes in its lineage that replace their earlier rows; none for a stream of events.
+        has_deletions: whether an update can remove a result without giving a new row for it.
+        result_key: the columns that identify a result of `agg` or `top`, as long as the rows have them unchanged.
         is_windowed: whether the rows are results of windows, whose record keys include the window.
         name: identifies its topic or state. Operators without either have none, so a job can gain and lose them.
         definition: what its stored data depends on.
@@ -109,7 +140,10 @@ class Node:
         if reserved := [name for name in schema if name.startswith(PREFIX)]:
             raise MisuseError(f"the column name `{reserved[0]}` is reserved")
         self.label, self.parents, self.schema, self.key = label, parents, schema, key
-        self.is_updates: bool = any(parent.is_updates for parent in parents)
+        self.is_gathered: bool = bool(parents) and all(parent.is_gathered for parent in parents)
+        self.updaters: list[Node] = [*dict.fromkeys(node for parent in parents for node in parent.updaters)]
+        self.has_deletions: bool = any(parent.has_deletions for parent in parents)
+        self.result_key: tuple[str, ...] = ()
         self.is_windowed: bool = bool(parents) and all(parent.is_windowed for parent in parents)
         self.empty = empty(schema)
         self.stores: dict[str, pl.Schema] = {}

@@ -21,11 +21,13 @@ from headwater.errors import MisuseError
 # Starts the name of every internal column. A single `@` is common in JSON, as in `@id`.
 PREFIX = "@@"
 TIME, CLOCK, CLOCK_OFFSET, KEY = "@@time", "@@clock", "@@clock offset", "@@key"
+# The id of the result that a row updates; null for events. See `updates.py`.
+RESULT = "@@result"
 ORIGIN = ("@@topic", "@@partition", "@@offset")
 HIDDEN = pl.Schema(
     zip(
-        (TIME, CLOCK, CLOCK_OFFSET, KEY, *ORIGIN),
-        (pl.Int64, pl.Int64, pl.Int64, pl.Binary, pl.String, pl.Int32, pl.Int64),
+        (TIME, CLOCK, CLOCK_OFFSET, KEY, RESULT, *ORIGIN),
+        (pl.Int64, pl.Int64, pl.Int64, pl.Binary, pl.String, pl.String, pl.Int32, pl.Int64),
         strict=True,
     )
 )
@@ -76,6 +78,18 @@ def _type_name(dtype: Any) -> str:
     return name
 
 
+def column_names(given: str | Sequence[str] | None) -> tuple[str, ...]:
+    """Reads an argument that names one column, several or none."""
+    if given is None:
+        return ()
+    names = tuple(given) if isinstance(given, Sequence) and not isinstance(given, str) else (given,)
+    if not all(isinstance(name, str) for name in names):
+        raise MisuseError(f"expected names of columns, got `{given}`", hint="compute a column with `with_columns`")
+    if len(set(names)) < len(names):
+        raise MisuseError(f"{list(names)} names a column twice")
+    return names
+
+
 def require_columns(schema: pl.Schema, names: Iterable[str]) -> None:
     """Raises a `MisuseError` unless `schema` has all these columns."""
     for name in names:
@@ -83,6 +97,14 @@ def require_columns(schema: pl.Schema, names: Iterable[str]) -> None:
             raise MisuseError(f"expected the name of a column, got `{name}`", hint="compute it with `with_columns`")
         if name not in schema:
             raise MisuseError(f"unknown column `{name}`", hint=f"the columns are {', '.join(schema)}")
+
+
+def require_sortable(schema: pl.Schema, names: Sequence[str]) -> None:
+    """Raises a `MisuseError` unless rows can be ordered by these columns."""
+    require_columns(schema, names)
+    for name in names:
+        if schema[name].is_nested():
+            raise MisuseError(f"cannot order by `{name}` of the type {schema[name]}", hint="select one of its values")
 
 
 def empty(schema: pl.Schema) -> pl.DataFrame:
@@ -127,6 +149,8 @@ def identity(schema: pl.Schema, columns: Sequence[str], *more: pl.Expr) -> pl.Ex
     """Returns text that is equal for equal values, whatever the names of their columns. Stored state depends on it."""
     types = {name: storable(schema[name]) for name in columns}
     parts = [*(_encodable(pl.col(name).cast(dtype), dtype) for name, dtype in types.items()), *more]
+    if not parts:
+        return pl.lit("{}")
     return pl.struct(part.alias(str(number)) for number, part in enumerate(parts)).struct.json_encode()
 
 
@@ -137,7 +161,9 @@ def _key_part(name: str, dtype: Any) -> pl.Expr:
 
 
 def record_key(schema: pl.Schema, columns: Sequence[str]) -> pl.Expr:
-    """Returns the key of an output record: the text of one column, or a JSON object of several."""
+    """Returns the key of an output record: the text of one column, a JSON object of several, or `all` for none."""
+    if not columns:
+        return pl.lit(b"all").alias(KEY)
     parts = [_key_part(name, schema[name]) for name in columns]
     text = parts[0].cast(pl.String) if len(parts) == 1 else pl.struct(parts).struct.json_encode()
     return text.cast(pl.Binary).alias(KEY)
@@ -145,7 +171,7 @@ def record_key(schema: pl.Schema, columns: Sequence[str]) -> pl.Expr:
 
 def partitions_of(rows: pl.DataFrame, key: Sequence[str], count: int) -> pl.Series:
     """Returns the partition of each row's key. Text and integers go where Kafka's Java producer puts their text."""
-    if count == 1:
+    if count == 1 or not key:
         return pl.zeros(len(rows), pl.Int32, eager=True)
     dtype = rows.schema[key[0]]
     is_text = len(key) == 1 and (dtype.is_integer() or storable(dtype) == pl.String)

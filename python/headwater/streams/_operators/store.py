@@ -6,6 +6,7 @@ runs of decreasing size, as in an LSM tree. Each is sorted by a hash and searche
 
 from __future__ import annotations
 
+import secrets
 from typing import cast
 
 import polars as pl
@@ -18,6 +19,12 @@ _RUN_GROWTH = 4
 _RUN_ROWS_MIN = 1024
 # Polars' estimate counts only the characters of a string.
 _STRING_VIEW_BYTES = 16
+
+
+def with_new_ids(rows: pl.DataFrame) -> pl.DataFrame:
+    """Gives rows with a bucket their ids. Offsets cannot be ids, because one record can become several equal rows."""
+    suffix = secrets.token_hex(8) + pl.int_range(pl.len()).cast(pl.String)
+    return rows.with_columns(pl.format("{}#{}", BUCKET, suffix).alias(ID))
 
 
 class _Run:
@@ -86,6 +93,12 @@ class Store:
             self._added.append(rows[self.schema.names()])
             self._push(self._added[-1])
 
+    def replace(self, old: pl.DataFrame, new: pl.DataFrame) -> None:
+        """Removes the stored rows `old`, and adds `new`, which may have some of their ids."""
+        if len(old):
+            self._expired.append(self.take(old).join(new, on=ID, how="anti"))
+        self.add(new)
+
     def expire(self, watermark: int) -> pl.DataFrame:
         """Removes and returns the rows that expire at or before `watermark`."""
         expired = []
@@ -98,7 +111,7 @@ class Store:
         return pl.concat(expired) if expired else self._empty
 
     def changes(self) -> tuple[pl.DataFrame, pl.Series] | None:
-        """Returns the rows that were added or replaced and the ids that have expired; None if there are neither."""
+        """Returns the rows that were added or replaced and the ids that are gone; None if there are neither."""
         if not self._added and not self._expired:
             return None
         added, expired = pl.concat([self._empty, *self._added]), pl.concat([self._empty, *self._expired])[ID]

@@ -16,7 +16,7 @@ from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, STA
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.transforms import Sink
 
-_FORMAT = "3"
+_FORMAT = "4"
 
 
 class Plan:
@@ -43,10 +43,10 @@ class Plan:
         }
         self.partitions |= {node: partitions.get(node.topic, self.count) for node in self.sinks if node.is_windowed}
         self.stores = {name: schema for node in nodes for name, schema in node.stores.items()}
-        self.keyed = {each for node in nodes if node.stores for each in node.inputs() if self.partitions[each] > 1}
-        for node in nodes:
-            if node.stores:
-                self._require_equal_counts(node)
+        by_key = [node for node in nodes if node.stores and node not in self.sinks]
+        self.keyed = {each for node in by_key for each in node.inputs() if self.partitions[each] > 1}
+        for node in by_key:
+            self._require_equal_counts(node)
         windows = [node.lineage() for node in nodes if node.span_ms]
         self.timed = {node for lineage in windows for node in lineage}
         self.peers = {
@@ -76,7 +76,7 @@ class Plan:
     def _describe(self, node: Node) -> str:
         parts = [node.definition, *(each.name for parent in node.parents for each in parent.inputs())]
         parts += [describe_columns(schema) for schema in node.stores.values()]
-        if node in self.partitions:
+        if node in self.inputs:
             parts.append(f"{self.partitions[node]} partitions")
         return "; ".join(parts)
 
@@ -145,10 +145,10 @@ class Task:
 
     def step(
         self, records: Mapping[Node, pl.DataFrame], tables: Mapping[str, Store], output: Output, state_bytes_max: int
-    ) -> dict[Node, pl.DataFrame]:
-        """Processes records of any of the inputs. Returns the rows that have left each node."""
+    ) -> Step:
+        """Processes records of any of the inputs."""
         step = Step(output, {**self.stores, **tables}, state_bytes_max, self.partition, self.plan.partitions)
-        rows: dict[Node, pl.DataFrame] = {}
+        rows = step.rows
         watermarks: dict[Node, int] = {}
         for node in self.plan.nodes:
             batches = [rows[parent] for parent in node.parents]
@@ -158,12 +158,12 @@ class Task:
                 watermarks[node] = self.clock(node)
             elif isinstance(node, Repartition):
                 self._send(node, batches[0], step)
-                rows[node] = self._receive(node, records[node]) if node in records else node.empty
+                rows[node] = self._receive(node, records[node], step) if node in records else node.empty
                 watermarks[node] = min(self.checkpoint.received.get(node.name, [START]))
             else:
                 rows[node] = node.process(step, batches) if node.stores or any(map(len, batches)) else node.empty
                 watermarks[node] = step.watermark - node.delay_ms
-        return rows
+        return step
 
     def _read(self, source: Source, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         offset = self.checkpoint.clock_offsets.get(source.name)
@@ -178,7 +178,7 @@ class Task:
 
     def _send(self, node: Repartition, rows: pl.DataFrame, step: Step) -> None:
         """Writes the rows, and after them the watermark, which also goes to the partitions that get no rows."""
-        chunks = node.chunks(rows, self.plan.count)
+        chunks = node.chunks(step, rows, self.plan.count)
         records = [(partition, "", chunk) for partition, each in chunks.items() for chunk in each]
         if node in self.plan.timed and (records or step.watermark > self.clock(node)):
             self.checkpoint.clocks[node.name] = step.watermark
@@ -187,12 +187,12 @@ class Task:
         if records:
             step.output.records.append((node.topic, pl.DataFrame(records, ["partition", "key", "value"], orient="row")))
 
-    def _receive(self, node: Repartition, records: pl.DataFrame) -> pl.DataFrame:
+    def _receive(self, node: Repartition, records: pl.DataFrame, step: Step) -> pl.DataFrame:
         for note in filter(None, records[KEY]):
             sender, watermark, newest = json.loads(note)
             self.checkpoint.received.setdefault(node.name, [START] * self.plan.count)[sender] = watermark
             self._hear(newest)
-        return node.rows(records["value"])
+        return node.rows(step, records["value"])
 
     def _hear(self, newest: Mapping[str, int]) -> None:
         for name, time in newest.items():

@@ -1,19 +1,23 @@
-"""Operators without state."""
+"""Transformations of single rows, and the output to a topic."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._operators.node import REASON, Node, Step
-from headwater.streams._operators.rows import HIDDEN, partitions_of
+from headwater.streams._operators.node import REASON, Node, Output, Step
+from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, partitions_of, record_key
+from headwater.streams._operators.updates import destinations, exchange_destinations
 
 BatchFunction = Callable[[pl.DataFrame], pl.DataFrame]
 ROW = "_row"
 _REASON_CHARACTERS_MAX = 2000
+_PARTITION = "@@to"
+_NO_PARTITION = pl.lit(None, pl.Int32).alias(_PARTITION)
 
 
 def _is_row_wise(schema: pl.Schema, expression: pl.Expr | str) -> bool:
@@ -44,9 +48,10 @@ def require_row_wise(schema: pl.Schema, expressions: Iterable[pl.Expr | str]) ->
     """Rejects expressions whose result would depend on where a batch ends."""
     for expression in expressions:
         if not _is_row_wise(schema, expression):
+            hint = "use `agg` for aggregations, or `map_batches`, which allows any expression"
             raise MisuseError(
                 f"`{expression}` may read other rows, so its result would depend on the size of a batch",
-                hint="use `agg` for aggregations, or `map_batches`, which allows any expression",
+                hint=f"state the format of a time that you parse, {hint}" if "strptime" in str(expression) else hint,
             )
 
 
@@ -74,37 +79,48 @@ def on_numbered(function: BatchFunction, key: Sequence[str], schema: pl.Schema |
     return apply
 
 
-class Transform(Node):
-    """Calls a function for each batch. If it raises, halves the batch until the rows that cause this are found."""
-
-    def __init__(self, label: str, parent: Node, function: BatchFunction, *, keeps_key: bool) -> None:
-        schema = function(parent.empty).drop(*HIDDEN).schema
-        keeps_key = keeps_key and all(schema.get(name) == parent.schema[name] for name in parent.key)
-        super().__init__(label, [parent], schema, parent.key if keeps_key else ())
-        self._function = function
-
-    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        failed: list[pl.DataFrame] = []
-        result = self._apply(step, batches[0], failed)
-        if failed:
-            # Reject the rows together. Sending them one by one could take longer than a transaction may.
-            step.output.reject(pl.concat(failed, rechunk=True))
-        return result
-
-    def _apply(self, step: Step, rows: pl.DataFrame, failed: list[pl.DataFrame]) -> pl.DataFrame:
+def apply_or_reject(function: BatchFunction, label: str, rows: pl.DataFrame, output: Output) -> list[pl.DataFrame]:
+    """Calls a function for a batch. If it raises, halves the batch until the rows that cause this are found."""
+    results, failed, parts = [], [], [rows]
+    while parts:
+        part = parts.pop()
         try:
-            return self._checked(self._function(rows))
+            results.append(function(part))
         except (MisuseError, MemoryError):
             raise
         except (Exception, pl.exceptions.PanicException) as error:
-            if len(rows) == 1:
-                reason = f"`{self.label}` raised {type(error).__name__}: {error}"[:_REASON_CHARACTERS_MAX]
-                failed.append(rows.with_columns(pl.lit(reason).alias(REASON)))
-                if step.output.dead_letters is None:
-                    step.output.reject(failed[0], error)
-                return self.empty
-        half = len(rows) // 2
-        return pl.concat([self._apply(step, rows[:half], failed), self._apply(step, rows[half:], failed)])
+            if half := len(part) // 2:
+                parts += [part[half:], part[:half]]
+                continue
+            reason = f"`{label}` raised {type(error).__name__}: {error}"[:_REASON_CHARACTERS_MAX]
+            failed.append(part.with_columns(pl.lit(reason).alias(REASON)))
+            if output.dead_letters is None:
+                output.reject(failed[0], error)
+    if failed:
+        # Reject the rows together. Sending them one by one could take longer than a transaction may.
+        output.reject(pl.concat(failed, rechunk=True))
+    return results
+
+
+class Transform(Node):
+    """Calls a function for each batch. `computed` are the columns that it may change."""
+
+    def __init__(
+        self, label: str, parent: Node, function: BatchFunction, computed: Sequence[str], *, drops_rows: bool
+    ) -> None:
+        schema = function(parent.empty).drop(*HIDDEN).schema
+
+        def kept(key: tuple[str, ...]) -> tuple[str, ...]:
+            return key if all(name not in computed and schema.get(name) == parent.schema[name] for name in key) else ()
+
+        super().__init__(label, [parent], schema, kept(parent.key))
+        self.result_key = kept(parent.result_key)
+        self.has_deletions |= drops_rows
+        self._function = function
+
+    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        results = apply_or_reject(lambda rows: self._checked(self._function(rows)), self.label, batches[0], step.output)
+        return pl.concat(results or [self.empty])
 
     def _checked(self, result: pl.DataFrame) -> pl.DataFrame:
         if result.is_empty():
@@ -123,19 +139,47 @@ class Sink(Node):
 
     Results of windows are partitioned without their window. Otherwise the results of all tasks would mix in each
     partition, out of order, and be late for a job that reads them.
+
+    If an update can delete a result or change its record key, the sink remembers the keys, and writes tombstones.
     """
 
-    def __init__(self, parent: Node, topic: str, columns: dict[str, pl.Expr]) -> None:
+    def __init__(
+        self,
+        name: str,
+        parent: Node,
+        topic: str,
+        *,
+        key: Sequence[str],
+        timestamp: str | None,
+        encoding: Mapping[str, Any],
+    ) -> None:
         super().__init__(topic, [parent], parent.schema, parent.key)
-        self.topic, self.topics = topic, [topic]
-        self._columns = columns
+        self.topic, self.topics, self.encoding = topic, [topic], encoding
+        self._record_key = record_key(self.schema, key) if key else None
+        self._columns = {"timestamp": pl.col(timestamp)} if timestamp else {}
+        if self.updaters and (self.has_deletions or not set(key) <= {*parent.key, *parent.result_key}):
+            self.name, self.definition = name, f"the keys in `{topic}`, for tombstones"
+            self.stores = {name: destinations(self.empty.with_columns(_NO_PARTITION), [KEY, _PARTITION]).schema}
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        columns = dict(self._columns)
-        if self.is_windowed and "key" not in columns:
+        (rows,), columns, partition = batches, dict(self._columns), _NO_PARTITION
+        if self._record_key is not None:
+            rows = rows.with_columns(self._record_key)
+        elif self.is_windowed and len(rows):
             count = step.partition_counts[self]
-            chosen = partitions_of(batches[0], self.key, count) if self.key else step.partition % count
-            columns["partition"] = pl.lit(chosen)
-        step.output.write(self.topic, batches[0], **columns)
-        step.output.counts["written"] += len(batches[0])
+            chosen = partitions_of(rows, self.key, count) if self.key else step.partition % count
+            columns["partition"] = partition = pl.lit(chosen, pl.Int32).alias(_PARTITION)
+        if self.stores:
+            self._write_tombstones(step, rows.with_columns(partition))
+        if len(rows):
+            step.output.write(self.topic, rows, **columns)
+            step.output.counts["written"] += len(rows)
         return self.empty
+
+    def _write_tombstones(self, step: Step, rows: pl.DataFrame) -> None:
+        place = [KEY, _PARTITION]
+        old = exchange_destinations(step, self, rows, place)
+        if len(gone := old.join(rows, on=place, how="anti", nulls_equal=True).unique(place)):
+            gone = gone.with_columns(pl.lit(None, HIDDEN[name]).alias(name) for name in ORIGIN)
+            step.output.write(self.topic, gone, value=pl.lit(None, pl.Binary), partition=pl.col(_PARTITION))
+            step.output.counts["written"] += len(gone)

@@ -15,11 +15,11 @@ import polars as pl
 
 from headwater._headwater import Admin
 from headwater._runtime.topics import read_to_end
+from headwater._runtime.waits import Obstacle
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.rows import storable
 from headwater.streams._operators.store import BUCKET, ID
 from headwater.streams._operators.task import Checkpoint, Plan, Task
-from headwater.streams._runner.progress import Obstacle
 from headwater.streams._runner.topics import Settings, describe_read
 
 

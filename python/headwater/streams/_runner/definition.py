@@ -18,7 +18,6 @@ from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.task import Plan
-from headwater.streams._runner.progress import Wait
 from headwater.streams._runner.topics import Settings, describe_read
 
 
@@ -91,11 +90,11 @@ def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
 
 
 def _read(admin: Admin, settings: Settings) -> _Definition | None:
-    current, wait = None, Wait(settings.name)
+    current, waits = None, settings.waits()
     with settings.consumer() as consumer:
         consumer.assign([(settings.definition, 0)])
         for records, ends in read_to_end(admin, consumer, consumer.poll):
-            wait.note(partial(describe_read, admin, settings.definition, ends))
+            waits.note(partial(describe_read, admin, settings.definition, ends))
             for record in records:
                 # Skips the records of other programs.
                 with suppress(ValueError, TypeError):

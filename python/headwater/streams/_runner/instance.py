@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
 from headwater import errors
 from headwater._headwater import Consumer
-from headwater._runtime.waits import Stopped, interruptible
+from headwater._runtime.waits import Obstacle, Stopped, interruptible
 from headwater._runtime.worker import Goal, Worker
 from headwater._types import TopicPartition
 from headwater.streams._errors import log
@@ -21,7 +22,7 @@ from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.task import Plan
 from headwater.streams._runner.definition import claim_name
-from headwater.streams._runner.progress import Obstacle, Progress, Wait, waiting_for_cluster
+from headwater.streams._runner.progress import Progress, waiting_for_cluster
 from headwater.streams._runner.reader import explain_lateness
 from headwater.streams._runner.session import CLOSED, Session
 from headwater.streams._runner.topics import (
@@ -39,11 +40,24 @@ _WAITING_WARNING_MS = 10_000
 _LATE_WARNING_SECONDS = 600
 # A rebalance or a timeout makes the broker reject a transaction. After this many rejections in a row, the job fails.
 _REJECTIONS_MAX = 10
+_CLIENT_HINT = re.compile(r"poll\(\)|max_poll_interval_ms|new Producer")
 
 
 @dataclass(eq=False)
 class ClosingGoal(Goal):
     """A request to catch up, and then to close all windows."""
+
+
+@contextmanager
+def _hints_for_jobs() -> Iterator[None]:
+    """Replaces the hints that tell the user of a client what to call. A job makes these calls itself."""
+    try:
+        yield
+    except errors.HeadwaterError as error:
+        if not _CLIENT_HINT.search(error.hint or ""):
+            raise
+        hint = "nothing is lost; if this repeats, raise `timeout` or `batch_timeout` of the job, or lower `batch_size`"
+        raise type(error)(error.message, error.code, error.retriable, error.fatal, hint=hint) from None
 
 
 class Instance(Worker):
@@ -56,7 +70,6 @@ class Instance(Worker):
         self._admin = settings.clients.admin()
         self._adopt(make_plan(self._admin, nodes))
         self._progress = Progress("joining")
-        self._wait = Wait(settings.name)
         self._group: Consumer | None = None
         self._polled_at = 0.0
         self._session: Session | None = None
@@ -70,7 +83,7 @@ class Instance(Worker):
 
     @property
     def progress(self) -> Progress:
-        return replace(self._progress, blocked_by=self.waits.describe() or self._wait.reason or None)
+        return replace(self._progress, blocked_by=self.waits.describe())
 
     @interruptible(only_long_waits=True)
     def attempt(self) -> None:
@@ -79,7 +92,7 @@ class Instance(Worker):
             self._leave()
         self._group = self._group or self._join()
         self._session = Session(self._settings, self._plan, self._admin, self._transactional_id, self._starts)
-        with closing(self._session):
+        with closing(self._session), _hints_for_jobs():
             self._work(self._group, self._session)
         self._leave()
 
@@ -109,12 +122,12 @@ class Instance(Worker):
     def _set_state(self, state: str) -> None:
         if state != self._progress.state:
             self._progress = replace(self._progress, state=state)
-            self._wait.note("")
+            self.waits.note("")
 
     def _note_wait(self, obstacle: Obstacle) -> None:
         if self.stopping.is_set():
             raise Stopped
-        self._wait.note(obstacle)
+        self.waits.note(obstacle)
 
     def _leave(self) -> None:
         group, self._group, self._session = self._group, None, None
@@ -259,7 +272,7 @@ class Instance(Worker):
                     session.purge()
                     self._warn_of_open_windows(after_ms=0)
                     session.warn_of_null_fields()
-                    self._wait.note("")
+                    self.waits.note("")
                     goal.is_reached = True
             yield ""
 

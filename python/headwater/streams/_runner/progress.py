@@ -2,18 +2,11 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass
 
 from headwater import _html
-from headwater._runtime.waits import waiting
-from headwater.streams._errors import log
-
-_DESCRIBE_SECONDS = 0.5
-# Longer than the 3 seconds for which a broker delays the first rebalance of a group.
-_SILENT_SECONDS_MAX = 5
+from headwater._runtime.waits import GROUP_SILENT_SECONDS_MAX, waiting
 
 
 @dataclass(frozen=True)
@@ -24,7 +17,7 @@ class Progress:
         state: "stopped", "joining", "restoring", "running", "retrying" or "failed".
         partitions: the partition numbers that it works on.
         records: records read from streams, including bad and skipped ones.
-        written: records written by `to`.
+        written: records written by `to`, including tombstones.
         late: rows that were too far behind their partition's clock for a window, a join or `deduplicate`.
         dead_letters: records sent to the dead-letter topic.
         skipped: tombstones in streams, and database changes that a stream does not include.
@@ -60,31 +53,6 @@ class Progress:
         return _html.table("Progress", [name.replace("_", " ") for name in values], [list(values.values())])
 
 
-# What a job waits for, or a function that asks the cluster for that; "" if the job makes progress.
-Obstacle = str | Callable[[], str]
-
-
 def waiting_for_cluster() -> AbstractContextManager[None]:
     """Marks calls that block during an outage, so that the wait is reported and `stop` can end it."""
-    return waiting("an answer from the cluster", after=_SILENT_SECONDS_MAX)
-
-
-class Wait:
-    """Explains long waits. It does not block, because a waiting instance must keep polling its group and its input."""
-
-    def __init__(self, job: str) -> None:
-        self._job = job
-        self.reason = self._logged = ""
-        self._began_at = self._described_at = time.monotonic()
-
-    def note(self, obstacle: Obstacle) -> None:
-        """Updates `reason`, and logs it once if the wait is long. Call this in each round of a loop."""
-        now = time.monotonic()
-        if not obstacle:
-            self.reason = self._logged = ""
-            self._began_at = self._described_at = now
-        elif now >= self._described_at + _DESCRIBE_SECONDS:
-            self.reason, self._described_at = obstacle() if callable(obstacle) else obstacle, now
-            if now >= self._began_at + _SILENT_SECONDS_MAX and self.reason != self._logged:
-                self._logged = self.reason
-                log.warning("job %s: waiting for %s", self._job, self.reason)
+    return waiting("an answer from the cluster", after=GROUP_SILENT_SECONDS_MAX)

@@ -12,6 +12,7 @@ import polars as pl
 
 from headwater._headwater import Admin
 from headwater._runtime.topics import read_to_end
+from headwater._runtime.waits import Obstacle
 from headwater.errors import AuthorizationError, HeadwaterError, OffsetError
 from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._mistakes import Sample
@@ -21,7 +22,6 @@ from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, KEY, TIME
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.task import Plan, Task
 from headwater.streams._runner.definition import Start
-from headwater.streams._runner.progress import Obstacle
 from headwater.streams._runner.topics import Settings, describe_read, offsets
 
 _LOOKUP_SECONDS = 10

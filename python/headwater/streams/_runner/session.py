@@ -15,6 +15,7 @@ from contextlib import ExitStack, suppress
 import polars as pl
 
 from headwater._headwater import Admin
+from headwater._runtime.waits import Obstacle
 from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError
 from headwater.streams._errors import StateError, log
@@ -24,7 +25,7 @@ from headwater.streams._operators.store import Store
 from headwater.streams._operators.task import Plan, Task
 from headwater.streams._runner.changelog import Restoration, changes
 from headwater.streams._runner.definition import Start
-from headwater.streams._runner.progress import Obstacle, waiting_for_cluster
+from headwater.streams._runner.progress import waiting_for_cluster
 from headwater.streams._runner.reader import Reader, TableReader
 from headwater.streams._runner.topics import Settings, offsets
 from headwater.streams._runner.writer import Writer
@@ -61,7 +62,7 @@ class Session:
         # The output of the next transaction. Loading a table can add dead letters to it.
         self._output = Output(settings.dead_letters)
         self._loading = (obstacle for table in self._tables for obstacle in table.load(admin, self._output))
-        self._writer = Writer(settings, instance, {sink.topic for sink in plan.sinks})
+        self._writer = Writer(settings, instance, {sink.topic: sink.encoding for sink in plan.sinks})
 
     def close(self) -> None:
         self.warn_of_null_fields()
@@ -264,5 +265,6 @@ class Session:
             raise StateError(
                 f"the state needs {sizes.total():,} bytes, most of them in `{sizes.most_common(1)[0][0]}`, but "
                 f"`state_bytes_max` is {self._settings.state_bytes_max:,}",
-                hint="raise the limit, start more instances, or set `idle` if a silent partition keeps windows open",
+                hint="raise the limit, start more instances, give joins a `within`, or set `idle` if a silent "
+                "partition keeps windows open",
             )

@@ -12,6 +12,7 @@ from typing import Any, Literal
 from headwater._headwater import Admin, Consumer
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic
+from headwater._runtime.waits import Waits
 from headwater._types import Target
 from headwater.errors import BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
@@ -67,6 +68,10 @@ class Settings:
     @cached_property
     def clients(self) -> Clients:
         return Clients(self.target, self.config)
+
+    def waits(self) -> Waits:
+        """Returns a reporter for the waits of a call outside the job's thread."""
+        return Waits(f"job {self.name}", log)
 
     def consumer(self, **more: Any) -> Consumer:
         """Returns a consumer of committed records."""

@@ -6,6 +6,7 @@ that it aborts. Checking records beforehand would slow every step, and could onl
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Any
@@ -20,6 +21,10 @@ from headwater.streams._operators.rows import ORIGIN
 from headwater.streams._runner.topics import RECORD_BYTES_MAX, Settings
 
 _RECORD_ERRORS = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP")
+# These concern the columns, so setting records aside would send the whole output to the dead letters.
+_SCHEMA_ERROR = re.compile(
+    r"cannot register the schema.*|(?<=^value: )cannot be written as Avro.*|cannot be written as Avro.*field holds.*"
+)
 # The limit for each topic and task in one step. It is low because finding a record takes several transactions.
 _REJECTED_RECORDS_MAX = 100
 
@@ -31,9 +36,9 @@ def _is_about_a_record(error: HeadwaterError) -> bool:
 
 
 class Writer:
-    """The transactional producer of an instance. `results` are the topics whose records count as written."""
+    """The transactional producer of an instance. `results` has the encoding of each topic that `to` writes."""
 
-    def __init__(self, settings: Settings, instance: str, results: set[str]) -> None:
+    def __init__(self, settings: Settings, instance: str, results: Mapping[str, Mapping[str, Any]]) -> None:
         self._results = results
         self.producer = settings.clients.producer(
             transactional_id=instance,
@@ -65,7 +70,13 @@ class Writer:
         for topic, records in batches:
             if len(records):
                 columns: dict[str, Any] = {name: name for name in records.columns if name not in ORIGIN}
-                self.producer.send_arrow(topic, records[list(columns)], **columns)
+                try:
+                    self.producer.send_arrow(topic, records[list(columns)], **columns, **self._results.get(topic, {}))
+                except MisuseError as error:
+                    if found := _SCHEMA_ERROR.search(error.message):
+                        hint = "adapt the columns with `select`, or write to another topic"
+                        raise MisuseError(f"the output `{topic}` {found[0]}", fatal=True, hint=hint) from error
+                    raise
         self.producer.flush()
 
     def _acceptable(self, topic: str, records: pl.DataFrame, output: Output) -> pl.DataFrame:

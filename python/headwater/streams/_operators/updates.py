@@ -1,0 +1,40 @@
+"""Follows results that change, so that later operators and output topics never keep an outdated one.
+
+An operator that emits updates gives each row the id of its result in `RESULT`, and announces in `Step.replaced` the ids
+whose earlier rows no longer count. Operators without state need to know nothing of this. `key_by` and `to` remember
+where they have sent each result, and remove it there. Sending the old row through the graph again would need no state,
+but would remove the wrong row after a table or a function has changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import polars as pl
+
+from headwater.streams._operators.node import Node, Step
+from headwater.streams._operators.rows import END, RESULT, TIME, identity
+from headwater.streams._operators.store import BUCKET, ID, UNTIL
+
+
+def destinations(rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
+    """Returns the rows to store for updates that go to the place that `columns` describe."""
+    # The suffix of an id must not contain `#`.
+    place = identity(rows.schema, columns).str.replace_all("#", r"\u0023", literal=True)
+    # The result of a window is final when the watermark has passed its time. Other updates have no time.
+    until = pl.col(TIME).fill_null(END) + 1
+    hidden = {BUCKET: pl.col(RESULT), ID: pl.format("{}#{}", RESULT, place), UNTIL: until}
+    return rows.drop_nulls(RESULT).select(*columns, **hidden).unique(ID)
+
+
+def exchange_destinations(step: Step, node: Node, rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
+    """Stores where `rows` go, and returns `RESULT` and `columns` of the earlier rows that this step replaces."""
+    store, replaced = step.stores[node.name], step.replaced_in(node.parents[0])[RESULT]
+    old = pl.DataFrame(schema=store.schema)
+    if len(rows) or len(replaced):
+        new = destinations(rows, columns)
+        known = store.find(pl.concat([replaced, new[BUCKET]]))
+        old = known.filter(pl.col(BUCKET).is_in(replaced.implode()))
+        store.replace(old.join(new, on=ID, how="anti"), new.join(known, on=ID, how="anti"))
+    store.expire(step.watermark)
+    return old.select(pl.col(BUCKET).alias(RESULT), *columns)
