@@ -215,6 +215,7 @@ bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, a
 	@scripts/need-packages initdb
 	@$(PY) benches/connectors.py
 	@$(MAKE) bench-streams BENCH_ARGS=
+	@$(PY) benches/nexmark.py
 
 .PHONY: bench-streams
 bench-streams: .venv/release.stamp .cache/quix.stamp ## compare a windowed aggregation with Quix Streams, and measure its latency

@@ -53,7 +53,12 @@ def test_page(page: Path) -> None:
         run_page(page, server.bootstrap_servers, http=server.console().url.removeprefix("http://"))
 
 
-@pytest.mark.parametrize("example", PROGRAMS, ids=lambda example: example.name)
+# tests/streams/test_nexmark.py runs the same jobs in the gate.
+@pytest.mark.parametrize(
+    "example",
+    [pytest.param(path, marks=[pytest.mark.slow] * (path.name == "nexmark.py")) for path in PROGRAMS],
+    ids=lambda example: example.name,
+)
 def test_example(example: Path) -> None:
     run_example(example)
 
