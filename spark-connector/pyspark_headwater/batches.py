@@ -18,10 +18,9 @@ from pyspark_headwater.errors import SourceError, import_headwater, without_trac
 from pyspark_headwater.loss import retained
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.planning import OffsetRange, Task
+from pyspark_headwater.record_types import check_record_types
 from pyspark_headwater.schema import Layout
 from pyspark_headwater.zones import instants, session_zone
-
-__all__ = ["read_task"]
 
 
 def read_task(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.RecordBatch]:
@@ -36,6 +35,8 @@ def read_task(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.Reco
         # Open connections only here: the worker is a forked process and must not use inherited ones.
         with without_traceback(f"reading {_named(topic, parts)}"):
             for batch in _read_retained(parts, task, layout, read):
+                if layout.compares_types:
+                    check_record_types(batch, topic, layout, read)
                 yield layout.to_spark(batch)
 
 
@@ -87,10 +88,11 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
     if read.value_format is not None:
         more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
-    scan = import_headwater().scan(
+    headwater = import_headwater()
+    scan = headwater.scan(
         task.ranges[0].topic,
         read.bootstrap,
-        start=({part.partition: part.start for part in task.ranges}, since),
+        start=(headwater.Offsets({part.partition: part.start for part in task.ranges}, task.ranges[0].topic_id), since),
         end=({part.partition: part.end for part in task.ranges}, until),
         partitions=[part.partition for part in task.ranges],
         columns=layout.columns,

@@ -10,8 +10,6 @@ from pyspark_headwater.kafka_settings import admin_settings
 from pyspark_headwater.offsets import Offsets
 from pyspark_headwater.subscription import Assigned, Pattern, Subscription, TopicPartition, Topics
 
-__all__ = ["Cluster"]
-
 #: Timeout of the first request to a cluster, unless the user sets `kafka.default.api.timeout.ms`. Shorter than the
 #: timeout of later requests, which must survive a broker restart, so that a mistyped address fails quickly.
 FIRST_REQUEST_TIMEOUT_MS = 15_000
@@ -31,8 +29,8 @@ class Cluster:
     def __init__(self, bootstrap: str, settings: Mapping[str, str], *, first: bool = True) -> None:
         headwater = import_headwater()
         self.bootstrap = bootstrap
-        self._unknown = "UNKNOWN_TOPIC_OR_PARTITION"
-        self._broker_error = headwater.BrokerError
+        #: The id that each topic had at its last lookup; None if the cluster has no ids.
+        self.topic_ids: dict[str, str | None] = {}
         if first and "default_api_timeout_ms" not in settings:
             _check_reachable(bootstrap, admin_settings(settings))
         self._admin: Any = headwater.Admin(bootstrap, **admin_settings(settings))
@@ -55,10 +53,12 @@ class Cluster:
         """Returns the partition numbers of a topic; None if it does not exist."""
         try:
             described = self._admin.describe_topic(topic)
-        except self._broker_error as error:
-            if error.code == self._unknown:
+        except import_headwater().BrokerError as error:
+            if error.code == "UNKNOWN_TOPIC_OR_PARTITION":
+                self.topic_ids.pop(topic, None)
                 return None
             raise
+        self.topic_ids[topic] = described.topic_id
         return sorted(partition.partition for partition in described.partitions)
 
     def existing(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
@@ -125,8 +125,5 @@ class Cluster:
 
 def _check_reachable(bootstrap: str, settings: dict[str, str]) -> None:
     limits = {"default_api_timeout_ms": FIRST_REQUEST_TIMEOUT_MS, "request_timeout_ms": FIRST_REQUEST_TIMEOUT_MS}
-    admin = import_headwater().Admin(bootstrap, **{**settings, **limits})
-    try:
+    with import_headwater().Admin(bootstrap, **{**settings, **limits}) as admin:
         admin.describe_cluster()
-    finally:
-        admin.close()

@@ -32,8 +32,6 @@ from pyspark.sql.types import (
 
 from pyspark_headwater.errors import OptionError, SourceError
 
-__all__ = ["arrow_schema", "convert", "headwater_field", "spark_schema"]
-
 #: The metadata of a string field that contains JSON text.
 _JSON = {b"ARROW:extension:name": b"arrow.json"}
 #: The Spark types for which Spark and Headwater use the same Arrow type.

@@ -15,16 +15,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import ModuleType
 
-__all__ = [
-    "DataLossError",
-    "MissingWheelError",
-    "OptionError",
-    "SourceError",
-    "import_headwater",
-    "warn",
-    "without_traceback",
-]
-
 #: The options for arguments of `headwater`, unless they only differ by camel case.
 _OPTIONS = {
     "isolation_level": "kafka.isolation.level",

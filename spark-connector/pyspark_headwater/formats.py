@@ -6,16 +6,9 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-__all__ = ["FORMATS", "OPTIONAL_COLUMNS", "Decoding", "is_definition", "key_type"]
-
 FORMATS = ("json", "avro", "protobuf", "json-schema", "auto")
 #: The columns that a typed read has on request.
 OPTIONAL_COLUMNS = ("__key", "__value", "__tombstone", "__schema_id", "__type")
-
-
-def is_definition(schema: str) -> bool:
-    """Returns whether a schema is the path or the text of an `.avsc` or `.proto` file, and not a list of fields."""
-    return re.search(r'[{"]|\.(avsc|proto)\b', re.sub("`[^`]*`", "", schema)) is not None
 
 
 def key_type(schema: str) -> str:

@@ -11,8 +11,6 @@ from pyspark_headwater.cluster import Cluster
 from pyspark_headwater.errors import OptionError, import_headwater
 from pyspark_headwater.options import ReadOptions
 
-__all__ = ["Fields", "find_fields"]
-
 
 @dataclass(frozen=True)
 class Fields:

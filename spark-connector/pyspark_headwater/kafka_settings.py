@@ -11,8 +11,6 @@ from collections.abc import Iterable, Mapping
 
 from pyspark_headwater.errors import OptionError, import_headwater
 
-__all__ = ["admin_settings", "consumer_settings", "producer_settings"]
-
 PREFIX = "kafka."
 
 #: Settings common to all Headwater clients; `config.file` and those named `headwater.*` do not exist in Kafka.

@@ -16,8 +16,6 @@ from pyspark_headwater.errors import without_traceback
 from pyspark_headwater.offsets import to_checkpoint
 from pyspark_headwater.stream import StreamReader
 
-__all__ = ["LimitedStreamReader"]
-
 
 class LimitedStreamReader(StreamReader, SupportsTriggerAvailableNow):
     """Limits the size of batches as configured by the options."""

@@ -11,8 +11,6 @@ from pyspark_headwater.offsets import AtOffsets, Bound, Offsets, named
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.planning import OffsetRange
 
-__all__ = ["held", "report_loss", "retained"]
-
 
 def report_loss(what: str, read: ReadOptions) -> None:
     """Raises a `DataLossError` if `failOnDataLoss` is true, and warns otherwise."""
@@ -28,6 +26,9 @@ def retained(parts: Collection[OffsetRange], cluster: Cluster, read: ReadOptions
     found = []
     for part in parts:
         name = f"{part.topic}-{part.partition}"
+        if part.topic_id and cluster.topic_ids.get(part.topic) not in (None, part.topic_id):
+            report_loss(f"the topic was recreated before the query read {part}", read)
+            continue
         begin, end = (offsets.get((part.topic, part.partition), 0) for offsets in (begins, ends))
         if part.start < begin:
             lost = f"the records from offset {part.start} were deleted before they were read"

@@ -9,31 +9,13 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from pyspark_headwater.errors import OptionError
 from pyspark_headwater.subscription import TopicPartition
 
-__all__ = [
-    "EARLIEST",
-    "LATEST",
-    "START",
-    "AtOffsets",
-    "AtTime",
-    "AtTimes",
-    "Bound",
-    "Brokers",
-    "Earliest",
-    "Latest",
-    "Offsets",
-    "check_partitions",
-    "from_checkpoint",
-    "named",
-    "partition_numbers",
-    "resolve",
-    "time_of",
-    "to_checkpoint",
-]
+if TYPE_CHECKING:
+    from pyspark_headwater.cluster import Cluster
 
 #: The offset of the next record of each partition.
 Offsets: TypeAlias = dict[TopicPartition, int]
@@ -43,6 +25,8 @@ LATEST, EARLIEST = -1, -2
 
 #: Key in the checkpoint of the first batch that holds its start offsets. Not a valid topic name.
 START = "(start)"
+#: Key in every checkpoint that holds the id of each topic.
+IDS = "(ids)"
 
 
 @dataclass(frozen=True)
@@ -87,19 +71,6 @@ class AtTimes:
 Bound: TypeAlias = Earliest | Latest | AtOffsets | AtTime | AtTimes
 
 
-class Brokers(Protocol):
-    """The queries that `resolve` needs; implemented by `Cluster`."""
-
-    def beginning(self, partitions: Collection[TopicPartition]) -> Offsets:
-        """Returns the first retained offsets."""
-
-    def end(self, partitions: Collection[TopicPartition]) -> Offsets:
-        """Returns the offsets after the last visible records."""
-
-    def at_times(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, int | None]:
-        """Returns the first offsets with at least these timestamps; None where there is none."""
-
-
 def named(partition: TopicPartition) -> str:
     """Formats a partition as `flights-2`."""
     return f"{partition[0]}-{partition[1]}"
@@ -130,7 +101,7 @@ def partition_numbers(option: str, text: str, *, minimum: int) -> dict[TopicPart
     return numbers
 
 
-def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Brokers) -> Offsets:
+def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Cluster) -> Offsets:
     """Returns the current offsets of a bound, in some of the partitions that `check_partitions` has accepted.
 
     Raises:
@@ -163,7 +134,7 @@ def time_of(bound: Bound, partition: TopicPartition) -> int | None:
     return bound.times[partition] if isinstance(bound, AtTimes) else None
 
 
-def _resolve_special(offsets: Mapping[TopicPartition, int], brokers: Brokers) -> Offsets:
+def _resolve_special(offsets: Mapping[TopicPartition, int], brokers: Cluster) -> Offsets:
     first = [partition for partition, offset in offsets.items() if offset == EARLIEST]
     last = [partition for partition, offset in offsets.items() if offset == LATEST]
     return {**offsets, **brokers.beginning(first), **brokers.end(last)}
@@ -190,10 +161,10 @@ def to_checkpoint(offsets: Mapping[TopicPartition, int]) -> dict[str, Any]:
 
 
 def from_checkpoint(topics: Mapping[str, Any]) -> Offsets:
-    """Converts offsets from a checkpoint; ignores the start offsets under `START`."""
+    """Converts offsets from a checkpoint; ignores `START` and `IDS`."""
     return {
         (topic, int(partition)): offset
         for topic, partitions in topics.items()
-        if topic != START
+        if topic not in (START, IDS)
         for partition, offset in partitions.items()
     }

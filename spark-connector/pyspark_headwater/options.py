@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, Flag, auto
 
 from pyspark_headwater.errors import OptionError
-from pyspark_headwater.formats import FORMATS, OPTIONAL_COLUMNS, Decoding, is_definition, key_type
+from pyspark_headwater.formats import FORMATS, OPTIONAL_COLUMNS, Decoding, key_type
 from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
 from pyspark_headwater.offsets import (
     EARLIEST,
@@ -29,8 +29,6 @@ from pyspark_headwater.offsets import (
 from pyspark_headwater.planning import SHARED_TASK_RECORDS
 from pyspark_headwater.secrets import REGISTRY, registry_settings
 from pyspark_headwater.subscription import Subscription, subscription
-
-__all__ = ["OPTIONS", "Option", "ReadOptions", "Relation", "Use", "WriteOptions"]
 
 
 class Use(Flag):
@@ -428,7 +426,10 @@ class ReadOptions:
         Raises:
             OptionError: an option is missing, unknown, not supported or has an invalid value.
         """
-        from pyspark_headwater.zones import checked_zone  # needs pyarrow, which importing this package must not
+        # Spark imports this package even where headwater and pyarrow are missing.
+        from headwater._schemas import is_definition
+
+        from pyspark_headwater.zones import checked_zone
 
         _check_known(options, use)
         strategy = _one_of(options, "startingOffsetsByTimestampStrategy", ("error", "latest"))

@@ -9,8 +9,6 @@ from collections.abc import Iterator
 
 from pyspark_headwater.options import OPTIONS, Option, Relation, Use
 
-__all__ = ["page"]
-
 _INTRODUCTION = """\
 # Options of the Spark source
 
@@ -47,7 +45,8 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
 
 Inferred columns are fixed at `load()`. A later key or value with a new field is a bad record, and a second record type
-stops a query without `__type`. Call `load()` again, or restart the stream, to get the new columns.
+stops a query without `__type`. Call `load()` again, or restart the stream, to get the new columns. If you have
+chosen the fields, a second record type causes a warning in the standard error of the executor.
 
 Writes use the columns `value` (string or binary, required), `key` (string or binary), `topic` (string), `partition`
 (int) and `headers`, and ignore other columns. With `valueFormat=json` a column `value` of any type is written as JSON;
@@ -106,15 +105,15 @@ or `kafka.config.file`.
 - Filters are not pushed down, as in spark-sql-kafka. To read less, set `assign`, `startingOffsets`, `endingOffsets`
   or `startingTimestamp`.
 - Offsets in checkpoints have the format of spark-sql-kafka, but a query cannot switch between the two sources and keep
-  its checkpoint. The first batch also stores its start offsets, under `(start)`.
+  its checkpoint. They also have the ids of the topics under `(ids)`, and the start of the first batch under `(start)`.
 - On compacted topics `failOnDataLoss` can raise a false alarm: once the log begins after a gap left by compaction, the
   gap looks like records deleted by retention.
 - Before Spark 4.2, `Trigger.AvailableNow` reads everything in one batch. After a crash, the next run only repeats the
   unfinished batch.
 - Continuous processing is not supported. Spark's progress reports have no source `metrics`; the lag of a stream is the
   difference between `latestOffset` and `endOffset`.
-- If a topic is deleted and recreated, a query with a checkpoint detects it only while the new topic is shorter than
-  what the query has read, as with spark-sql-kafka.
+- A recreated topic is always data loss for a stream, and `failOnDataLoss=false` reads the new topic from its start.
+  spark-sql-kafka only notices it while the new topic is shorter than what the query has read.
 - If the cluster is unreachable, planning a batch or the first micro-batch fails after 15 s; later micro-batches and
   tasks fail after a minute. `kafka.default.api.timeout.ms` sets both.
 

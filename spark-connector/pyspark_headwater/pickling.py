@@ -14,8 +14,6 @@ from typing import Any
 
 from pyspark_headwater.quick_ack import send_delayed_acks
 
-__all__ = ["SentToWorkers"]
-
 
 def _rebuild(module: str, name: str, state: bytes, planner: str) -> Any:
     # This package may be missing where this runs, so the function imports everything it needs itself.

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pyspark.sql.datasource import InputPartition
 
 from pyspark_headwater.offsets import Offsets
-
-__all__ = ["OffsetRange", "Task", "prorate", "ranges", "split", "tasks"]
 
 #: Maximum number of records that several partitions of a micro-batch share in one task. The overhead of a task equals
 #: reading many thousands of records, so small partitions should share one. But the rest of the query runs per task
@@ -29,6 +27,8 @@ class OffsetRange:
     partition: int
     start: int
     end: int
+    #: The id of the topic when a stream planned the range.
+    topic_id: str | None = None
 
     @property
     def size(self) -> int:
@@ -105,7 +105,7 @@ def _shared(offset_ranges: Iterable[OffsetRange]) -> list[list[OffsetRange]]:
 def _cut(offset_range: OffsetRange, count: int) -> list[OffsetRange]:
     boundaries = [offset_range.start + offset_range.size * i // count for i in range(count + 1)]
     return [
-        OffsetRange(offset_range.topic, offset_range.partition, boundaries[i], boundaries[i + 1])
+        replace(offset_range, start=boundaries[i], end=boundaries[i + 1])
         for i in range(count)
         if boundaries[i + 1] > boundaries[i]
     ]

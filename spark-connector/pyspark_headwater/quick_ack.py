@@ -14,8 +14,6 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = ["send_delayed_acks"]
-
 _LOOPBACK = ("127.", "::1", "::ffff:127.")
 
 

@@ -28,8 +28,6 @@ from pyspark_headwater.subscription import Pattern, TopicPartition
 if TYPE_CHECKING:
     import pyarrow as pa
 
-__all__ = ["BatchReader"]
-
 
 @dataclass(frozen=True)
 class Share(InputPartition):

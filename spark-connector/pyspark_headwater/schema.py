@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
+from uuid import UUID, uuid4
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -27,14 +28,12 @@ from pyspark.sql.types import (
 )
 
 from pyspark_headwater.conversion import arrow_schema, convert, headwater_field, spark_schema
-from pyspark_headwater.errors import OptionError, SourceError, warn
+from pyspark_headwater.errors import OptionError, warn
 from pyspark_headwater.zones import driver_zone, in_zone
 
 if TYPE_CHECKING:
     from pyspark_headwater.inference import Fields
     from pyspark_headwater.options import ReadOptions
-
-__all__ = ["HEADERS", "Layout", "fixed_schema", "typed_schema"]
 
 HEADERS = ArrayType(StructType([StructField("key", StringType()), StructField("value", BinaryType())]))
 
@@ -148,6 +147,9 @@ class Layout:
     bad_rows: str = "fail"
     #: The only record type that inference found, unless the DataFrame has the column `__type`.
     only_type: str | None = None
+    #: Whether records have types that the DataFrame does not show, so that `record_types.py` must compare them.
+    compares_types: bool = False
+    plan_id: UUID = field(default_factory=uuid4)
     #: The session's time zone, unless it is configured.
     default_zone: str = field(default_factory=driver_zone)
 
@@ -199,14 +201,16 @@ class Layout:
             values = known.values if read.value_schema is None else pa.schema(known.values)
             keys = known.keys if read.key_schema is None else pa.schema(known.keys)
             only_type = None if "__type" in sources else next(iter(known.values.record_types), None)
-        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type)
+        has_types = (read.value_format != "json" or read.decoding.envelope) and not read.decoding.value_definition
+        compares_types = bool(only_type or (has_types and isinstance(values, pa.Schema) and "__type" not in sources))
+        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types)
 
     @property
     def columns(self) -> list[str]:
         """The columns to request from `headwater.scan`. Includes partition and offset, to continue after a gap."""
         names = [name for name in self.sources if isinstance(name, str) and name not in _BAD_ROWS]
         names += [name for name in ("partition", "offset") if name not in names]
-        names += ["__type"] if self.only_type else []
+        names += ["__type"] if self.compares_types else []
         # `value` selects all fields in order, followed by the columns for bad values.
         return names if self.values is None else [*names, "value"]
 
@@ -224,11 +228,6 @@ class Layout:
 
     def to_spark(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Converts a batch from `headwater.scan` to the schema that Spark expects."""
-        if self.only_type and (others := set(batch.column("__type").unique().to_pylist()) - {self.only_type, None}):
-            raise SourceError(
-                f"a record has the type `{min(others)}`, but the columns were inferred for `{self.only_type}`",
-                hint="call `load()` again, or set `includeColumns=__type` to tell the types apart",
-            )
         first_field = len(self.columns) - 1
         arrays = []
         for source, column in zip(self.sources, self.arrow, strict=True):

@@ -10,8 +10,6 @@ from collections.abc import Mapping
 
 from pyspark_headwater.errors import OptionError, warn
 
-__all__ = ["REGISTRY", "check_secrets", "registry_settings"]
-
 #: The prefix of the registry's options, in lower case.
 REGISTRY = "schemaregistry."
 

@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
     from pyspark_headwater.inference import Fields
 
-__all__ = ["DefaultSource"]
-
 
 class DefaultSource(SentToWorkers, DataSource):
     """Reads and writes topics of any Kafka-compatible cluster. Spark requires the name `DefaultSource`."""
@@ -84,18 +82,18 @@ class DefaultSource(SentToWorkers, DataSource):
 
     def writer(self, schema: StructType, overwrite: bool) -> DataSourceWriter:
         """Creates the writer of a batch."""
-        from pyspark_headwater.writer import new_writer
+        from pyspark_headwater.writer import BatchWriter
 
         with without_traceback("planning the write"):
             import_headwater()
             if overwrite:
                 raise OptionError("topics can only be appended to", hint="write with mode append instead of overwrite")
-            return new_writer(schema, WriteOptions.parse(self.options))
+            return BatchWriter(schema, WriteOptions.parse(self.options))
 
     def streamWriter(self, schema: StructType, overwrite: bool) -> DataSourceStreamWriter:
         """Creates the writer of a stream. In complete mode every batch appends the whole result."""
-        from pyspark_headwater.writer import new_stream_writer
+        from pyspark_headwater.writer import StreamWriter
 
         with without_traceback("planning the write"):
             import_headwater()
-            return new_stream_writer(schema, WriteOptions.parse(self.options))
+            return StreamWriter(schema, WriteOptions.parse(self.options))

@@ -4,12 +4,15 @@ Problem: Spark does not store the start of the first batch but calls `initialOff
 after a crash, and "latest" would have moved by then. So `initialOffset` always returns the placeholder
 `{"(start)": {}}`, and the end offsets of the first batch also contain its start offsets:
 `{"(start)": {"flights": {"0": 9}}, "flights": {"0": 17}}`.
+
+End offsets also have the ids of their topics, under `(ids)`. A topic with a new id is new to the query.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from pyspark.sql.datasource import DataSourceStreamReader, InputPartition
@@ -18,7 +21,16 @@ from pyspark_headwater.batches import read_task
 from pyspark_headwater.cluster import Cluster
 from pyspark_headwater.errors import OptionError, SourceError, without_traceback
 from pyspark_headwater.loss import held, report_loss, retained
-from pyspark_headwater.offsets import START, Offsets, check_partitions, from_checkpoint, named, resolve, to_checkpoint
+from pyspark_headwater.offsets import (
+    IDS,
+    START,
+    Offsets,
+    check_partitions,
+    from_checkpoint,
+    named,
+    resolve,
+    to_checkpoint,
+)
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import Task, prorate, ranges, tasks
@@ -26,8 +38,6 @@ from pyspark_headwater.schema import Layout
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-__all__ = ["FailingStreamReader", "StreamReader", "new_stream_reader"]
 
 #: Placeholder for the start of every query.
 BEGINNING: dict[str, Any] = {START: {}}
@@ -61,12 +71,10 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             first, last = from_checkpoint(start), from_checkpoint(end)
             if start == BEGINNING:
                 first = from_checkpoint(end[START])
-            first = self._with_added(first, last)
+            ids = end.get(IDS, {})
+            first = self._with_added(self._without_recreated(first, start, ids), last)
             self._check_none_removed(first, last)
-            for partition, offset in last.items():
-                if offset < first[partition]:
-                    self._loss(f"{named(partition)} moved back from offset {first[partition]} to {offset}")
-            offset_ranges = ranges(first, last)
+            offset_ranges = [replace(part, topic_id=ids.get(part.topic)) for part in ranges(first, last)]
             if not read.fail_on_data_loss and end != self._checked_end:
                 # The tasks warn too, but in the logs of the executors, where few users look.
                 retained(offset_ranges, self._brokers(), read)
@@ -102,12 +110,16 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                     partition: max(offset, self._target.get(partition, 0)) for partition, offset in beginning.items()
                 }
             last = self._latest(first)
+            ids = {topic: self._brokers().topic_ids[topic] for topic, _ in sorted(last)}
+            kept = self._without_recreated(first, start, ids)
+            self._check_none_removed(kept, last)
             if limited:
-                last = self._limited(first, last)
+                last = self._limited(kept, last)
+        end = {**to_checkpoint(last), IDS: ids}
         if beginning is not None:
-            return {START: to_checkpoint(beginning), **to_checkpoint(last)}
+            return {START: to_checkpoint(beginning), **end}
         # Without new records, return exactly the same value, or Spark would run an empty batch.
-        return start if last == first else to_checkpoint(last)
+        return start if last == first == kept else end
 
     def _beginning(self) -> Offsets:
         read, cluster = self.read_options, self._brokers()
@@ -128,12 +140,6 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                 for partition, offset in last.items()
                 if partition in self._target
             }
-        self._check_none_removed(first, last)
-        for partition, offset in last.items():
-            if offset < first.get(partition, 0):
-                self._loss(
-                    f"{named(partition)} ends at offset {offset}, but the query has read up to {first[partition]}"
-                )
         return last
 
     def _limited(self, first: Offsets, last: Offsets) -> Offsets:
@@ -162,6 +168,17 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     # Detecting lost records.
 
+    def _without_recreated(self, first: Offsets, start: dict[str, Any], ids: dict[str, str | None]) -> Offsets:
+        """Removes the offsets of the topics whose id has changed since the checkpoint `start`."""
+        for topic, old in start.get(IDS, {}).items():
+            if old and ids.get(topic) not in (None, old):
+                self._loss(
+                    f"topic {topic} was recreated or is in another cluster (id {ids[topic]}, was {old}), so any "
+                    f"records of the old one from the offsets {start[topic]} on are missing"
+                )
+                first = {partition: offset for partition, offset in first.items() if partition[0] != topic}
+        return first
+
     def _with_added(self, first: Offsets, last: Offsets) -> Offsets:
         """Adds the start offsets of new partitions to `first`."""
         added = [partition for partition in last if partition not in first]
@@ -180,6 +197,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                     f"{named(partition)} is no longer available (deleted, or removed from the subscription), the query "
                     f"has read up to offset {first[partition]}"
                 )
+            elif (end := last[partition]) < first[partition]:
+                self._loss(f"{named(partition)} ends at offset {end}, but the query has read up to {first[partition]}")
 
     def _loss(self, what: str) -> None:
         if what not in self._reported:
@@ -229,35 +248,21 @@ class FailingStreamReader(SentToWorkers, DataSourceStreamReader):
     def __init__(self, reason: SourceError) -> None:
         self.reason = reason
 
-    def _fail(self) -> NoReturn:
+    def _fail(self, *_: Any, **__: Any) -> NoReturn:
         with without_traceback("planning the stream"):
             raise self.reason
-        raise AssertionError
 
-    def initialOffset(self) -> dict[str, Any]:
-        """Raises the stored error."""
+    def latestOffset(self) -> NoReturn:  # type: ignore[override]
+        """Has no parameters, so that every version of Spark calls it the same way."""
         self._fail()
 
-    def latestOffset(self) -> dict[str, Any]:  # type: ignore[override]
-        """Raises the stored error."""
-        self._fail()
-
-    def partitions(self, start: dict[str, Any], end: dict[str, Any]) -> list[InputPartition]:
-        """Raises the stored error."""
-        self._fail()
-
-    def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
-        """Raises the stored error."""
-        self._fail()
+    initialOffset = partitions = read = _fail
 
 
 def new_stream_reader(layout: Layout, read: ReadOptions) -> StreamReader:
     """Creates the reader for the installed version of Spark."""
     try:
-        from pyspark.sql.streaming.datasource import ReadAllAvailable
+        from pyspark_headwater.limited_stream import LimitedStreamReader
     except ImportError:
         return UnlimitedStreamReader(layout, read)
-    del ReadAllAvailable
-    from pyspark_headwater.limited_stream import LimitedStreamReader
-
     return LimitedStreamReader(layout, read)

@@ -10,8 +10,6 @@ from typing import TypeAlias
 
 from pyspark_headwater.errors import OptionError
 
-__all__ = ["Assigned", "Pattern", "Subscription", "TopicPartition", "Topics", "subscription"]
-
 #: A topic and the number of one of its partitions.
 TopicPartition: TypeAlias = tuple[str, int]
 

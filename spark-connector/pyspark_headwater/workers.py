@@ -14,8 +14,6 @@ from pyspark import SparkContext
 
 from pyspark_headwater.errors import MissingWheelError
 
-__all__ = ["check_workers"]
-
 _SECONDS_MAX = 60
 _CHECK = """
 import importlib.util as util, sys

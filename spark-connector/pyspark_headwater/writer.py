@@ -13,23 +13,14 @@ from typing import Any
 
 import pyarrow as pa
 from pyspark.sql import datasource
-from pyspark.sql.datasource import DataSourceArrowWriter, DataSourceStreamWriter, DataSourceWriter, WriterCommitMessage
-from pyspark.sql.types import ArrayType, BinaryType, DataType, IntegerType, StringType, StructType
+from pyspark.sql.datasource import DataSourceArrowWriter, DataSourceStreamWriter, WriterCommitMessage
+from pyspark.sql.types import BinaryType, DataType, IntegerType, StringType, StructType
 
 from pyspark_headwater.conversion import convert, headwater_field
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, warn, without_traceback
 from pyspark_headwater.options import WriteOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.schema import HEADERS, fixed_schema
-
-__all__ = ["Written", "new_stream_writer", "new_writer"]
-
-
-@dataclass
-class Written(WriterCommitMessage):
-    """The result of a task: the number of records written."""
-
-    records: int
 
 
 @dataclass(frozen=True)
@@ -89,21 +80,11 @@ def _column(schema: StructType, name: str, allowed: tuple[DataType, ...]) -> str
     found = next((field for field in schema if field.name == name), None)
     if found is None:
         return None
-    if allowed and not any(_same_type(found.dataType, kind) for kind in allowed):
+    # These names leave out nullability.
+    if allowed and found.dataType.simpleString() not in [kind.simpleString() for kind in allowed]:
         expected = " or ".join(kind.simpleString() for kind in allowed)
         raise OptionError(f"column `{name}` has the type {found.dataType.simpleString()}, expected {expected}")
     return name
-
-
-def _same_type(left: DataType, right: DataType) -> bool:
-    """Compares two types without their nullability."""
-    if isinstance(left, ArrayType) and isinstance(right, ArrayType):
-        return _same_type(left.elementType, right.elementType)
-    if isinstance(left, StructType) and isinstance(right, StructType):
-        return left.names == right.names and all(
-            _same_type(a.dataType, b.dataType) for a, b in zip(left, right, strict=True)
-        )
-    return left.typeName() == right.typeName()
 
 
 class _Write(SentToWorkers):
@@ -113,18 +94,19 @@ class _Write(SentToWorkers):
         self.write_options = write
         self.columns = Columns.of(schema, write)
 
-    def write(self, iterator: Iterator[pa.RecordBatch]) -> Written:
+    def write(self, iterator: Iterator[pa.RecordBatch]) -> WriterCommitMessage:
         """Writes the batches of one task and waits until all records are acknowledged."""
         write, to = self.write_options, self.write_options.topic or "the topics in the `topic` column"
         with (
             without_traceback(f"writing to {to}"),
             import_headwater().Producer(write.bootstrap, **write.settings) as producer,
         ):
-            count = sum(self._send(producer, batch) for batch in iterator)
+            for batch in iterator:
+                self._send(producer, batch)
             producer.flush()
-        return Written(count)
+        return WriterCommitMessage()
 
-    def _send(self, producer: Any, batch: pa.RecordBatch) -> int:
+    def _send(self, producer: Any, batch: pa.RecordBatch) -> None:
         columns, topic = self.columns, self.write_options.topic
         if columns.topic is not None and batch.column(columns.topic).null_count:
             raise SourceError("column `topic` has nulls", hint="fill them, or set option `topic`")
@@ -134,17 +116,15 @@ class _Write(SentToWorkers):
         if encoded:
             schema = pa.schema(encoded.get(field.name, field) for field in batch.schema)
             batch = pa.RecordBatch.from_arrays(list(map(convert, batch.columns, schema)), schema=schema)
-        return int(
-            producer.send_arrow(
-                topic,
-                batch,
-                key=columns.key,
-                value=columns.value,
-                headers=columns.headers,
-                partition=columns.partition,
-                value_format=self.write_options.value_format,
-                schema_registry=self.write_options.registry,
-            )
+        producer.send_arrow(
+            topic,
+            batch,
+            key=columns.key,
+            value=columns.value,
+            headers=columns.headers,
+            partition=columns.partition,
+            value_format=self.write_options.value_format,
+            schema_registry=self.write_options.registry,
         )
 
 
@@ -164,13 +144,3 @@ class StreamWriter(_Write, _ArrowStream, DataSourceStreamWriter):  # type: ignor
 
     def abort(self, messages: list[WriterCommitMessage | None], batchId: int) -> None:
         """Does nothing: sent records cannot be removed."""
-
-
-def new_writer(schema: StructType, write: WriteOptions) -> DataSourceWriter:
-    """Creates the writer of a batch."""
-    return BatchWriter(schema, write)
-
-
-def new_stream_writer(schema: StructType, write: WriteOptions) -> DataSourceStreamWriter:
-    """Creates the writer of a stream."""
-    return StreamWriter(schema, write)

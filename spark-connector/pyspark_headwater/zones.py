@@ -2,6 +2,9 @@
 
 A Python source learns the settings of the session only from the properties of a task. Spark leaves them out if the
 DataFrame is read as an RDD (`.rdd`, `foreach`, `toJSON`). The zone is then unknown, and is never guessed.
+
+Nothing else has it (checked with Spark 4.2): the workers that run `load()` and plan the read get no time zone, and
+under an RDD the settings of the task's Python runner have the zone of the executor's machine.
 """
 
 from __future__ import annotations
@@ -15,8 +18,6 @@ import pyarrow as pa
 from pyspark import TaskContext
 
 from pyspark_headwater.errors import OptionError, import_headwater
-
-__all__ = ["checked_zone", "driver_zone", "in_zone", "instants", "session_zone"]
 
 #: Java's short names (`ZoneId.SHORT_IDS`), which Spark accepts in addition to those of the IANA database.
 _SHORT_NAMES = {

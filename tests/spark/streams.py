@@ -41,8 +41,10 @@ class Stream:
         return batches(self.checkpoint / "commits")
 
     def offsets(self, batch: int) -> dict[str, Any]:
-        """Returns the end offsets of a batch from the checkpoint."""
-        return json.loads((self.checkpoint / "offsets" / str(batch)).read_text().splitlines()[-1])
+        """Returns the end offsets of a batch from the checkpoint, without the ids of the topics."""
+        found = json.loads((self.checkpoint / "offsets" / str(batch)).read_text().splitlines()[-1])
+        found.pop("(ids)", None)
+        return found
 
 
 def batches(log: Path) -> list[int]:

@@ -82,9 +82,9 @@ def test_a_recreated_topic(stream: Stream, bootstrap: str, topic: str, admin: he
     admin.delete_topics(topic)
     admin.create_topic(topic, partitions=3)
     write_events(bootstrap, topic, range(3))
-    with pytest.raises(StreamingQueryException, match=rf"{topic}-0 ends at offset 1, but .* read up to 10"):
+    with pytest.raises(StreamingQueryException, match=f"topic {topic} was recreated"):
         stream.run()
-    stream.run(failOnDataLoss="false")
+    assert [progress["numInputRows"] for progress in stream.run(failOnDataLoss="false")] == [3]
     write_events(bootstrap, topic, range(3, 9))
     assert [progress["numInputRows"] for progress in stream.run(failOnDataLoss="false")] == [6]
 

@@ -105,9 +105,41 @@ def test_the_planner_of_a_stream_warns_once(
     reader = new_stream_reader(layout(read), read)
     start = {topic: {"0": 100, "1": 5, "2": 100}, "gone": {"0": 3}}
     end = reader.latestOffset(start, reader.getDefaultReadLimit())
-    assert end == {topic: {"0": 100, "1": 94, "2": 100}}
+    assert end == {topic: {"0": 100, "1": 94, "2": 100}, "(ids)": {topic: admin.describe_topic(topic).topic_id}}
     assert reader.partitions(start, end) == reader.partitions(start, end)
     reader.stop()
     gone, deleted = (line for line in capsys.readouterr().err.splitlines() if "WARN" in line)
     assert "gone-0 is no longer available" in gone
     assert f"{topic}-1 now begins at offset 90, the records from offset 5 were deleted" in deleted
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+def test_a_recreated_topic_of_any_length(
+    bootstrap: str, topic: str, admin: headwater.Admin, capsys: pytest.CaptureFixture[str], count: int
+) -> None:
+    everything = pytest.importorskip("pyspark.sql.streaming.datasource").ReadAllAvailable()
+    more = {"startingOffsets": "earliest", "minPartitions": "6"}
+    reads = [options(bootstrap, topic, Use.STREAM, failOnDataLoss=fail, **more) for fail in ("true", "false")]
+    strict, lenient = (new_stream_reader(layout(read), read) for read in reads)
+
+    def rows(reader, start, end):
+        return sum(len(batch) for task in reader.partitions(start, end) for batch in reader.read(task))
+
+    produce(bootstrap, topic, 2)
+    old = strict.latestOffset(BEGINNING, everything)
+    assert rows(strict, BEGINNING, old) == 2 * PARTITIONS
+    admin.delete_topics(topic)
+    admin.create_topic(topic, partitions=PARTITIONS)
+    produce(bootstrap, topic, count)
+    with pytest.raises(DataLossError, match="was recreated"):
+        strict.latestOffset(old, everything)
+    # After a crash, Spark repeats the batch that it has planned.
+    with pytest.raises(DataLossError, match="was recreated before"):
+        rows(strict, BEGINNING, old)
+    assert rows(lenient, BEGINNING, old) == 0
+    new = lenient.latestOffset(old, everything)
+    assert rows(lenient, old, new) == count * PARTITIONS
+    assert capsys.readouterr().err.count(f"topic {topic} was recreated") == 1
+    assert strict.latestOffset(new, everything) == new
+    strict.stop()
+    lenient.stop()

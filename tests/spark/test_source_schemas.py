@@ -116,6 +116,19 @@ def test_record_types_and_optional_columns(shop: Shop) -> None:
     assert shop.load(StructType([frame.schema[name] for name in names])).rows(*names) == expected
 
 
+@pytest.mark.parametrize("chosen", [{"valueSchema": "id long"}, {"schema": StructType().add("id", "long")}])
+def test_record_types_are_compared_across_tasks(shop: Shop, capsys: pytest.CaptureFixture[str], chosen: Any) -> None:
+    shop.send("a", None)
+    shop.send("a", shop.avro("shop.Paid", "Paid", id=1))
+    assert shop.load(**chosen).rows("id") == [(None,), (1,)]
+    assert "WARN" not in capsys.readouterr().err
+    shop.send("a", shop.avro("shop.Refunded", "Refunded", id=1))
+    frame = shop.load(**chosen, maxRecordsPerPartition="1")
+    frame.tasks = frame.tasks[-1:] * 2
+    assert frame.rows("id") == [(1,), (1,)]
+    assert capsys.readouterr().err.count("the types `shop.Paid` and `shop.Refunded`") == 1
+
+
 def test_a_field_with_the_name_of_an_optional_column(shop: Shop) -> None:
     shop.send("a", '{"__type": "own"}')
     frame = shop.load(includeColumns="__type")

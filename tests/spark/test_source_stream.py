@@ -207,7 +207,7 @@ def test_progress_reports_the_latest_offsets(stream: Stream, bootstrap: str, top
     progress = stream.run(maxOffsetsPerTrigger="30")
     sources = [batch["sources"][0] for batch in progress]
     assert [source["latestOffset"] for source in sources] == [{topic: {"0": 20, "1": 20, "2": 20}}] * 2
-    assert sources[-1]["endOffset"] == {topic: {"0": 20, "1": 20, "2": 20}}
+    assert sources[-1]["endOffset"][topic] == {"0": 20, "1": 20, "2": 20}
 
 
 @pytest.mark.every_spark
