@@ -15,6 +15,7 @@ import headwater
 import pyarrow as pa
 import pytest
 import server
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import MisuseError
 from lakes import MARCH_1_MS, Lake
 
@@ -40,6 +41,28 @@ def test_each_bad_record_is_reported_once(directory: Lake, recwarn: pytest.Warni
             producer.produce_many(directory.topic, ["{"] * bad)
         directory.export()
     assert re.findall(r"JSON objects: (\d+)", str([str(each.message) for each in recwarn])) == ["2", "1"]
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+@pytest.mark.parametrize("tombstones", [0, 150])
+def test_record_types_are_compared_across_commits(directory: Lake, tombstones: int) -> None:
+    def export(name: str, **options: object) -> None:
+        schema = {"type": "record", "name": name, "fields": [{"name": "n", "type": "long"}]}
+        with SchemaRegistryClient({"url": registry.schema_registry_url}) as client:
+            # The topic's own subject must not be taken for the type of tombstones.
+            subject = f"{directory.topic}-value" if name == "Paid" else name
+            id = client.register_schema(subject, Schema(json.dumps(schema), "AVRO"))
+        with headwater.Producer(directory.target) as producer:
+            producer.produce_many(directory.topic, [*[None] * tombstones, id.to_bytes(5, "big") + b"\2"], partition=0)
+        directory.export(value_format="avro", schema_registry=registry.schema_registry_url, **options)
+
+    with headwater.Broker() as registry:
+        export("Paid", value_schema="n long")
+        export("Paid")
+        with pytest.warns(RuntimeWarning, match="the types `Paid` and `Refunded`"):
+            export("Refunded")
+        export("Paid", value_schema="n long", columns=["n", "__type"], overwrite=True)
+    assert sorted(filter(None, directory.column("__type"))) == ["Paid", "Paid", "Paid", "Refunded"]
 
 
 def test_a_stored_pair_of_schemas(directory: Lake) -> None:

@@ -113,7 +113,7 @@ class Runnable(ABC, Generic[W, R]):
             self.stop()
             self._workers = self._create_workers()
             for worker in self._workers:
-                # With several workers, the caller only raises an error after the others have ended too.
+                # One of several workers logs its own error, because the caller only raises it when all have ended.
                 worker.is_watched = is_watched and len(self._workers) == 1
                 worker.is_following = is_following
                 if not is_following and worker.retries is None:

@@ -37,7 +37,7 @@ def read_to_end(admin: Admin, consumer: Consumer, poll: Callable[..., Batch]) ->
     unstable: dict[tuple[str, int], Literal["latest"]] = dict.fromkeys(ends, "latest")
     while unstable or any(consumer.position(each) < end for each, end in ends.items()):
         batch = poll(timeout=_POLL_SECONDS)
-        # After the poll, so that the batch has no record beyond an end that may still move.
+        # Update the ends after the poll. Otherwise the caller could ignore a record that a later end includes.
         if unstable:
             for each, stable in admin.find_offsets(unstable, isolation_level="read_committed").items():
                 if stable and stable.offset >= ends[each]:

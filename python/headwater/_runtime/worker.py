@@ -70,10 +70,10 @@ class Worker(ABC):
         return str(error)
 
     def on_retry(self, error: Exception) -> None:  # noqa: B027
-        """Is called before the wait for the next attempt."""
+        """Runs before the wait for the next attempt."""
 
     def close(self) -> None:  # noqa: B027
-        """Is called by the thread at its end, when `error` is known."""
+        """Runs at the end of the thread, when `error` is known."""
 
     def start(self) -> None:
         atexit.register(self._stop_at_exit)

@@ -22,7 +22,7 @@ def retyped(old: TableColumns, new: TableColumns) -> list[str]:
 
 
 def check_new_text(before: State, after: State) -> None:
-    """Lets a schema or a database turn a column into text, with a warning. A stray JSON value must not."""
+    """Warns if a schema or a database turns a column into text. Raises an error if a plain JSON value would."""
     options = after.options
     is_declared = options.get("value_format") in ("avro", "protobuf") or options.keys() & {"value_schema", "envelope"}
     for path, old, new in _changes(before.columns, after.columns):

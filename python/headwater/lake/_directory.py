@@ -143,8 +143,8 @@ class ParquetDirectory(Table):
             for path, staged in self._manifest["staged"].items():
                 if staged in left:
                     (folders[dirname(path)] if is_merge or path in old else added)[path] = staged
-            # Readers take the columns from the first file, so it gets new columns last. New records come after that,
-            # because DuckDB would round their values to the old types.
+            # Readers take the columns from the first file, so replace that file last. Add new records after it,
+            # because otherwise DuckDB would round their values to the old types.
             for folder in sorted(folders, reverse=True):
                 self._publish(folder, folders[folder])
             for path, staged in added.items():

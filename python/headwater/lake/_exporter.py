@@ -13,6 +13,7 @@ from typing import Any
 from headwater._durations import Duration, seconds
 from headwater._headwater import scan
 from headwater._runtime.clients import Clients
+from headwater._runtime.compaction import CompactionCheck
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, send_dead_letter
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
@@ -116,8 +117,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         self._can_follow = end is None and not is_stopped_broker
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
         source = Source(topic, target, on_data_loss, options | {"config": self._clients.for_scans})
+        check = None if is_stopped_broker else CompactionCheck(self._clients, topic, needs_history=True)
         self._settings = Settings(
-            source, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level
+            source, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level, check
         )
 
     @property
@@ -190,7 +192,7 @@ class _ExportWorker(Worker):
 
     def is_temporary(self, error: Exception) -> bool:
         is_accepted = isinstance(error, OffsetError) and self._exporter._settings.source.on_data_loss == "warn"
-        # Before the first answer of the cluster, the cause is more likely a wrong address or name.
+        # Retry only after the cluster has answered once. Before that, the address or the topic is probably wrong.
         return self.transfer.progress.lag is not None and (is_accepted or super().is_temporary(error))
 
 

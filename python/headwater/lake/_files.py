@@ -73,7 +73,7 @@ class Commit:
         self._finish(day, files)
 
     def append(self, batches: Iterable[TableRows]) -> None:
-        """Adds records."""
+        """Writes new rows to the files of their days."""
         column = self._state.partition_by
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
             if self._write(day, rows) >= FILE_BYTES_MAX:

@@ -104,7 +104,7 @@ class DirectoryCatalog(NoopCatalog):
         # The write fails after any other commit, so the `requirements` need no check.
         self.store.write_if(_file(self._version + 1), metadata.model_dump_json().encode(), None)
         if self._newest() > self._version + SNAPSHOTS_MAX:
-            # The name was only free because that version is long deleted.
+            # We are so far behind that this version had already been deleted, so the write did not conflict.
             self.store.delete(_file(self._version + 1))
             raise ConflictError
         self._version, self._metadata = self._version + 1, metadata

@@ -33,7 +33,7 @@ class _Parts(NamedTuple):
 
 
 class UnionScan:
-    """Answers for a `Scan` with `lake=`. Its first use fixes the rows."""
+    """Implements a `Scan` with `lake=`. Its first use fixes the rows."""
 
     def __init__(self, topic: str, target: Any, location: Location, catalog: Any, **options: Any) -> None:
         self.failure: HeadwaterError | None = None

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater.lake._source import overlap
+from headwater.lake._table import EPOCH
 
 LONG_MAX = 2**63 - 1
 DAY_MS = 86_400_000
@@ -60,7 +61,7 @@ class Selection:
         return [name for name, is_needed in needs.items() if is_needed]
 
     def has_day(self, day: date) -> bool:
-        first = (day - date(1970, 1, 1)).days * DAY_MS * 1000
+        first = (day - EPOCH).days * DAY_MS * 1000
         return bool(overlap(self.microseconds, range(first, first + DAY_MS * 1000)))
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:

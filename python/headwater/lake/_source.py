@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
+from os import PathLike
 from typing import Any, Literal
 
-from headwater._headwater import Scan, TableColumns, scan
+from headwater._headwater import Scan, TableColumns, infer_schema, scan
 from headwater._runtime.waits import waiting
+from headwater._schemas import is_definition
 from headwater._types import Offsets
-from headwater.errors import MisuseError, OffsetError
+from headwater.errors import CorruptRecordError, MisuseError, OffsetError
 from headwater.lake._table import SLOW_SECONDS, State, listed, log, warn
 
 OnDataLoss = Literal["fail", "warn"]
@@ -21,9 +25,10 @@ CHANGEABLE = (*SCHEMAS, "bad_rows", "sample", "columns", "schema_registry")
 ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
 # Options that may hold secrets, or that do not affect the rows.
 NOT_STORED = ("config", "batch_size")
-# Is stored instead of an option that has no JSON form or is secret. Every later export must pass that option again.
+# Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
 ALL_OFFSETS = range(2**63 - 1)
+TYPE_SAMPLE_RECORDS = 100
 
 
 class Source:
@@ -55,7 +60,8 @@ class Source:
                 log.warning("ignoring the start, because the table continues from its own offsets")
             if stored.times[1] is not None and times[1] is None:
                 log.warning("the table was created with an end time, so it only gets records from before that time")
-        # The warnings are about the positions, and about open transactions, whose records a follower gets later.
+        # A scan warns about missing offsets and open transactions. An export that follows gets the records of these
+        # transactions later, so it only needs the warnings if it has a start.
         topic_id, ranges = self._extent(records, warns=not is_following or start is not None)
         firsts, ends = ({partition: both[side] for partition, both in ranges.items()} for side in (0, 1))
         if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
@@ -106,7 +112,7 @@ class Source:
         topic_id, ranges = self._extent(self._scan(options))
         stable = {partition: end for partition, (_, end) in ranges.items()}
         if any(offset > stable.get(partition, -1) for partition, offset in state.offsets.items()):
-            # An offset after the start of an open transaction is not lost.
+            # The table is ahead of the committed records. That is no loss if an open transaction holds them back.
             topic_id, ranges = self._extent(self._scan(options, isolation_level="read_uncommitted"))
         ends = {partition: end for partition, (_, end) in ranges.items()}
         is_shorter = any(offset > ends.get(partition, -1) for partition, offset in state.offsets.items())
@@ -180,7 +186,8 @@ class Source:
                     f"`dead_letters` replaces the column `{min(selected)}`", arguments={"dead_letters": None}
                 )
             options = options | {"bad_rows": "column"}
-        records = self._scan(options, start=(state.offsets, _time(state.times[0])), end=(ends, _time(state.times[1])))
+        bounds = {"start": (state.offsets, _time(state.times[0])), "end": (ends, _time(state.times[1]))}
+        records = self._scan(options, **bounds)
         topic_id, ranges = self._extent(records)
         if topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read")
@@ -192,14 +199,41 @@ class Source:
             inference = json.dumps(seen | {"records": 1, "bad": min(seen["bad"], 1), "first_bad": ""})
         offsets = state.offsets | {partition: end for partition, (_, end) in ranges.items()}
         columns = state.columns.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
-        if "__type" in columns.names and "__type" not in state.columns.names:
-            known = json.loads(state.inference or "{}").get("record_types", [])
-            if len(known) == 1:
-                warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
+        known = (
+            [state.record_type] if state.record_type else json.loads(state.inference or "{}").get("record_types", [])
+        )
+        if "__type" in columns.names and "__type" not in state.columns.names and len(known) == 1:
+            warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
+        elif "__type" not in columns.names and offsets != state.offsets:
+            types = list(dict.fromkeys(known + self._first_record_types(options | self._given | bounds)))
+            state = replace(state, record_type=types[0] if types else None)
+            if len(types) > 1:
+                warn(
+                    f"the table has records of the types `{types[0]}` and `{types[1]}`",
+                    hint="to tell them apart, add `__type` to `columns`, and export to a new table",
+                    arguments={"columns": None},
+                )
         filled = TableColumns().widen(records).types()
         if names := [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]:
             warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}")
         return records, replace(state, offsets=offsets, columns=columns, inference=inference or state.inference)
+
+    def _first_record_types(self, options: dict[str, Any]) -> list[str]:
+        """Returns the types of the first values of a scan with chosen fields. The scan compares the rest with them."""
+        options = {"value_format": "auto" if "envelope" in options else "json"} | options
+        schema, is_plain = options.get("value_schema"), options["value_format"] == "json" and "envelope" not in options
+        # A schema file describes all records, and needs no registry.
+        is_file = isinstance(schema, list | tuple | PathLike) or (isinstance(schema, str) and is_definition(schema))
+        if schema is None or is_plain or is_file:
+            return []
+        names = ("value_format", "envelope", "schema_registry", "start", "end", "partitions", "config")
+        infer = partial(infer_schema, self.topic, self._target, **{n: options[n] for n in names if n in options})
+        # Values with too many fields to infer are a reason to choose the fields.
+        with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS), suppress(CorruptRecordError):
+            # As JSON, each value either has fields or is bad. If there are only tombstones, the sample is too short.
+            probe = infer(sample=TYPE_SAMPLE_RECORDS, value_format="json", envelope=None, schema_registry=None)
+            return infer(sample=TYPE_SAMPLE_RECORDS if probe.names or probe.bad_records else None).record_types
+        return []
 
 
 def _stored(name: str, value: object) -> Any:

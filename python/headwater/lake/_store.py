@@ -255,7 +255,7 @@ class LocalStore(Store):
 
 
 class _RangedFile(io.IOBase):
-    """Downloads the parts of a file that are read. `fetch` returns a range of HTTP, and its `Content-Range`."""
+    """Downloads the parts of a file that are read. `fetch` returns the bytes and `Content-Range` of a range."""
 
     def __init__(self, fetch: Callable[[str], tuple[bytes, str]]) -> None:
         self._fetch, self._position = fetch, 0
@@ -343,7 +343,7 @@ class S3Store(Store):
             condition = {"IfNoneMatch": "*"}
             if expected is not None:
                 found = self._client.get_object(**self._object(path))
-                # The server decides in both cases, so that `claim` notices if it does not.
+                # Send the request even if the content differs, so that `claim` can test whether the server rejects it.
                 condition = {"IfMatch": found["ETag"] if found["Body"].read() == expected else f'"{"0" * 32}"'}
             self._client.put_object(**self._object(path), Body=content, **condition)
 

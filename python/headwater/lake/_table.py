@@ -77,6 +77,8 @@ class State:
     columns: TableColumns
     # What inference has seen so far.
     inference: str | None
+    # The type of the first records, if the fields are chosen and the table has no column `__type`.
+    record_type: str | None = None
 
     @property
     def day_column(self) -> str | None:

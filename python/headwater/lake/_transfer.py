@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from headwater._headwater import Scan, TableRows
+from headwater._runtime.compaction import CompactionCheck
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.lake._columns import check_new_text, check_partitioning, retyped, warn_about_neighbours
@@ -19,7 +20,7 @@ from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
 from headwater.lake._source import Source, check_unchanged
-from headwater.lake._table import CONFLICTS_MAX, SLOW_SECONDS, ConflictError, Format, State, Table, log
+from headwater.lake._table import CONFLICTS_MAX, SLOW_SECONDS, ConflictError, Format, State, Table, log, warn
 
 COMMIT_RECORDS = 2_000_000
 
@@ -39,15 +40,21 @@ class Settings:
     commit_records: int | None
     merge: bool
     zstd_level: int
+    # None for a stopped broker, which cannot tell the settings of a topic.
+    compaction: CompactionCheck | None
 
 
 class Transfer:
     """One run of an export. `set_aside` gets the bad records before the commit that skips them."""
 
     def __init__(
-        self, settings: Settings, set_aside: Callable[[list[BadRecord]], object] | None, on_commit: Callable[[], object]
+        self,
+        settings: Settings,
+        set_aside: Callable[[list[BadRecord]], object] | None,
+        on_commit: Callable[[], object],
+        warn: Callable[[str], object] = warn,
     ) -> None:
-        self.progress = Progress()
+        self.progress, self._warn = Progress(), warn
         self._settings, self._source, self._set_aside, self._on_commit = settings, settings.source, set_aside, on_commit
         self._commit_records = int(settings.commit_records or COMMIT_RECORDS)
         self._table: Table | None = None
@@ -88,11 +95,11 @@ class Transfer:
         state, goal = self._look(table)
         # A single commit makes a first export complete or absent, and infers its types from all records.
         is_whole = table.scratch and not (table.state or is_following or settings.commit_records)
-        conflicts = 0
+        conflicts, is_first = 0, not (table.state and any(state.offsets.values()))
         while _needs_commit(table, state, ends := self._next_ends(state.offsets, goal, bool(is_whole))):
             sleep(0)
             try:
-                self._commit(table, state, ends)
+                self._commit(table, state, ends, is_first)
             except ConflictError:
                 if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
                     raise
@@ -132,7 +139,7 @@ class Transfer:
             lag_left, records_left = lag_left - lag, records_left - share
         return ends
 
-    def _commit(self, table: Table, before: State, ends: dict[int, int]) -> None:
+    def _commit(self, table: Table, before: State, ends: dict[int, int], is_first: bool) -> None:
         records, state = self._source.read(before, ends, sets_bad_aside=self._set_aside is not None)
         check_partitioning(state)
         check_new_text(before, state)
@@ -147,7 +154,11 @@ class Transfer:
         with committing(table, state, self._settings.zstd_level) as commit:
             for file in outdated:
                 commit.rewrite([file])
+            earlier = self.progress.dead_letters
             commit.append(self._good_rows(records))
+            count, check = self.progress.uncommitted + self.progress.dead_letters - earlier, self._settings.compaction
+            if check and (warning := check.warning(before.offsets, state.offsets, count, is_first=is_first)):
+                self._warn(warning)
         added, done = commit.files[len(outdated) :], self.progress
         self.progress = done._replace(
             records=done.records + done.uncommitted,
