@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 from cluster import until
 from headwater._secure import Secrets
-from headwater.connect import FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
+from headwater.connect import Context, FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
 from paho.mqtt import publish
 from pipelines import interrupted
 from services import Mosquitto, program
@@ -106,7 +106,10 @@ def test_mqtt_messages_are_acknowledged_only_after_they_are_stored(pipeline):
         pipeline.run(source)
         assert pipeline.values() == list(range(101))
         assert pipeline.records()[-1].key == b"rooms/b"
-        source.reset(pipeline.name)
+        # A reset from a cluster without a position leaves the session alone.
+        source.reset(Context(pipeline.name, {}, print))
+        assert pipeline.run(source).warnings == []
+        source.reset(Context(pipeline.name, {"filters": source.filters}, print))
         assert "lost the session" in pipeline.run(source).warnings[0]
 
 

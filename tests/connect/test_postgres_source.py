@@ -3,6 +3,7 @@
 import json
 import signal
 from contextlib import closing
+from dataclasses import replace
 
 import debezium
 import headwater
@@ -204,7 +205,11 @@ def test_the_slot_of_a_quiet_database_advances(pipeline, pg, source, postgres):
 def test_a_lost_or_recreated_slot_is_an_error(pipeline, pg, source):
     """debezium/debezium#3970."""
     pipeline.run(source)
-    source.reset(pipeline.name)
+    with headwater.Broker(config=QUICK_GROUPS) as other:
+        with pytest.raises(PipelineError, match=f'replaces="headwater_{pipeline.name}"'):
+            Pipeline(other, pipeline.name).reset(source)
+        pipeline.run(source)
+        Pipeline(other, pipeline.name).reset(replace(source, replaces=f"headwater_{pipeline.name}"))
     pg("insert into t values (1)")
     with pytest.raises(PipelineError, match="is gone"):
         pipeline.run(source)

@@ -94,13 +94,41 @@ def test_a_sink_can_continue_after_data_loss(pipeline, broker, tmp_path):
     assert sql("select * from t") == [(2,), (3,)]
 
 
-def test_a_sink_that_is_behind_compaction_warns(pipeline, broker):
-    config = {"cleanup.policy": "compact", "min.compaction.lag.ms": 86_400_000}
-    headwater.Admin(broker).create_topic(pipeline.name, config=config)
-    for timestamp, warns in [(1, True), (None, False)]:
+@pytest.mark.parametrize(
+    ("retention_ms", "lost"), [(0, "tombstones"), (10**15, "earlier versions")], ids=["tombstones", "versions"]
+)
+def test_readers_that_are_behind_compaction_warn(tmp_path, retention_ms, lost):
+    config = {"cleanup.policy": "compact", "min.compaction.lag.ms": 86_400_000, "delete.retention.ms": retention_ms}
+    config |= {"segment.ms": 1, "min.cleanable.dirty.ratio": 0}
+    with headwater.Broker(config={**server.QUICK_GROUPS, "log.cleaner.backoff.ms": 50}) as broker:
+        (admin := headwater.Admin(broker)).create_topic("t", config=config)
+        sinks = {
+            "all": Collect(topic="t"),
+            "lake": connect.LakeSink(topic="t", to=tmp_path / "sink"),
+            "last": connect.SqlSink(topic="t", url=f"sqlite:///{tmp_path}/db", table="t", mode="upsert", key=["id"]),
+        }
+
+        def warned():
+            return {
+                name for name, each in connect.Runner(sinks, broker).catch_up().items() if lost in str(each.warnings)
+            }
+
         with headwater.Producer(broker) as producer:
-            producer.produce(pipeline.name, "a", key="a", timestamp=timestamp)
-        assert ("compaction may" in str(pipeline.run(Collect(topic=pipeline.name)).warnings)) == warns
+            producer.send("t", "{}", key="a", timestamp=1).result()
+            headwater.export("t", broker, tmp_path / "export")
+            assert not warned()
+            for time_ms, key, value in [(10, "a", "{}"), (20, "a", None), (30, "b", "{}")]:
+                producer.send("t", value, key=key, timestamp=time_ms).result()
+        until(lambda: headwater.scan("t", broker.bootstrap_servers).count() <= 2)
+        assert warned() == ({*sinks} if lost == "tombstones" else {"all", "lake"})
+        with pytest.warns(RuntimeWarning, match=f"compaction may have removed {lost}"):
+            headwater.export("t", broker, tmp_path / "export")
+        if retention_ms:
+            # The marker of a recent transaction is a gap too.
+            with headwater.Producer(broker, transactional_id="t") as producer, producer.transaction():
+                producer.produce("t", "{}", key="c")
+            assert not warned()
+        admin.close()
 
 
 def test_a_secured_cluster():

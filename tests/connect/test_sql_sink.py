@@ -13,7 +13,6 @@ import pytest
 from cluster import until
 from headwater import connect, streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
-from headwater.connect._sql.key_order import KeyOrder
 from pipelines import Pipeline, SqliteFile
 from server import QUICK_GROUPS
 
@@ -150,6 +149,29 @@ def test_timestamps_that_do_not_tell_the_order_stop_the_sink(pipeline, lite, mon
     assert "may have older values" in pipeline.run(sink_of(pipeline, lite, on_unknown_order="warn")).warnings[0]
 
 
+def test_the_order_check_survives_a_restart(pipeline, sql, monkeypatch):
+    monkeypatch.setattr(BATCH, 1)
+    headwater.Admin(pipeline.target).create_topic(pipeline.name, partitions=2, config={"retention.ms": -1})
+    with headwater.Producer(pipeline.target) as producer:
+        for partition, value in [(0, '{"n": 1}'), (0, "bad"), (1, '{"n": 2}')]:
+            producer.produce(pipeline.name, value, key='{"id": 1}', partition=partition, timestamp=1000)
+    with pytest.raises(PipelineError, match="cannot read the value"):
+        pipeline.run(sink_of(pipeline, sql))
+    with pytest.raises(PipelineError, match="its key is also in partition 0"):
+        pipeline.run(sink := sink_of(pipeline, sql, dead_letters=pipeline.dead))
+    pipeline.reset(sink)
+    assert sql("select * from headwater_keys") == []
+
+
+def test_timestamps_do_not_matter_after_the_sink_has_caught_up(pipeline, lite):
+    for version, partitions in enumerate((2, 3)):
+        send_versions(pipeline, partitions, version, 1000 - version)
+        with pipeline.start(sink_of(pipeline, lite)) as runner:
+            runner.catch_up()
+            until(lambda: not lite("select * from headwater_keys"))
+    assert lite("select id, version from t order by id") == [(id, 1) for id in range(100) if id % 10 != 1]
+
+
 def rows(*pairs):
     """Returns records for pairs of an id and a parent, where `...` is a deletion."""
     return [({"id": id}, None if parent is ... else {"parent": parent}) for id, parent in pairs]
@@ -218,8 +240,12 @@ def test_the_position_of_another_pipeline_is_rejected(pipeline, lite):
 def test_a_lost_position_does_not_append_rows_twice(pipeline, lite):
     pipeline.send(*rows((1, 1)))
     pipeline.run(sink := sink_of(pipeline, lite, mode="append"))
-    # This is all that a reset from another cluster does here.
-    sink.reset(pipeline.name)
+    with headwater.Broker(config=QUICK_GROUPS) as broker:
+        other = Pipeline(broker, pipeline.name)
+        with pytest.raises(PipelineError, match="another cluster") as raised:
+            other.reset(sink)
+        assert pipeline.run(sink).records == 0
+        other.reset(replace(sink, replaces=raised.value.hint.split('"')[1]))
     with pytest.raises(PipelineError, match="has lost the position"):
         pipeline.run(sink)
     pipeline.reset(sink)
@@ -229,11 +255,43 @@ def test_a_lost_position_does_not_append_rows_twice(pipeline, lite):
 def test_a_cascade_spares_rows_that_have_moved(pipeline, pg):
     for table in ("t", "notes"):
         pg(f"create table {table} (id int primary key, parent int references t on delete cascade)")
-    pg("insert into t values (1, null), (2, 1), (3, 2)")
+    pg("insert into t values (1, null), (2, 1), (3, 2); insert into notes values (1, 1)")
     pipeline.send(*rows((2, None), (1, ...)))
-    (warning,) = pipeline.run(sink_of(pipeline, pg)).warnings
-    assert "rows of `notes`" in warning
+    assert pipeline.run(sink_of(pipeline, pg)).warnings == []
+    assert pg("select * from notes") == []
     assert pg("select * from t order by id") == [(2, None), (3, 2)]
+
+
+@pytest.mark.parametrize("action", ["cascade", "set null"])
+def test_a_deletion_does_not_cascade_to_the_rows_of_another_pipeline(pipeline, pg, action):
+    pg("create table t (id int primary key, parent int); insert into t values (1), (2), (3); create schema other")
+    pg(f'create table other."Notes" (id int primary key, parent int references t on delete {action})')
+    children, sink = Pipeline(pipeline.target, f"{pipeline.name}-children"), sink_of(pipeline, pg, retries=0)
+    children.send(*rows((10, 1), (20, 2)))
+    children.run(of_children := sink_of(children, pg, "other.Notes"))
+    pipeline.send(*rows((3, ...), (1, ...), (2, ...)))
+    with pytest.raises(PipelineError, match=r"holds back 2 changes.*rows in `Notes`"):
+        pipeline.run(sink)
+    # The child 10 belongs to a new parent 1, which this sink had not reached yet.
+    pipeline.send(*rows((1, 7)))
+    children.send(*rows((20, ...)))
+    children.run(of_children)
+    pipeline.run(sink)
+    pipeline.send((None, {"op": "t", "source": {}}))
+    with pytest.raises(PipelineError, match="cannot empty `t`"):
+        pipeline.run(replace(sink, envelope="debezium", on_truncate="delete"))
+    assert (pg("select * from t"), pg('select * from other."Notes"')) == ([(1, 7)], [(10, 1)])
+
+
+def test_a_cascade_through_a_table_of_the_user_is_held_back(pipeline, pg):
+    for table, parent in (("t", "t"), ("middle", "t"), ("notes", "middle")):
+        pg(f"create table {table} (id int primary key, parent int references {parent} on delete cascade)")
+    pg("insert into t values (1, 1), (2, 2); insert into middle values (1, 1)")
+    pipeline.send(*rows((1, 1)))
+    pipeline.run(sink_of(pipeline, pg, "notes"), "-notes")
+    pipeline.send(*rows((1, ...), (2, ...)))
+    with pytest.raises(PipelineError, match=r"holds back 1 change .*rows of `middle`.*in `notes`"):
+        pipeline.run(sink_of(pipeline, pg, retries=0))
 
 
 def test_rows_swap_unique_values_while_another_is_deferred(pipeline, pg):
@@ -273,13 +331,23 @@ def test_changed_schemas_are_reported(pipeline, pg, caplog):
     assert pg("select sum(b) from t") == [(2.5,)]
 
 
-def test_the_order_check_keeps_a_sample_of_old_keys(monkeypatch):
+def test_the_order_check_keeps_a_sample_of_old_keys(pipeline, lite, monkeypatch):
     monkeypatch.setattr("headwater.connect._sql.key_order.KEYS_MAX", 10)
-    order = KeyOrder()
-    for key in range(1, 1000):
-        assert not order.check([(key, headwater.Record("t", 0, key))], 2)
-        order.commit()
-    assert order.check([(key, headwater.Record("t", 1, key)) for key in range(1, 500)], 2)
+    records = [headwater.Record("t", partition, 0) for partition in (0, 1)]
+    with closing(sink_of(pipeline, lite, key=["id"])) as sink:
+        sink.parse_key = lambda record: connect.Row(record, {}, {})
+
+        def write(ids, partition):
+            sink.write([connect.Row(records[partition], {"id": id}, {}) for id in ids], {"offsets": {"0": 0, "1": 0}})
+
+        sink.open(context := connect.Context(pipeline.name, {}, print))
+        for first in range(0, 1000, 25):
+            write(range(first, first + 25), 0)
+        sink.close()
+        assert sum(len(json.loads(keys)) for (keys,) in lite("select keys from headwater_keys")) < 30
+        sink.open(context)
+        with pytest.raises(PipelineError, match="also in partition"):
+            write(range(500), 1)
 
 
 def test_a_password_without_a_host_is_not_shown(pipeline):

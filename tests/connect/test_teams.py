@@ -1,6 +1,7 @@
 """Pipelines that share a cluster do not share a position, and cannot break each other."""
 
 import re
+import shutil
 from dataclasses import replace
 
 import headwater
@@ -11,6 +12,7 @@ from headwater.connect import FileSource, LogSource, PipelineError, SqlSink, Sql
 from headwater.connect._runner.topics import position_topic, status_topic
 from pipelines import SqliteFile
 from server import QUICK_GROUPS
+from services import Postgres
 
 
 def orders(path, topic, count):
@@ -68,6 +70,42 @@ def test_a_typo_can_be_corrected_and_a_moved_database_continues(pipeline, tmp_pa
     assert pipeline.run(replace(moved, replaces=re.search(r'replaces="(\w+)"', raised.value.hint)[1])).records == 1
     assert pipeline.run(moved).records == 0
     assert "belongs to another" in pipeline.check(source)
+
+
+@pytest.mark.parametrize("kind", ["sql-source", "sql-sink", "files", "log", "lake"])
+def test_the_same_path_on_another_machine(pipeline, tmp_path, monkeypatch, kind):
+    (data := tmp_path / "data").mkdir()
+    (data / "a.jsonl").write_text("{}\n")
+    pipeline.send(("k", {"n": 1}))
+    connector = {
+        "sql-source": orders(data / "_db", pipeline.name, 1),
+        "sql-sink": SqlSink(url=f"sqlite:///{data}/copy", table="t", topic=pipeline.name),
+        "files": FileSource(path=data, topic=pipeline.name, stable_for=0),
+        "log": LogSource(path=data / "a.jsonl", topic=pipeline.name),
+        "lake": connect.LakeSink(to=data / "lake", topic=pipeline.name),
+    }[kind]
+    assert pipeline.run(connector).records == 1
+    monkeypatch.setattr("socket.gethostname", lambda: "container-with-the-same-volume")
+    assert pipeline.run(connector).records == 0
+    shutil.copytree(data.rename(tmp_path / "old"), data)
+    monkeypatch.setattr("socket.gethostname", lambda: "other")
+    for action in (pipeline.reset, pipeline.run):
+        with pytest.raises(PipelineError, match="on another machine") as raised:
+            action(connector)
+    assert pipeline.run(replace(connector, replaces=raised.value.hint.split('"')[1])).records == 0
+    assert pipeline.run(connector).records == 0
+
+
+def test_the_same_address_on_another_machine(pipeline, pg, monkeypatch):
+    pg("create table t (id int primary key); insert into t values (1)")
+    pipeline.run(source := SqlSource(url=pg.url, table="t", increasing="id", topic=pipeline.name))
+    monkeypatch.setattr("socket.gethostname", lambda: "with-the-same-server")
+    assert pipeline.run(source).records == 0
+    monkeypatch.setattr("socket.gethostname", lambda: "other")
+    with Postgres() as server:
+        monkeypatch.setattr(SqlSource, "identity", lambda _, same=source.identity(): same)  # noqa: B008
+        with pytest.raises(PipelineError, match="on another machine"):
+            pipeline.run(replace(source, url=server.create_database(pipeline.name).url))
 
 
 def test_the_login_is_not_part_of_the_identity():

@@ -7,6 +7,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, ClassVar, Literal, NamedTuple
 
 from headwater._durations import Duration
@@ -18,6 +19,7 @@ from headwater.errors import HeadwaterError, TransactionError
 BATCH_RECORDS_MAX = 5000
 BATCH_BYTES_MAX = 8 << 20
 START_AGAIN = "`headwater connect reset` makes the pipeline start from the beginning"
+_LOOPBACK = re.compile(r"\b(localhost|127\.0\.0\.1)\b|\[::1\]", re.I)
 
 
 class PipelineError(HeadwaterError):
@@ -26,6 +28,11 @@ class PipelineError(HeadwaterError):
 
 class BadRecordError(PipelineError):
     """A sink cannot store a record. It goes to the dead-letter topic, or else stops the pipeline."""
+
+
+def file_id(path: Path) -> tuple[int, int] | None:
+    """Returns the ids of the file system and the file, which stay when another container mounts the same volume."""
+    return (os.statvfs(path).f_fsid, path.stat().st_ino) if path.exists() else None
 
 
 class Message(NamedTuple):
@@ -90,8 +97,8 @@ class Connector:
         dead_letters: the topic for bad records; None stops the pipeline at the first one.
         retries: how often in a row to retry after an outage. None is forever, or 8 times in `catch_up`.
         record_bytes_max: the largest key plus value that the pipeline writes to a topic. Larger records are bad.
-        replaces: lets the pipeline continue after its database, table, directory or topic has moved. The error that
-            rejects the changed pipeline tells the value.
+        replaces: lets the pipeline continue after its database, table, directory or topic has moved, also to another
+            machine, and lets `reset` remove what another cluster has left. The error tells the value.
     """
 
     dead_letters: str | None = None
@@ -111,14 +118,22 @@ class Connector:
             found["url"] = re.sub(r"(?<=://)[^/]*@|\?.*", "", str(found["url"]))
         if "path" in found and "://" not in str(found["path"]):
             # Links are not resolved, because the link to a log file may change with each rotation.
-            found["path"] = os.path.abspath(str(found["path"]))  # noqa: PTH100
+            found["path"] = Path(os.path.abspath(str(found["path"])))  # noqa: PTH100
         return found
+
+    def _storage(self) -> object:
+        """Returns a value that is equal on two machines if `identity` names the same data on both; None if unknown."""
+        found = self.identity()
+        for value in found.values():
+            if isinstance(value, Path):
+                return file_id(value)
+        return None if _LOOPBACK.search(str(found.get("url"))) else "remote"
 
     def check(self, name: str) -> None:
         """Raises an exception if the pipeline `name` cannot work. Changes nothing."""
 
-    def reset(self, name: str) -> None:
-        """Removes the position that the pipeline `name` keeps in the other system."""
+    def reset(self, context: Context) -> None:
+        """Removes the position that the pipeline keeps in the other system, unless it belongs to another cluster."""
 
     def is_temporary(self, error: Exception) -> bool:
         """Returns whether to retry after an error. By default, these are `OSError` and outages of the cluster."""

@@ -13,7 +13,7 @@ from headwater import lake
 from headwater._durations import Duration, seconds
 from headwater._runtime.dead_letters import BadRecord
 from headwater._types import Position
-from headwater.connect._connector import Connector, PipelineError
+from headwater.connect._connector import Connector, Context, PipelineError
 from headwater.connect._runner.transfer import Output, await_topic
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
@@ -56,7 +56,7 @@ class LakeSink(Connector):
         if (table := self._describe()) and table.topic != self.topic:
             raise PipelineError(f"the table holds the topic `{table.topic}`")
 
-    def reset(self, name: str) -> None:
+    def reset(self, context: Context) -> None:
         if self._describe():
             raise PipelineError("the offsets are part of the table", hint="delete the table, or change `to`")
 
@@ -102,7 +102,8 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
 
     options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
     options |= {"start": sink.start, "on_data_loss": sink.on_data_loss}
-    transfer = Transfer(lake.Exporter(sink.topic, clients.target, sink.to, **options)._settings, set_aside, report)
+    settings = lake.Exporter(sink.topic, clients.target, sink.to, **options)._settings
+    transfer = Transfer(settings, set_aside, report, worker.warn)
     while await_topic(worker, sink.topic):
         transfer.catch_up(is_following=True)
         report()

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headwater._durations import Duration
-from headwater.connect._connector import Batch, Context, Message, Source
+from headwater.connect._connector import Batch, Context, Message, Source, file_id
 
 _HEAD_BYTES = 4096
 _COMPRESSED = {".gz", ".bz2", ".xz", ".zst", ".zip", ".lz4"}
@@ -81,6 +81,10 @@ class LogSource(Source):
     interval: Duration = "200ms"
 
     lag_unit = "bytes"
+
+    def _storage(self) -> object:
+        # The file itself changes with each rotation.
+        return file_id(Path(self.path).parent)
 
     def check(self, name: str) -> None:
         with ExitStack() as stack:

@@ -68,14 +68,21 @@ class MqttSource(Source):
         with closing(_Session(self, "", keep=False)) as session:
             session.subscribe(self.filters)
 
-    def reset(self, name: str) -> None:
-        _Session(self, self.client_id or f"headwater-{name}", keep=False).close()
+    def reset(self, context: Context) -> None:
+        # Without a position, a session of this name belongs to a pipeline of another cluster.
+        if context.position:
+            _Session(self, self.client_id or f"headwater-{context.name}", keep=False).close()
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
         with closing(_Session(self, self.client_id or f"headwater-{context.name}", keep=True)) as session:
             earlier = context.position.get("filters", [])
             if earlier and not session.is_resumed:
                 context.warn("the MQTT broker has lost the session, so messages may be missing")
+            elif session.is_resumed and not earlier:
+                context.warn(
+                    "the MQTT session already exists; if a pipeline of another cluster uses it, set `client_id`, or "
+                    "each gets only a part of the messages"
+                )
             for removed in set(earlier) - set(self.filters):
                 session.client.unsubscribe(removed)
             session.subscribe(self.filters)
@@ -174,7 +181,7 @@ class _Session:
 
         MQTT does not tell the length of a queue, and under steady traffic we cannot wait for a pause. A broker with a
         backlog fills its window of unacknowledged messages, so fewer messages than the most seen mean that it has none.
-        Sending ourselves a marker message would need the right to publish.
+        We do not send ourselves a marker message, because that would need the right to publish.
         """
         _, request = self.client.unsubscribe(_UNUSED_FILTER)
         self._wait(lambda: self._unsubscribed == request or self._is_full())

@@ -78,7 +78,7 @@ class Events:
         self._topic = topic_name(options.prefix, self.table)
         self._types = {name: look_up(database, oid, modifier) for name, oid, modifier in relation.columns}
         self._converters = [(name, kind.convert) for name, kind in self._types.items()]
-        # The catalog has the order of the key, but it may be newer than the relation.
+        # Only the catalog has the order of the key columns. Use it unless the key has changed since this event.
         key = database.index_columns(self._name_now, "indisreplident") or database.primary_key(self._name_now)
         is_current = set(key) == set(relation.identity or key) and set(key) <= self._types.keys()
         self.key = key if is_current else relation.identity
@@ -170,7 +170,7 @@ class Events:
 
     def _look_up(self, names: list[str], key: Values, transaction: Transaction) -> Row:
         """Returns the current text of those columns that still exist; nothing if the row does not."""
-        # The stream has a commit before other sessions see it, above all with a synchronous standby.
+        # The stream can deliver a commit before other sessions see it, especially with a synchronous standby.
         sql = f"select true from pg_locks where transactionid = '{transaction.number}' and mode = 'ExclusiveLock'"
         if self._visible is not transaction:
             wait_while(lambda: self._database.value(sql), f"transaction {transaction.number} to become visible")

@@ -100,7 +100,7 @@ def _came_with_rows(database: Postgres, oid: int, partition: str) -> bool:
         earlier = f"xmin = '{attached}' and cmin::text::bigint < {command}"
         if created != attached:
             earlier += f" or age(xmin) > age('{attached}'::xid)"
-        # Through the parent, because partitions do not inherit the right to read.
+        # Query the parent, because partitions do not inherit the right to read.
         return _has_row(database, oid, f"({bounds}) and ({earlier})")
     return False
 

@@ -71,7 +71,7 @@ class Stream:
                 continue
             goal, position = goal or end, [self._lsn, self._count]
             caught_up = self._lsn >= goal
-            # Also without messages, because a run may end after this batch, and the slot should release the WAL.
+            # Store a new position even without messages, so that the slot releases its WAL before a run ends.
             is_due = messages or position != stored
             entries = {"at": position, "last": self._last}
             yield Batch(messages, entries if is_due else None, caught_up, max(0, end - self._lsn))

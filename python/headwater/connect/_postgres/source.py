@@ -102,11 +102,14 @@ class PostgresSource(DatabaseConnector, Source):
             database.begin()
             self._publish(database, _slot(name))
 
-    def reset(self, name: str) -> None:
+    def reset(self, context: Context) -> None:
+        slot = _slot(context.name)
         with self._open() as database:
-            _drop_slot(database, _slot(name))
+            if self.replaces != slot:
+                _check_slot_is_ours(database, context)
+            _drop_slot(database, slot)
             if not self.publication:
-                database.execute(f"drop publication if exists {_slot(name)}")
+                database.execute(f"drop publication if exists {slot}")
 
     def _publish(self, database: Postgres, slot: str) -> None:
         if database.value("show wal_level") != "logical":
@@ -141,15 +144,11 @@ class PostgresSource(DatabaseConnector, Source):
         self._layouts = {name: entry for name, entry in context.position.items() if name.startswith("layout ")}
         self._compared = context.position.get("compared", 0)
         with self._open() as database, self._open(replication=True) as replication:
-            if phase is None and database.value(f"select 1 from pg_replication_slots where slot_name = {MARK}", slot):
-                raise PipelineError(
-                    f"the replication slot `{slot}` exists, but this cluster has no position for it",
-                    hint="rename the pipeline, or drop the slot with `headwater connect reset` if nothing uses it",
-                )
+            _check_slot_is_ours(database, context)
             if phase in (None, "snapshot"):
                 self._publish(database, slot)
                 yield Batch(position={"phase": "snapshot", "tables": self._oids})
-                # The server also waits for these before it creates a slot, but does not say for which one.
+                # Creating a slot waits for open transactions. Wait here first, to tell the user for which one.
                 await_transactions(lambda: set(database.execute(_WRITERS)))
                 replication.execute("set idle_in_transaction_session_timeout = 0")
                 _drop_slot(database, slot)
@@ -332,6 +331,15 @@ def _slot(pipeline: str) -> str:
     if "-" not in pipeline:
         return f"headwater_{pipeline}"
     return f"headwater_{pipeline.replace('-', '_')[:44]}_{zlib.crc32(pipeline.encode()):08x}"
+
+
+def _check_slot_is_ours(database: Postgres, context: Context) -> None:
+    slot, sql = _slot(context.name), f"select 1 from pg_replication_slots where slot_name = {MARK}"
+    if "phase" not in context.position and database.value(sql, slot):
+        raise PipelineError(
+            f"the replication slot `{slot}` exists, but this cluster has no position for it",
+            hint=f'rename the pipeline. If no other cluster uses the slot, reset with the setting `replaces="{slot}"`',
+        )
 
 
 def _release_slot(database: Postgres, slot: str) -> None:

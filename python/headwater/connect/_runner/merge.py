@@ -43,7 +43,8 @@ class Merge:
             # The poll may have passed the markers of transactions.
             yield []
             return
-        # The ends of partitions are not read at the same instant. A second reading covers all that preceded the first.
+        # The ends of partitions are not read at the same instant. So read them again, to include every record that
+        # was written before one in `goal`.
         ends = self._ends() if len(goal) > 1 else goal
         batch: list[Record] = []
         size, empty = 0, list(goal)

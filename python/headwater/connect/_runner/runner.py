@@ -13,7 +13,7 @@ from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import watched
 from headwater._types import Target
 from headwater.connect._config import validate
-from headwater.connect._connector import Connector, PipelineError, Sink, Source
+from headwater.connect._connector import Connector, Context, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
 from headwater.connect._postgres.source import PostgresSource
 from headwater.connect._runner.identity import IDENTITY, Identity
@@ -154,7 +154,8 @@ def reset(pipelines: Mapping[str, Connector], target: Target, *, config: Mapping
     The data that they have moved stays, so the next run moves it a second time.
 
     Raises:
-        PipelineError: the name belongs to a different pipeline, or the position cannot be removed.
+        PipelineError: the name belongs to a different pipeline, also one of another cluster, or
+            the position cannot be removed.
     """
     pipelines = _validated(pipelines)
     with closing(Cluster(target, config)) as cluster:
@@ -171,6 +172,6 @@ def _reset(cluster: Cluster, name: str, connector: Connector) -> None:
             cluster.read(topic, log.warning) if cluster.has(topic := position_topic(name)) else {}
         )
         Identity(name, connector).check(position.get(IDENTITY))
-        connector.reset(name)
+        connector.reset(Context(name, position, log.warning, cluster.admin))
         put(producer, topic, dict.fromkeys(position))
     cluster.write(status, dict.fromkeys(("status", "owner identity", IDENTITY)))

@@ -6,13 +6,13 @@ generator resume, and acknowledge the data. A sink stores its offsets in its tar
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from typing import Any
 
 from headwater._durations import milliseconds, seconds
 from headwater._headwater import Consumer, Record, offsets_at
+from headwater._runtime.compaction import CompactionCheck
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, place, send_dead_letter
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, Message, PipelineError, Sink, Source
@@ -68,9 +68,8 @@ class Output:
         position = cluster.read(topic, worker.warn)
         worker.identity.check(identity := position.pop(IDENTITY, None))
         self._pending = position.overwritten
-        if identity != worker.identity.digests:
-            self._pending[IDENTITY] = worker.identity.digests
-        if identity and self._pending:
+        self._identity = identity
+        if identity and (self._pending or identity != worker.identity.complete()):
             self._begin()
             self.commit()
         worker.has_position |= bool(identity)
@@ -87,6 +86,8 @@ class Output:
         if not self._is_open:
             self._producer.begin_transaction()
             self._is_open = True
+            if (identity := self._worker.identity.complete()) != self._identity:
+                self._pending[IDENTITY] = self._identity = identity
             put(self._producer, position_topic(self._worker.name), self._pending)
             self._pending = {}
 
@@ -207,7 +208,7 @@ def await_topic(worker: PipelineWorker, topic: str) -> bool:
         if worker.cluster.has(topic):
             worker.status.warnings = [warning for warning in worker.status.warnings if warning != note]
             return True
-        # A source that starts at the same time needs a moment to create it.
+        # No warning in the first round, because a source of the same runner may be creating the topic.
         if worker.rounds:
             worker.warn(note)
         worker.end_round(1.0)
@@ -217,7 +218,7 @@ def await_topic(worker: PipelineWorker, topic: str) -> bool:
 def run_sink(sink: Sink, worker: PipelineWorker) -> None:
     if not await_topic(worker, sink.topic):
         return
-    # A fetch that waits for one partition delays the partition that `Merge` asks for next.
+    # Keep fetches short: one that waits for a partition delays the partition that `Merge` asks for next.
     consumer = worker.cluster.clients.consumer(
         auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX, fetch_max_wait_ms=100
     )
@@ -247,16 +248,9 @@ class _Delivery:
         self._offsets: dict[str, int] = dict(position.get("offsets", {}))
         with waiting(CLUSTER):
             self._cluster_id = worker.cluster.admin.describe_cluster().cluster_id
-            self._history_ms = self._compaction_lag_ms()
-
-    def _compaction_lag_ms(self) -> int:
-        """Returns how long a compacted topic keeps every record, or 0 if that is unknown or does not matter."""
-        if getattr(self._sink, "mode", None) != "upsert":
-            with suppress(AuthorizationError):
-                config = self._worker.cluster.admin.describe_config(self._sink.topic)
-                if "compact" in (config["cleanup.policy"].value or ""):
-                    return int(config["min.compaction.lag.ms"].value or 0)
-        return 0
+        self._is_first_run = not any(self._offsets.values())
+        needs_history = getattr(sink, "mode", None) != "upsert"
+        self._compaction = CompactionCheck(worker.cluster.clients, sink.topic, needs_history=needs_history)
 
     def _on_loss(self, problem: str) -> None:
         if self._sink.on_data_loss == "fail":
@@ -315,13 +309,12 @@ class _Delivery:
         with waiting(CLUSTER):
             self._assign()
         for records in self._merge.batches():
-            if records and 0 < self._history_ms < time.time() * 1000 - records[0].timestamp:
-                self._worker.warn(
-                    f"reading records that are older than `min.compaction.lag.ms` of `{self._sink.topic}`, "
-                    "so compaction may have removed earlier versions of a key"
-                )
             if (offsets := self._merge.offsets()) != self._offsets:
+                starts, ends = ({int(at): each[at] for at in offsets} for each in (self._offsets, offsets))
+                if warning := self._compaction.warning(starts, ends, len(records), is_first=self._is_first_run):
+                    self._worker.warn(warning)
                 self._write(self._parse(records), offsets)
+        self._is_first_run = False
         if self._flush():
             self._worker.end_round(0)
 
@@ -332,11 +325,12 @@ class _Delivery:
         if note not in worker.status.warnings:
             worker.status.warnings = [each for each in worker.status.warnings if not each.startswith(_WAITING)]
             if note:
-                # Another text means that the sink has made progress.
+                # The note has changed, so the sink has made progress.
                 worker.succeeded()
                 worker.warn(note)
         if note and worker.retries is not None and worker.open_goals():
-            # `catch_up` must end, but not while the missing rows may still be on their way.
+            # Count this as a failed attempt, so that `catch_up` ends. Restart the count while other pipelines make
+            # progress, because they may still write the missing rows.
             if worker.have_peers_advanced():
                 worker.succeeded()
             hint = "run this pipeline again when the rows are there; it keeps the changes until then"

@@ -53,13 +53,14 @@ class PipelineWorker(Worker):
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
         self.rounds = self._peer_records = 0
         self.peers = [self]
-        self.has_position = self.has_run = self._is_reserved = self._is_fenced = self._is_finished = False
+        self.has_position = self.has_run = self._is_fenced = self._is_finished = False
         self._goals_of_round: list[Goal] = []
         self._topic = status_topic(name)
         self._claim: str | None = None
         # The status topic has no other claim before this offset.
         self._checked_offset = 0
         self._published: Status | None = None
+        self._published_identity: object = None
         self._closing = threading.Event()
         self._reporter = threading.Thread(target=self._report, name=f"headwater-{name}-status", daemon=True)
 
@@ -77,9 +78,9 @@ class PipelineWorker(Worker):
         if self._claim is None:
             self.cluster.create(self._topic)
             self.identity.check_status(stored := self.cluster.read(self._topic, self.warn))
-            self.has_run = stored.get(IDENTITY) == self.identity.digests
+            self.has_run = self.identity.has_settings(stored.get(IDENTITY))
             claim, self.status.updated_ms = uuid.uuid4().hex, int(time.time() * 1000)
-            entries = {"owner": claim, "owner identity": self.identity.digests, "status": asdict(self.status)}
+            entries = {"owner": claim, "owner identity": self.identity.complete(), "status": asdict(self.status)}
             self.cluster.write(self._topic, entries)
             self._claim = claim
         if self._owns():
@@ -96,6 +97,10 @@ class PipelineWorker(Worker):
         self.progress(0)
         self.succeeded()
         self.rounds += 1
+        if self.has_run and not self.has_position:
+            # Publishes the new machine of a sink that has moved, even if it has no new records.
+            self.has_position = True
+            self.identity.complete()
         for goal in self._goals_of_round:
             goal.is_reached = True
         self.pause(pause_seconds)
@@ -107,6 +112,8 @@ class PipelineWorker(Worker):
         self.status.state, self.status.error = "running", None
         self.status.records += records
         if records:
+            # A sink may have created its file just now.
+            self.identity.complete()
             self.has_position = self.has_run = True
             self.succeeded()
 
@@ -183,11 +190,11 @@ class PipelineWorker(Worker):
             return
         status.updated_ms = self.status.updated_ms = int(time.time() * 1000)
         entries = {"status": asdict(status)}
-        if self.has_position and not self._is_reserved:
+        if self.has_position and self.identity.digests != self._published_identity:
             entries[IDENTITY] = self.identity.digests
         checked = self._checked_offset
         put(producer, self._topic, entries)
         producer.flush(HEARTBEAT_SECONDS)
-        self._published, self._is_reserved = status, self._is_reserved or IDENTITY in entries
+        self._published, self._published_identity = status, entries.get(IDENTITY, self._published_identity)
         # `_owns` need not read the topic if these are its only new records.
         self._checked_offset = checked + len(entries)

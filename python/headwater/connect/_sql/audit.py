@@ -128,7 +128,7 @@ class Audit:
             with closing(self._database.select(self._table, self._order, rest, last)) as rows:
                 for text, at in rows:
                     is_behind = at[0] != last or position["ties"] is None
-                    # A change of a row that is read again is not lost, so the key changes when the row falls behind.
+                    # Include `is_behind`, because a change from before the row fell behind was read, and is no loss.
                     sample[key := _hash((at, columns, is_behind))] = digest(text)
                     if is_behind:
                         behind.add(key)

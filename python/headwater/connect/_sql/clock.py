@@ -1,4 +1,4 @@
-"""Decides which values of a time column the clock of the database has passed for good.
+"""Finds the values of a time column that the clock of the database has passed and will not show again.
 
 A source that read a later value would skip all rows that are written until then. So the limit is the earliest time
 that the clock can still show. That is the current time, except in the hour before local clocks go back: the limit then

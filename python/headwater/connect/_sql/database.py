@@ -11,6 +11,7 @@ import json
 import math
 import os
 import re
+import socket
 import sqlite3
 import time
 from abc import ABC, abstractmethod
@@ -35,6 +36,7 @@ Selected = Generator[tuple[str, list[Any]], None, None]
 
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
+POSITIONS = "headwater_positions"
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
 # SQLite cannot be interrupted while it waits for a lock, so it waits in short steps.
@@ -81,6 +83,15 @@ class DatabaseConnector(Connector):
         if self.url.startswith(_SQLITE):
             return found | {"url": Path(self.url.removeprefix(_SQLITE)).resolve()}
         return found | {"url": _address(self.url)}
+
+    def _storage(self) -> object:
+        if self.url.startswith(_SQLITE):
+            return super()._storage()
+        # Besides `localhost`, a name such as `db` can mean another server on each machine. Standbys have the same id.
+        with closing(Postgres(self.url, self.password)) as database:
+            if database.value("select has_function_privilege(to_regproc('pg_control_system'), 'execute')"):
+                return database.value("select system_identifier from pg_control_system()")
+        return super()._storage() or socket.gethostname()
 
     def _connect(self, *, create: bool = False) -> Database:
         if self.url.startswith(_SQLITE):
@@ -141,9 +152,9 @@ class Database(ABC):
     def generated_columns(self, table: str) -> list[str]:
         """Returns the columns that the table computes, and that an insert cannot set."""
 
-    def cascades(self, table: str) -> list[str | None]:
-        """Returns the tables whose rows a deletion in this one deletes or changes. None is the table itself."""
-        return []
+    def create(self, table: str, columns: str) -> None:
+        """Creates a table that pipelines share, unless it exists."""
+        self.execute(f"create table if not exists {quote_table(table)} ({columns})")
 
     @abstractmethod
     def primary_key(self, table: str) -> list[str]:
@@ -324,9 +335,9 @@ class Postgres(Database):
         return (self.execute(sql, *parameters).fetchone() or [None])[0]
 
     def begin(self) -> None:
-        # Otherwise a paused runner would keep its locks, and block its successor forever.
+        # Without this timeout, a paused runner would keep its locks, and block its successor forever.
         idle = "set local idle_in_transaction_session_timeout = '60s'"
-        # An `alter table` that waits for one reader blocks all later ones.
+        # Limit the wait for locks, because an `alter table` that waits for one reader blocks all later readers.
         self.execute(f"begin; {idle}; set local lock_timeout = '{_LOCK_SECONDS_MAX}s'")
 
     def columns(self, table: str) -> dict[str, str]:
@@ -338,10 +349,11 @@ class Postgres(Database):
         sql = f"select attname from pg_attribute where attrelid = to_regclass({MARK}) and attgenerated <> ''"
         return [name for (name,) in self.execute(sql, quote_table(table))]
 
-    def cascades(self, table: str) -> list[str | None]:
-        sql = f"""select distinct nullif(conrelid, confrelid)::regclass::text from pg_constraint
-            where confrelid = to_regclass({MARK}) and confdeltype in ('c', 'n', 'd') and conparentid = 0"""
-        return [name for (name,) in self.execute(sql, quote_table(table))]
+    def create(self, table: str, columns: str) -> None:
+        if not self.columns(table):
+            # `if not exists` fails if another pipeline creates the table at the same time.
+            self.execute(f"select pg_advisory_xact_lock(hashtext('{POSITIONS}'))")
+            super().create(table, columns)
 
     def primary_key(self, table: str) -> list[str]:
         return self.index_columns(table, "indisprimary")
@@ -385,7 +397,9 @@ class Postgres(Database):
         self.execute("close arrays")
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
-        return int(self.execute(f"{before} {_select(types, MARK)} {after}", dumps(for_postgres(types, rows))).rowcount)
+        return int(
+            self.execute(f"{before} {select_rows(types, MARK)} {after}", dumps(for_postgres(types, rows))).rowcount
+        )
 
     def try_rows(
         self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str, codes: Sequence[str]
@@ -407,7 +421,7 @@ class Postgres(Database):
             begin
                 for headwater_row in select json_array_elements(current_setting('headwater.rows')::json) loop
                     begin
-                        {before} {_select(types, "json_build_array(headwater_row)")} {after};
+                        {before} {select_rows(types, "json_build_array(headwater_row)")} {after};
                         reasons = array_append(reasons, '');
                     exception when {" or ".join(f"sqlstate '{code}'" for code in codes)} then
                         get stacked diagnostics detail = pg_exception_detail;
@@ -435,7 +449,7 @@ class Postgres(Database):
         return set(self.execute(sql))
 
 
-def _select(types: Mapping[str, str], rows: str) -> str:
+def select_rows(types: Mapping[str, str], rows: str) -> str:
     """Returns a query for the result of `for_postgres`, whose JSON is the expression `rows`."""
     selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
     defined = ", ".join(f"{quote(name)} {'text' if kind in _DOCUMENTS else kind}" for name, kind in types.items())

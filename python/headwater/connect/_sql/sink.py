@@ -14,19 +14,29 @@ from typing import Any, Literal
 
 from headwater._headwater import Record
 from headwater._runtime.dead_letters import place
-from headwater._runtime.waits import sleep
+from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql import deferred
 from headwater.connect._sql.binary import restore_binary
-from headwater.connect._sql.database import MARK, Database, DatabaseConnector, Postgres, marks, quote, quote_table
+from headwater.connect._sql.cascades import cascades_to_itself
+from headwater.connect._sql.database import (
+    MARK,
+    POSITIONS,
+    Database,
+    DatabaseConnector,
+    Postgres,
+    marks,
+    quote,
+    quote_table,
+)
 from headwater.connect._sql.key_order import KeyOrder
 from headwater.connect._sql.renames import Renames
 from headwater.connect._sql.table import Changes, Key, Table, latest
 from headwater.errors import ConfigError, TransactionError
 
-_POSITIONS, _DEFERRED = "headwater_positions", "headwater_deferred"
+_DEFERRED, _KEYS = "headwater_deferred", "headwater_keys"
 _POSITION_COLUMNS = "pipeline text primary key, state text"
 # Error codes of PostgreSQL.
 _FOREIGN_KEY = ("23503", "23001")
@@ -81,7 +91,7 @@ class SqlSink(DatabaseConnector, RowSink):
         with closing(self._connect()) as database:
             # Closing the connection rolls this back.
             database.begin()
-            _create(database, self._beside(_POSITIONS), _POSITION_COLUMNS)
+            database.create(self._beside(POSITIONS), _POSITION_COLUMNS)
             self._read_state(database, name)
             if columns := database.columns(self.table):
                 key = self.key or database.primary_key(self.table)
@@ -92,16 +102,21 @@ class SqlSink(DatabaseConnector, RowSink):
                 nothing = f"select {names} from {table} where false"
                 database.execute(f"insert into {table} ({names}) {database.overriding} {nothing} {conflict}")
 
-    def reset(self, name: str) -> None:
+    def reset(self, context: Context) -> None:
         if self._is_new_file():
             return
         with closing(self._connect()) as database:
             database.begin()
-            tables = [table for table in map(self._beside, (_POSITIONS, _DEFERRED)) if database.columns(table)]
-            if self._beside(_POSITIONS) in tables:
-                self._read_state(database, name)
+            tables = [table for table in map(self._beside, (POSITIONS, _DEFERRED, _KEYS)) if database.columns(table)]
+            if self._beside(POSITIONS) in tables and (state := self._read_state(database, context.name)):
+                owner = loads(state)["position"].get("origin", {}).get("cluster")
+                if context.admin and owner not in (None, self.replaces, context.admin.describe_cluster().cluster_id):
+                    raise PipelineError(
+                        f"the position in `{POSITIONS}` belongs to a pipeline of another cluster, `{owner}`",
+                        hint=f'rename this pipeline. If the other one is gone, reset with `replaces="{owner}"`',
+                    )
             for table in tables:
-                database.execute(f"delete from {quote_table(table)} where pipeline = {MARK}", name)
+                database.execute(f"delete from {quote_table(table)} where pipeline = {MARK}", context.name)
             database.execute("commit")
 
     def _beside(self, name: str) -> str:
@@ -111,46 +126,39 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def _read_state(self, database: Database, name: str) -> str:
         """Returns the stored state, or "" if there is none. Rejects the state of another table."""
-        sql = f"select state from {quote_table(self._beside(_POSITIONS))} where pipeline = {MARK}"
+        sql = f"select state from {quote_table(self._beside(POSITIONS))} where pipeline = {MARK}"
         text = "".join(state for (state,) in database.execute(sql, name))
         if text and (state := loads(text))["position"] and state["table"] != self.table and not self.replaces:
             raise PipelineError(
-                f"the position of `{name}` in `{_POSITIONS}` belongs to another table, `{state['table']}`",
+                f"the position of `{name}` in `{POSITIONS}` belongs to another table, `{state['table']}`",
                 hint="give this pipeline another name",
             )
         return text
 
     def open(self, context: Context) -> Mapping[str, Any]:
         database = self._database = self._connect(create=True)
-        self._context, self._order = context, KeyOrder()
+        self._context = context
         self._deferred = deferred.Deferred(database, self._beside(_DEFERRED), context.name)
         self._has_foreign_keys, self._retry_at = False, 0.0
         self._waiting_for: str | None = None
         self._key = (self.key or database.primary_key(self.table)) if self.mode == "upsert" else []
         database.begin()
-        _create(database, self._beside(_POSITIONS), _POSITION_COLUMNS)
-        sql = f"insert into {quote_table(self._beside(_POSITIONS))} values ({marks(2)}) on conflict do nothing"
+        database.create(self._beside(POSITIONS), _POSITION_COLUMNS)
+        sql = f"insert into {quote_table(self._beside(POSITIONS))} values ({marks(2)}) on conflict do nothing"
         database.execute(sql, context.name, dumps({"columns": [], "created": [], "position": {}}))
         self._state = self._read_state(database, context.name)
         database.execute("commit")
-        self._cascades = database.cascades(self.table) if self._key else []
-        for other in filter(None, self._cascades):
-            context.warn(
-                f"a deletion in `{self.table}` also deletes or changes rows of `{other}`; if another pipeline writes"
-                " that table, rows can be lost, so remove `ON DELETE` from its foreign key"
-            )
+        self._cascades = isinstance(database, Postgres) and cascades_to_itself(database, self.table)
         with self._transaction() as (state, table):
+            self._order = KeyOrder(database, self._beside(_KEYS), context.name)
             self._renames = Renames(state.get("fields", {}), table.had_column, context.warn)
             if context.has_run and not state["position"] and self.mode == "append" and table.has_rows():
                 raise PipelineError(
-                    f"`{_POSITIONS}` has lost the position of this pipeline, as after a reset from another cluster, so"
-                    f" `{self.table}` would get its rows twice",
+                    f"`{POSITIONS}` has lost the position of this pipeline, so `{self.table}` would get its rows twice",
                     hint=f"empty the table, or accept that: {START_AGAIN}",
                 )
             if state.get("has_rows") and not table.has_rows():
                 context.warn(f"`{self.table}` was emptied, and gets only new records unless you reset the pipeline")
-            if doubt := state.pop("unknown_order", None):
-                self._report_unknown_order(doubt)
         return dict(state["position"])
 
     def close(self) -> None:
@@ -171,7 +179,7 @@ class SqlSink(DatabaseConnector, RowSink):
         self._state = text
 
     def _replace_state(self, state: str) -> None:
-        positions = quote_table(self._beside(_POSITIONS))
+        positions = quote_table(self._beside(POSITIONS))
         sql = f"update {positions} set state = {MARK} where pipeline = {MARK} and state = {MARK}"
         if self._database.execute(sql, state, self._context.name, self._state).rowcount != 1:
             raise TransactionError("another runner has changed the position in the database")
@@ -228,7 +236,7 @@ class SqlSink(DatabaseConnector, RowSink):
                 hint='rebuild the table from a new snapshot, or keep its rows with `on_truncate = "warn"`',
             )
         keyed = [(self._key_of(row), row) for row in rows[max(truncates, default=-1) + 1 :]]
-        if self._key and keyed:
+        if self._key:
             self._check_keys(keyed, partition_count)
         try:
             with self._transaction() as (state, table):
@@ -237,13 +245,14 @@ class SqlSink(DatabaseConnector, RowSink):
                     table.clear()
                     if state.pop("deferred", False):
                         self._deferred.clear()
-                if None in self._cascades:
+                if self._cascades and self._key:
                     # A deletion must not cascade to the rows that an earlier record has moved to another parent.
                     for _, run in groupby(keyed, lambda change: change[1].op == "d"):
                         self._apply(list(run), state, table)
                 else:
                     self._apply(keyed, state, table)
                 state["has_rows"] = table.has_rows()
+                self._order.store()
         except Exception as error:
             if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
                 raise
@@ -252,10 +261,13 @@ class SqlSink(DatabaseConnector, RowSink):
                 raise BadRecordError(str(error).partition("\n")[0]) from None
             if self._has_foreign_keys:
                 raise
-            # Tolerating such errors needs savepoints, so it starts with the first one.
+            # Deferring rows needs savepoints, which are slow, so they are only used after the first such error.
             self._has_foreign_keys = True
             self.write(records, position)
-        self._order.commit()
+        self._order.remember()
+        if self._order.is_full:
+            with self._transaction():
+                self._order.shrink()
 
     def _key_of(self, row: Row) -> Key:
         if self._key:
@@ -265,26 +277,27 @@ class SqlSink(DatabaseConnector, RowSink):
     def _check_keys(self, keyed: list[tuple[Key, Row]], partition_count: int) -> None:
         """Reports the ways in which a record could replace a row that it should not."""
         with suppress(BadRecordError):
-            fields = self.parse_key(keyed[-1][1].record).fields.keys()
+            fields = set(self.parse_key(keyed[-1][1].record).fields if keyed else ())
             if fields > set(self._key):
-                others = "`, `".join(sorted(fields - self._key))
+                others = "`, `".join(sorted(fields - set(self._key)))
                 self._context.warn(f"the table's key lacks `{others}`, so records with different keys share a row")
         if partition_count == 1:
             return
         if doubt := self._order.check(((key, row.record) for key, row in keyed), partition_count):
             if self.on_unknown_order == "fail":
-                # The next run would not know the keys of earlier batches, and would continue.
-                with self._transaction() as (state, _):
-                    state["unknown_order"] = doubt
-            self._report_unknown_order(doubt)
+                hint = 'continue with `on_unknown_order = "warn"`, and then send the current version of each row again'
+                raise PipelineError(doubt, hint=hint)
+            self._context.warn("the order of some keys in several partitions is unknown, so rows may have older values")
         if self._order.has_moves:
             self._context.warn("some keys are in several partitions, so their records were applied in timestamp order")
 
-    def _report_unknown_order(self, doubt: str) -> None:
-        if self.on_unknown_order == "fail":
-            hint = 'continue with `on_unknown_order = "warn"`, and then send the current version of each row again'
-            raise PipelineError(doubt, hint=hint)
-        self._context.warn("the order of some keys in several partitions is unknown, so rows may have older values")
+    def _has_read_all(self) -> bool:
+        admin, offsets = self._context.admin, loads(self._state)["position"].get("offsets", {})
+        assert admin is not None
+        with waiting(f"the offsets of `{self.topic}`"):
+            partitions = admin.describe_topic(self.topic).partitions
+            ends = admin.list_offsets([(self.topic, each.partition) for each in partitions])
+        return all(offsets.get(str(at.partition), 0) == end for at, end in ends.items())
 
     def _with_record_types(self, changes: Changes, state: dict[str, Any]) -> Changes:
         """Adds the field `__type` once the topic has shown more than one record type."""
@@ -308,11 +321,14 @@ class SqlSink(DatabaseConnector, RowSink):
             # Rows that swap unique values need the skipped versions in between, so let the runner split such a batch.
             tolerated = _FOREIGN_KEY if len(changes) < len(keyed) else _FOREIGN_OR_UNIQUE_KEY
         if reasons := table.apply(changes, tolerated):
-            _create(self._database, self._deferred.table, deferred.COLUMNS)
+            self._database.create(self._deferred.table, deferred.COLUMNS)
             self._deferred.add(changes, reasons, table.types)
             state["deferred"] = True
 
     def flush(self) -> str | None:
+        if self._order.known and self._has_read_all():
+            with self._transaction():
+                self._order.forget()
         if not loads(self._state).get("deferred"):
             return None
         if time.monotonic() < self._retry_at:
@@ -346,16 +362,8 @@ class SqlSink(DatabaseConnector, RowSink):
                 return has_progress
 
 
-def _create(database: Database, table: str, columns: str) -> None:
-    if not database.columns(table):
-        if isinstance(database, Postgres):
-            # `if not exists` fails if another pipeline creates the table at the same time.
-            database.execute(f"select pg_advisory_xact_lock(hashtext('{_POSITIONS}'))")
-        database.execute(f"create table if not exists {quote_table(table)} ({columns})")
-
-
 def _resembled_envelope(fields: Mapping[str, Any]) -> str | None:
-    """Only chooses a warning. The names of fields never decide how a record is stored."""
+    """Guesses the envelope from the names of fields, for a warning. The guess never changes what is stored."""
     if "payload" in fields and isinstance(fields.get("schema"), dict):
         return (isinstance(fields["payload"], dict) and _resembled_envelope(fields["payload"])) or "connect"
     return "debezium" if "op" in fields and "after" in fields and isinstance(fields.get("source"), dict) else None

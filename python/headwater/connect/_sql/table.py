@@ -10,6 +10,7 @@ from typing import Any
 
 from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError
 from headwater.connect._rows import Row
+from headwater.connect._sql.cascades import blocked_deletions
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
 
 # The values of a row's key as text. When rows are appended, the partition and offset of the record.
@@ -60,6 +61,7 @@ class Table:
         self, database: Database, name: str, key: list[str], state: Mapping[str, Any], warn: Callable[[str], None]
     ) -> None:
         self._database, self._name, self._key, self._warn = database, quote_table(name), key, warn
+        self._unquoted = name
         self._existing = {database.fold(column): kind for column, kind in database.columns(name).items()}
         if state["columns"] and not self._existing:
             raise PipelineError(f"the table `{name}` was dropped after the pipeline wrote to it", hint=START_AGAIN)
@@ -76,7 +78,15 @@ class Table:
         exists = self._existing or self.types
         return bool(exists and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
 
+    def _blocked_deletions(self, rows: list[Row] | None) -> dict[int, str]:
+        if rows == [] or not (self._existing and isinstance(self._database, Postgres)):
+            return {}
+        return blocked_deletions(self._database, self._unquoted, {name: self.types[name] for name in self._key}, rows)
+
     def clear(self) -> None:
+        if reasons := self._blocked_deletions(None):
+            hint = 'empty the other table first, or keep the rows with `on_truncate = "warn"`'
+            raise PipelineError(f"cannot empty `{self._unquoted}`: {reasons[0]}", hint=hint, retriable=True)
         if self._existing:
             self._database.execute(f"delete from {self._name}")
 
@@ -157,7 +167,7 @@ class Table:
             self._warn(f"SQLite rounds the numbers in `{name}` to about 15 digits; a `text` column would keep them all")
 
     def apply(self, changes: Changes, tolerated: Sequence[str]) -> dict[Key, str]:
-        """Returns the reason for each change that has failed with one of the `tolerated` error codes of PostgreSQL."""
+        """Returns the reason for each change that must wait: for a cascade, or after a `tolerated` error code."""
         failed: dict[Key, str] = {}
 
         def run(before: str, names: Iterable[str], keys: list[Key], after: str) -> int:
@@ -189,6 +199,9 @@ class Table:
                 raise BadRecordError("the record has no field with a value")
             return {}
         if self._key:
+            deleted = [key for key, row in changes.items() if row.op == "d"]
+            for index, reason in self._blocked_deletions([changes[key] for key in deleted]).items():
+                failed[deleted[index]] = reason
             delete()
             rest = [key for key, row in changes.items() if row.op != "d" and not (row.unchanged and update(key, row))]
             action = f"update set {assignments}" if (assignments := self._assignments("excluded")) else "nothing"
