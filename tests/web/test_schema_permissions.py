@@ -78,10 +78,9 @@ def test_jobs_and_pipelines_need_no_access_to_the_topic_of_schemas(broker, tmp_p
         SqliteFile(tmp_path / "db"),
     )
     job = streams.Job("team", address, config=login)
-    job.stream("team-in", "n long", value_format="avro").to("team-out")
+    job.stream("team-in", "n long", value_format="avro").to("team-out", value_format="avro")
     job.catch_up()
-    assert json.loads(headwater.Topic("team-out", broker).head(1)[0].value) == {"n": 1}
-    sink = connect.SqlSink(url=sql.url, topic="team-in", table="t", value_format="avro")
+    sink = connect.SqlSink(url=sql.url, topic="team-out", table="t", value_format="avro")
     connect.Runner({"team": sink}, address, config=login).catch_up()
     assert sql("select n from t") == [(1,)]
 
@@ -119,15 +118,15 @@ def test_the_subjects_of_others_stay_hidden_and_unchanged(broker):
 
 def test_a_user_fills_only_its_own_share(broker):
     greedy, modest = new_user(broker, "greedy", "write", "*"), new_user(broker, "modest", "write", "modest")
-    # 36 kB of text, which needs megabytes of memory.
-    heavy = {"metadata": {"properties": {"p": [{"a": 0}] * 4500}}}
-    responses = [greedy.send("POST", f"/subjects/big{number}/versions", INT | heavy) for number in range(6)]
+    # 20 kB of text, which needs more than a megabyte of memory.
+    heavy = {"metadata": {"properties": {"p": [{"a": 0}] * 2000}}}
+    responses = [greedy.send("POST", f"/subjects/big{number}/versions", INT | heavy) for number in range(13)]
     assert (responses[0].ok, "share of the registry" in responses[-1].text) == (True, True)
     register(modest, "modest", **heavy)
     allow(broker, "greedy", "delete", "big0")
     for query in ("", "?permanent=true"):
         greedy.call("DELETE", f"/subjects/big0{query}")
-    register(greedy, "big9", **heavy)
+    register(greedy, "again", **heavy)
 
 
 def forge(connection, epoch, key=b"junk", value=b"junk"):
