@@ -117,7 +117,8 @@ paths:
       summary: Download records as a table
       description: >-
         Has the records that exist when the download begins. If it fails later, the connection breaks before the last chunk,
-        which HTTP clients report. Each warning is a header `Headwater-Warning`.
+        which HTTP clients report. Each warning is a header `Headwater-Warning`. Those that arise after the first rows are
+        trailers with this name, if the request has `TE: trailers`.
       parameters:
         - $ref: "#/components/parameters/partitions"
         - $ref: "#/components/parameters/start"

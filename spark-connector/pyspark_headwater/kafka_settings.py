@@ -20,6 +20,7 @@ CLIENT = frozenset(
         "config.file",
         "connections.max.idle.ms",
         "headwater.connection.queue.requests.max",
+        "headwater.decoded.bytes.max",
         "headwater.local.reads",
         "headwater.receive.bytes.max",
         "metadata.max.age.ms",

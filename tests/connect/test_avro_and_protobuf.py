@@ -133,6 +133,18 @@ def test_renamed_avro_fields_keep_their_columns(pipeline, broker, sql, has_table
     assert sql("select * from t order by id") == [(2, 2), (3, 3)]
 
 
+def test_old_avro_records_get_the_defaults_of_the_newest_version(pipeline, broker, sql):
+    def frame(*fields):
+        schema = {"type": "record", "name": "R", "fields": [{"type": "int"} | field for field in fields]}
+        return framed(broker, f"{pipeline.name}-value", json.dumps(schema), "AVRO")
+
+    first, second = frame({"name": "a"}), frame({"name": "b", "aliases": ["a"]})
+    third = frame({"name": "c", "aliases": ["b"], "default": 9}, {"name": "n", "type": ["int", "null"], "default": 7})
+    pipeline.send((None, first + b"\2"), (None, second + b"\4"), (None, third + b"\6\2"), (None, first + b"\x08"))
+    assert pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t")).warnings == []
+    assert sql("select * from t order by a") == [(1, 7), (2, 7), (3, None), (4, 7)]
+
+
 def test_protobuf_numbers_keep_their_columns(pipeline, broker, sql, caplog):
     versions = [("int32 a = 1;", "0801"), ("int32 b = 1;", "0802"), ("int32 a = 2; int32 b = 1;", "08031009")]
     for fields, value in [*versions, versions[0]]:

@@ -534,3 +534,21 @@ def test_nothing_to_infer_from(broker: headwater.Broker, target: Target, topic: 
     fill(broker, topic, ["text", None, "[1]", "{}", '{"a": 1}'])
     schema = headwater.infer_schema(topic, target)
     assert (str(schema), schema.records, schema.bad_records) == ("a long", 5, 2)
+
+
+@pytest.mark.parametrize(
+    ("kind", "exact", "cut"),
+    [
+        ("timestamp", "2026-01-01T00:00:00.123456000+01:00", "2026-01-01T00:00:00.1234567Z"),
+        ("timestamp", 1767225600123456000, 1767225600123456789),
+        ("timestamp", 1767225600123456, "1767225600123456789"),
+        ("timestamp[ms, UTC]", 1767225600123, "2026-01-01T00:00:00.1234Z"),
+        ("time", "12:00:00.123456", "12:00:00.123456789"),
+    ],
+)
+@pytest.mark.filterwarnings("error")
+def test_lost_digits_of_a_time_get_a_warning(broker, topic, kind, exact, cut):
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, json.dumps({"exact": exact, "cut": cut}))
+    with pytest.warns(RuntimeWarning, match="`cut` lose digits"):
+        pa.table(headwater.scan(topic, broker, value_format="json", value_schema={"exact": kind, "cut": kind}))

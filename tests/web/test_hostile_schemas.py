@@ -5,10 +5,12 @@ from __future__ import annotations
 import base64
 import json
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import headwater
 import pytest
+from requests.exceptions import ChunkedEncodingError
 from server import Server, free_port
 from web.rest import Rest
 
@@ -74,6 +76,11 @@ def test_a_deep_token(tmp_path):
     assert error["code"] == "LOGIN_FAILED"
 
 
+def test_a_connect_schema_with_many_values(rest):
+    value = json.dumps({"schema": {"type": "int32", "x": [{"": {"": 0}}] * 10_000}, "payload": 1})
+    assert "more memory" in decoding_error(rest, value)
+
+
 def test_maps_as_keys_of_maps(rest):
     schema, payload = {"type": "string"}, "a"
     for _ in range(24):
@@ -128,7 +135,7 @@ def test_a_body_with_many_values(rest):
 @pytest.mark.slow
 @pytest.mark.linux("/proc")
 def test_concurrent_schemas_take_turns(tmp_path):
-    body = {"schemaType": "JSON", "schema": json.dumps({"examples": [{"": 0}] * 60_000})}
+    body = {"schemaType": "JSON", "schema": json.dumps({"examples": [{"": 0}] * 40_000})}
     server = Server(tmp_path).start()
 
     def check(_):
@@ -144,3 +151,48 @@ def test_concurrent_schemas_take_turns(tmp_path):
     finally:
         server.kill()
     assert many - idle < 8 * (one - idle)
+
+
+def connect_schema(size):
+    nested = '{"":' * 100 + "0" + "}" * 100 + ","
+    return '{"schema":{"type":"int32","x":[' + nested * (size // len(nested)) + '0]},"payload":1}'
+
+
+CRAFTED = {
+    "connect schema": lambda: [connect_schema(size) for size in (30_000, 4_000_000, 15_000_000, 30_000_000)],
+    "control characters": lambda: ["\2" * size for size in (2_000_000, 2_700_000, 16_000_000)],
+    "sparse columns": lambda: [json.dumps({f"f{index}": index for index in range(480)}), *["{}"] * 5000],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.linux("/proc")
+@pytest.mark.parametrize("kind", CRAFTED)
+def test_memory_for_crafted_records(tmp_path, kind):
+    server = Server(tmp_path).start()
+
+    def peak_mib():
+        return int(Path(f"/proc/{server.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) >> 10
+
+    try:
+        rest = Rest(server.http_url)
+        topic, limits = rest.topic(), {"max_request_size": 2**26, "buffer_memory": 2**27}
+        with headwater.Producer(
+            rest.get("session")["bootstrap_servers"], compression_type="zstd", **limits
+        ) as producer:
+            producer.produce_many(topic, CRAFTED[kind]())
+        idle = peak_mib()
+        for request in (
+            "?decode=true&order=newest",
+            "?decode=true&search=z",
+            ".jsonl",
+            ".csv",
+            ".parquet?value_format=auto",
+        ):
+            # A download that fails after its first rows breaks the connection.
+            with suppress(ChunkedEncodingError):
+                assert rest.send("GET", f"topics/{topic}/records{request}").status_code in (200, 422)
+            print(f"{kind} {request}: {peak_mib() - idle} MiB")
+        assert peak_mib() - idle < 256
+    finally:
+        server.kill()

@@ -170,4 +170,11 @@ def test_records_that_expand_are_rejected_without_affecting_others(rest: Rest) -
         producer.produce_many(topic, ["first", "x" * (33 << 20)])
     assert [record["value"] for record in rest.get(f"topics/{topic}/records")["records"]] == ["first"]
     assert rest.fails(422, "GET", f"topics/{topic}/records?start=1")["code"] == "RECORD_TOO_LARGE"
-    assert "32 MiB" in rest.fails(502, "GET", f"topics/{topic}/records.jsonl?start=1")["hint"]
+    assert "16 MiB" in rest.fails(422, "GET", f"topics/{topic}/records.jsonl?start=1")["message"]
+    rest.produce(topic, "last")
+    assert [record["value"] for record in rest.get(f"topics/{topic}/records", order="newest")["records"]] == ["last"]
+    for order in ("oldest", "newest"):
+        page = rest.get(f"topics/{topic}/records", order=order, decode="true")
+        assert sorted(record["value"] for record in page["records"]) == ["first", "last"]
+        assert f"left out: offsets 1 to 1 of {topic}-0" in page["warnings"][0]
+    assert list(rest.tail(topic, start=1))[-1]["data"]["code"] == "RECORD_TOO_LARGE"

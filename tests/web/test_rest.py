@@ -304,3 +304,17 @@ def test_an_open_transaction(rest: Rest, address: str) -> None:
         assert (page["records"], page["next"]) == ([], f"0:0@{page['topic_id']}")
         assert "open transaction" in page["warnings"][0]
         assert rest.values(topic, isolation_level="read_uncommitted") == ["a"]
+
+
+def test_downloads_have_the_warnings_of_decoding(rest: Rest) -> None:
+    topic = rest.topic(2)
+    values = [{"name": "a"}, {"at": "2026-01-01T00:00:00.123456789Z"}]
+    rest.produce(topic, *({"partition": index, "value": value} for index, value in enumerate(values)))
+    path = f"/api/v1/topics/{topic}/records.csv?value_schema=nmae+string,at+timestamp"
+    with rest.connect() as connection, connection.makefile() as answer:
+        connection.sendall(
+            f"GET {path} HTTP/1.1\r\nHost: localhost\r\nTE: trailers\r\nConnection: close\r\n\r\n".encode()
+        )
+        head, _, body = answer.read().partition("\n\n")
+    assert "did you mean `name`?" in head
+    assert "`at` lose digits" in body.rpartition("\n0\n")[2]

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_buffer::Buffer;
 use bytes::Bytes;
-use headwater_client::FetchedPartition;
+use headwater_client::TooLarge;
 use headwater_record::{
-    AbortedFilter, BatchError, BatchHeader, BatchView, Compression, DecompressBuffer, RecordIter,
-    RecordPosition, RecordView, TimestampType, compression,
+    AbortedFilter, BatchError, BatchHeader, BatchView, Compression, DECOMPRESSED_BYTES_MAX, DecompressBuffer,
+    DecompressError, RecordIter, RecordPosition, RecordView, TimestampType, TopicPartition, compression,
 };
 
 use crate::columns::{Block, Columns};
@@ -27,21 +27,22 @@ pub struct BatchLimits {
     pub rows: usize,
     /// Maximum size of keys, values and headers in bytes, unless a single record is larger.
     pub bytes: usize,
-    /// Maximum decompressed size of one Kafka batch in bytes.
+    /// Maximum decompressed size of one Kafka batch in bytes: `headwater.decoded.bytes.max`. A quarter of it also
+    /// limits `bytes`.
     pub decompressed: usize,
 }
 
 impl Default for BatchLimits {
-    /// 64 Ki rows, 64 MiB, 1 GiB.
+    /// 64 Ki rows, 64 MiB, 256 MiB.
     fn default() -> BatchLimits {
-        BatchLimits { rows: 65_536, bytes: 64 << 20, decompressed: 1 << 30 }
+        BatchLimits { rows: 65_536, bytes: 64 << 20, decompressed: DECOMPRESSED_BYTES_MAX }
     }
 }
 
 /// Why filling stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Filled {
-    /// A limit is reached: take the batch, then continue.
+    /// A limit is reached: take the batch, which may be empty, then continue.
     Full,
     /// The range is used up: pass the next one to [`Decoder::begin`], or take the batch.
     UsedUp,
@@ -55,6 +56,9 @@ pub struct Decoder {
     buffer: DecompressBuffer,
     input: Option<Input>,
     position: i64,
+    /// The bytes that were decompressed, or that views keep in memory, since the last Arrow batch. Columns that are not
+    /// selected and records that are skipped count too.
+    expanded: usize,
 }
 
 /// The range of Kafka batches being decoded.
@@ -74,7 +78,8 @@ struct Input {
 struct OpenBatch {
     header: BatchHeader,
     records: Records,
-    position: Option<RecordPosition>,
+    /// The next record and its offset, after a pause.
+    position: Option<(RecordPosition, i64)>,
 }
 
 enum Records {
@@ -90,12 +95,17 @@ impl Decoder {
     /// Creates a decoder for the columns of `projection`.
     pub fn new(projection: Projection, limits: BatchLimits) -> Decoder {
         Decoder {
-            limits: BatchLimits { rows: limits.rows.max(1), ..limits },
+            limits: BatchLimits {
+                rows: limits.rows.max(1),
+                bytes: limits.bytes.min(limits.decompressed / 4),
+                ..limits
+            },
             times: i64::MIN..=i64::MAX,
             columns: Columns::new(projection),
             buffer: DecompressBuffer::new(),
             input: None,
             position: 0,
+            expanded: 0,
         }
     }
 
@@ -135,10 +145,26 @@ impl Decoder {
         self.columns.rows()
     }
 
+    /// Returns the bytes that were decompressed or kept for the collected rows.
+    pub(crate) fn expanded(&self) -> usize {
+        self.expanded
+    }
+
+    /// Returns the first record that is not in the batch just taken; `None` if the range is used up.
+    pub(crate) fn first_untaken(&self) -> Option<(TopicPartition, i64)> {
+        self.columns.first_of_rest().or_else(|| {
+            let input = self.input.as_ref()?;
+            let paused = input.open.as_ref().and_then(|open| open.position);
+            let offset = paused.map_or(self.position, |(_, offset)| offset).min(input.range.end);
+            Some((TopicPartition::new(input.topic.clone(), input.partition), offset))
+        })
+    }
+
     /// Decodes until a limit is reached or the range is used up. Ignores an incomplete batch at the end of the range.
     ///
     /// # Errors
     /// [`DecodeError::Corrupt`]. Drop the collected rows then: they may contain records of the damaged batch.
+    /// After [`DecodeError::TooLarge`], they are valid.
     pub fn fill(&mut self) -> Result<Filled, DecodeError> {
         if self.columns.has_rest() {
             return Ok(Filled::Full);
@@ -147,6 +173,8 @@ impl Decoder {
         let filled = self.fill_from(&mut input);
         if matches!(filled, Ok(Filled::Full)) {
             self.input = Some(input);
+        } else if self.columns.wants_blocks() {
+            self.expanded += input.raw.bytes.len();
         }
         filled
     }
@@ -163,9 +191,15 @@ impl Decoder {
                 let timestamp_type = open.header.timestamp_type() as i32;
                 self.columns.note_run(&input.topic, input.partition, timestamp_type, rows);
                 match filled.map_err(|error| input.corrupt(error, self.position))? {
-                    Filled::Full => return Ok(Filled::Full),
-                    Filled::UsedUp => input.close_batch(&mut self.position),
+                    StopReason::Limit(..) => return Ok(Filled::Full),
+                    StopReason::TooLarge(offset) => {
+                        return Err(input.too_large(offset..offset + 1, self.limits));
+                    }
+                    StopReason::BatchEnd | StopReason::RunFull => input.close_batch(&mut self.position),
                 }
+            }
+            if self.expanded > self.limits.decompressed / 2 {
+                return Ok(Filled::Full);
             }
             if !self.open_next(input)? {
                 return Ok(Filled::UsedUp);
@@ -182,7 +216,7 @@ impl Decoder {
                 Err(error) => return Err(input.corrupt(error, self.position)),
             };
             let header = *batch.header();
-            if header.base_offset >= input.range.end {
+            if header.base_offset.max(input.range.start) >= input.range.end {
                 self.position = self.position.max(input.range.end);
                 return Ok(false);
             }
@@ -202,9 +236,12 @@ impl Decoder {
                 self.position = self.position.max(header.next_offset());
                 continue;
             }
-            let records = self
-                .decompress(&batch, input.at)
-                .map_err(|error| input.corrupt(error, header.base_offset))?;
+            let records = self.decompress(&batch, input.at).map_err(|error| match error {
+                BatchError::Decompress(DecompressError::TooLarge { .. }) => {
+                    input.too_large(header.base_offset..header.next_offset(), self.limits)
+                }
+                error => input.corrupt(error, header.base_offset),
+            })?;
             self.reserve(&header, &records);
             input.open = Some(OpenBatch { header, records, position: None });
             return Ok(true);
@@ -223,14 +260,19 @@ impl Decoder {
     fn decompress(&mut self, batch: &BatchView<'_>, at: usize) -> Result<Records, BatchError> {
         let codec = batch.header().compression()?;
         if codec == Compression::None {
+            if batch.encoded_records().len() > self.limits.decompressed {
+                return Err(DecompressError::TooLarge { codec, limit: self.limits.decompressed }.into());
+            }
             let size = batch.header().size();
             return Ok(Records::Plain(at + size - batch.encoded_records().len()..at + size));
         }
         if self.columns.wants_blocks() {
             let bytes = compression::decompress(codec, batch.encoded_records(), self.limits.decompressed)?;
+            self.expanded += bytes.capacity();
             return Ok(Records::Shared(Bytes::from(bytes)));
         }
         self.buffer.decompress(codec, batch.encoded_records(), self.limits.decompressed)?;
+        self.expanded += self.buffer.bytes().len();
         Ok(Records::Decompressed)
     }
 
@@ -256,6 +298,7 @@ impl Decoder {
         if let Some(input) = &mut self.input {
             input.block = None;
         }
+        self.expanded = 0;
         self.columns.take()
     }
 }
@@ -266,6 +309,17 @@ impl Input {
             self.at += open.header.size();
             *position = open.header.next_offset().min(self.range.end).max(*position);
         }
+    }
+
+    fn too_large(&self, offsets: Range<i64>, limits: BatchLimits) -> DecodeError {
+        let offsets = offsets.start.max(self.range.start)..offsets.end;
+        TooLarge {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            offsets,
+            bytes_max: limits.decompressed,
+        }
+        .into()
     }
 
     fn corrupt(&self, source: BatchError, offset: i64) -> DecodeError {
@@ -298,7 +352,7 @@ impl FillContext<'_> {
         raw_block: &mut Option<Block>,
         filter: &Filter,
         open: &mut OpenBatch,
-    ) -> Result<Filled, BatchError> {
+    ) -> Result<StopReason, BatchError> {
         let FillContext { columns, limits, buffer } = self;
         let block = block_of(columns, raw, raw_block, &open.records);
         let bytes = match &open.records {
@@ -308,7 +362,7 @@ impl FillContext<'_> {
         };
         let mut records = match open.position {
             None => RecordIter::new(&open.header, bytes)?,
-            Some(position) => RecordIter::resume(&open.header, bytes, position)?,
+            Some((position, _)) => RecordIter::resume(&open.header, bytes, position)?,
         };
         let mut run = Vec::with_capacity(RUN_LENGTH.min(open.header.record_count.max(0) as usize));
         loop {
@@ -316,11 +370,11 @@ impl FillContext<'_> {
             columns.append(&run, taken.size, block);
             match taken.stopped {
                 StopReason::RunFull => {}
-                StopReason::BatchEnd => return Ok(Filled::UsedUp),
-                StopReason::Limit(position) => {
-                    open.position = Some(position);
-                    return Ok(Filled::Full);
+                StopReason::Limit(position, offset) => {
+                    open.position = Some((position, offset));
+                    return Ok(taken.stopped);
                 }
+                end => return Ok(end),
             }
         }
     }
@@ -337,8 +391,10 @@ struct TakenRun {
 enum StopReason {
     RunFull,
     BatchEnd,
-    /// The record at this position must wait for the next Arrow batch.
-    Limit(RecordPosition),
+    /// The record at this position and offset must wait for the next Arrow batch.
+    Limit(RecordPosition, i64),
+    /// The headers of the record at this offset make it too large for any batch.
+    TooLarge(i64),
 }
 
 /// Replaces `run` with the next requested records.
@@ -363,8 +419,13 @@ fn take_run<'a>(
         }
         let grown = size + columns.size_of(&record);
         let row = rows + run.len();
-        if row >= limits.rows || (row > 0 && bytes + grown > limits.bytes) {
-            return Ok(TakenRun { size, stopped: StopReason::Limit(before) });
+        if row >= limits.rows || bytes + grown > limits.bytes {
+            if row > 0 {
+                return Ok(TakenRun { size, stopped: StopReason::Limit(before, record.offset) });
+            }
+            if grown > limits.decompressed {
+                return Ok(TakenRun { size, stopped: StopReason::TooLarge(record.offset) });
+            }
         }
         size = grown;
         run.push(record);
@@ -386,53 +447,4 @@ fn block_of(
         Records::Shared(bytes) => Some(columns.add_block(Buffer::from(bytes.clone()))),
         _ => Some(*raw_block.get_or_insert_with(|| columns.add_block(Buffer::from(raw.clone())))),
     }
-}
-
-/// A range of batches of one partition, as returned by a consumer's poll.
-#[derive(Clone, Debug)]
-pub struct RawRange {
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The partition.
-    pub partition: i32,
-    /// The batches.
-    pub raw: RawBatches,
-    /// The requested offsets.
-    pub range: Range<i64>,
-}
-
-impl From<FetchedPartition> for RawRange {
-    fn from(fetched: FetchedPartition) -> RawRange {
-        RawRange {
-            topic: fetched.topic.clone(),
-            partition: fetched.partition,
-            range: fetched.start_offset..fetched.end_offset,
-            raw: RawBatches::fetched(fetched),
-        }
-    }
-}
-
-/// Decodes the result of a consumer's poll, with each partition's records in order. Usually returns one Arrow batch,
-/// which can contain several partitions.
-///
-/// # Errors
-/// [`DecodeError`] of the first damaged batch.
-pub fn decode_fetched(
-    projection: &Projection,
-    limits: BatchLimits,
-    fetched: impl IntoIterator<Item: Into<RawRange>>,
-) -> Result<Vec<RecordBatch>, DecodeError> {
-    let mut decoder = Decoder::new(projection.clone(), limits);
-    let mut batches = Vec::new();
-    for fetched in fetched {
-        let RawRange { topic, partition, raw, range } = fetched.into();
-        decoder.begin(&topic, partition, raw, range);
-        while decoder.fill()? == Filled::Full {
-            batches.push(decoder.take()?);
-        }
-    }
-    while decoder.rows() > 0 {
-        batches.push(decoder.take()?);
-    }
-    Ok(batches)
 }

@@ -1,12 +1,14 @@
 //! A scan as one file that is produced piece by piece: an Arrow IPC stream, Parquet, CSV or JSON Lines.
 
 use std::mem::take;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::builder::StringBuilder;
 use arrow_array::cast::AsArray;
-use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchReader, StructArray};
+use arrow_array::{Array, ArrayRef, OffsetSizeTrait, RecordBatch, RecordBatchReader, StructArray};
 use arrow_cast::base64::{BASE64_STANDARD, b64_encode};
+use arrow_cast::display::array_value_to_string;
 use arrow_cast::{CastOptions, cast_with_options};
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{ArrowError, DataType, Field, Schema, TimeUnit};
@@ -22,6 +24,12 @@ use crate::{Extent, InferError, Inferred, ProjectionError, Scan, ScanError, Scan
 
 /// A row group stays in memory until it is complete.
 const ROW_GROUP_BYTES_MAX: usize = 16 << 20;
+/// The same with the buffers of its columns, which can be far larger than the encoded rows.
+const ROW_GROUP_MEMORY_BYTES_MAX: usize = 48 << 20;
+/// Each Parquet column, also a nested one, has its own dictionary and compressor.
+const PARQUET_COLUMNS_MAX: usize = 500;
+/// The footer stays in memory until the end, with an entry for each column of each row group.
+const PARQUET_CHUNKS_MAX: usize = 50_000;
 
 /// The format of a [`Download`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +70,9 @@ pub enum DownloadError {
     /// Choose [`BytesAsText::Base64`] for this column.
     #[error("the column `{0}` has bytes that are not UTF-8")]
     NotText(String),
+    /// Choose Arrow: the named part needs too much memory in this format.
+    #[error("{0} is too large for this format; download Arrow, or fewer columns")]
+    TooLarge(String),
     /// Choose another format.
     #[error(transparent)]
     Arrow(#[from] ArrowError),
@@ -75,8 +86,10 @@ pub struct Download {
     scan: Scan,
     /// `None` after the end, and after an error: a file that lacks rows must not get a valid footer.
     writer: Option<Writer>,
-    /// What the user must know about the table, as sentences.
-    pub warnings: Vec<String>,
+    /// The parts of the last batch that are not written yet, in reverse order.
+    unwritten: Vec<RecordBatch>,
+    text_bytes_max: usize,
+    warnings: Vec<String>,
 }
 
 enum Writer {
@@ -105,12 +118,13 @@ impl Download {
             Some(projection) => projection,
             None => {
                 let mut inferred = Inferred::default();
-                inferred.add_scan(table, &plan, sources, table.sample(), &mut |_, _| {})?;
+                inferred.add_scan(table, &plan, sources, table.sample())?;
                 warnings.extend(table.warnings(&inferred));
                 sources = open()?;
                 table.inferred(&inferred, table.coverage())?
             }
         };
+        let text_bytes_max = plan.limits.decompressed;
         let scan = Scan::new(plan, sources)?;
         let schema = scan.schema();
         let writer = match format {
@@ -118,6 +132,13 @@ impl Download {
             FileFormat::Parquet => {
                 let properties = encodings(&schema, ZstdLevel::default())
                     .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX));
+                if schema.flattened_fields().iter().filter(|field| !field.data_type().is_nested()).count()
+                    > PARQUET_COLUMNS_MAX
+                {
+                    return Err(DownloadError::TooLarge(format!(
+                        "a table with over {PARQUET_COLUMNS_MAX} columns"
+                    )));
+                }
                 let columns = parquet_columns(&schema);
                 let writer = ArrowWriter::try_new(Vec::new(), columns.0.clone(), Some(properties.build()))?;
                 Writer::Parquet(Box::new(writer), columns)
@@ -125,7 +146,34 @@ impl Download {
             FileFormat::Csv(bytes) => Writer::Csv { bytes, needs_header: true },
             FileFormat::JsonLines(bytes) => Writer::JsonLines(bytes),
         };
-        Ok(Self { scan, writer: Some(writer), warnings })
+        Ok(Self { scan, writer: Some(writer), unwritten: Vec::new(), text_bytes_max, warnings })
+    }
+
+    /// Returns what the user must know about the pieces so far, as sentences. Each is returned once.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        [take(&mut self.warnings), self.scan.take_warnings()].concat()
+    }
+
+    /// Returns the rows of the next piece. As text, they can be fifty times as large as their columns.
+    fn next_rows(&mut self, is_text: bool) -> Result<Option<RecordBatch>, DownloadError> {
+        if self.unwritten.is_empty() {
+            self.unwritten.extend(self.scan.next_batch()?);
+        }
+        let Some(mut batch) = self.unwritten.pop() else { return Ok(None) };
+        while is_text && text_bytes(&StructArray::from(batch.clone())) > self.text_bytes_max {
+            let half = batch.num_rows() / 2;
+            if half == 0 {
+                let cell = |name| array_value_to_string(batch.column_by_name(name)?, 0).ok();
+                let place = cell("offset").zip(cell("partition"));
+                let row = place.map(|(offset, partition)| {
+                    format!("the row at offset {offset} of partition {partition}")
+                });
+                return Err(DownloadError::TooLarge(row.unwrap_or_else(|| "a row".to_owned())));
+            }
+            self.unwritten.push(batch.slice(half, batch.num_rows() - half));
+            batch = batch.slice(0, half);
+        }
+        Ok(Some(batch))
     }
 
     /// Returns the next piece, which may be empty; `None` at the end.
@@ -134,7 +182,7 @@ impl Download {
     /// [`DownloadError`].
     pub fn next_piece(&mut self) -> Result<Option<Vec<u8>>, DownloadError> {
         let Some(mut writer) = self.writer.take() else { return Ok(None) };
-        let Some(batch) = self.scan.next_batch()? else {
+        let Some(batch) = self.next_rows(matches!(writer, Writer::Csv { .. } | Writer::JsonLines(_)))? else {
             return Ok(Some(match writer {
                 Writer::Arrow(writer) => writer.into_inner()?,
                 Writer::Parquet(writer, _) => writer.into_inner()?,
@@ -160,6 +208,14 @@ impl Writer {
             Self::Parquet(writer, columns) => {
                 let rows = columns.convert(batch, &mut Vec::new());
                 writer.write(&rows.map_err(|error| ArrowError::ExternalError(error.into()))?)?;
+                if writer.memory_size() > ROW_GROUP_MEMORY_BYTES_MAX {
+                    writer.flush()?;
+                }
+                let groups = writer.flushed_row_groups();
+                if groups.first().is_some_and(|group| groups.len() * group.num_columns() > PARQUET_CHUNKS_MAX)
+                {
+                    return Err(DownloadError::TooLarge("the table".to_owned()));
+                }
                 piece = take(writer.inner_mut());
             }
             Self::Csv { bytes, needs_header } => {
@@ -180,7 +236,7 @@ impl Writer {
     }
 }
 
-/// Converts timestamps in seconds, which Parquet lacks. Finer ones stay, because a running download cannot warn.
+/// Converts timestamps in seconds, which Parquet lacks. Finer ones stay, because few clients see a late warning.
 fn parquet_columns(schema: &Schema) -> TableColumns {
     let stored = |data_type| match data_type {
         DataType::Timestamp(TimeUnit::Second, zone) => DataType::Timestamp(TimeUnit::Microsecond, zone),
@@ -236,4 +292,34 @@ fn for_each_json(array: ArrayRef, mut visit: impl FnMut(Option<&[u8]>)) -> Resul
         visit(rows.of(row).map_err(|problem| ArrowError::JsonError(problem.to_string()))?);
     }
     Ok(())
+}
+
+/// Estimates the size of an array as JSON.
+fn text_bytes(array: &dyn Array) -> usize {
+    fn used<O: OffsetSizeTrait>(offsets: &[O]) -> Range<usize> {
+        offsets[0].as_usize()..offsets[offsets.len() - 1].as_usize()
+    }
+    let escaped = |bytes: &[u8]| bytes.len() + 5 * bytes.iter().filter(|byte| **byte < b' ').count();
+    let items = |all: &dyn Array, range: Range<usize>| text_bytes(&all.slice(range.start, range.len()));
+    let contents = match array.data_type() {
+        DataType::Struct(fields) => {
+            let columns = fields.iter().zip(array.as_struct().columns());
+            columns
+                .map(|(field, column)| array.len() * escaped(field.name().as_bytes()) + text_bytes(column))
+                .sum()
+        }
+        DataType::List(_) => items(array.as_list::<i32>().values(), used(array.as_list::<i32>().offsets())),
+        DataType::LargeList(_) => {
+            items(array.as_list::<i64>().values(), used(array.as_list::<i64>().offsets()))
+        }
+        DataType::Map(..) => items(array.as_map().entries(), used(array.as_map().offsets())),
+        DataType::Utf8 => {
+            escaped(&array.as_string::<i32>().values()[used(array.as_string::<i32>().offsets())])
+        }
+        DataType::Binary => {
+            escaped(&array.as_binary::<i32>().values()[used(array.as_binary::<i32>().offsets())])
+        }
+        other => array.len() * other.primitive_width().unwrap_or_default(),
+    };
+    contents + array.len() * r#""":null,"#.len()
 }

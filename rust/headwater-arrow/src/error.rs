@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arrow_schema::ArrowError;
-use headwater_client::ClientError;
+use headwater_client::{ClientError, TooLarge};
 use headwater_log::{OpenError, StorageError};
 use headwater_record::BatchError;
 
@@ -45,6 +45,9 @@ pub enum DecodeError {
         /// What is wrong with it.
         source: BatchError,
     },
+    /// Raise the limit, or scan around the records. They cannot be bad rows, because those keep their bytes.
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
     /// A value does not fit its schema: fix the schema, or request the `value_error` column.
     #[error("{topic}-{partition}: the {} at offset {offset} is bad: {reason}", part.name())]
     BadValue {

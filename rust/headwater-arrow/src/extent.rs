@@ -147,11 +147,6 @@ impl Extent {
     pub fn end_offsets(&self) -> BTreeMap<i32, i64> {
         self.partitions.iter().map(|extent| (extent.partition, extent.end_offset)).collect()
     }
-
-    /// Returns the number of offsets to read.
-    pub fn offsets(&self) -> u64 {
-        self.partitions.iter().map(|extent| extent.range.end.abs_diff(extent.range.start)).sum()
-    }
 }
 
 /// Returns the index of the source of each partition that the plan reads, in its order.

@@ -30,6 +30,7 @@ mod import;
 mod interrupt;
 mod partition;
 mod plan;
+mod poll;
 mod requested_types;
 mod retype;
 mod scan;
@@ -41,20 +42,21 @@ mod times;
 mod typed;
 
 pub use bound::{BoundError, OffsetBound, ScanBound};
-pub use decode::{BatchLimits, Decoder, Filled, RawRange, decode_fetched};
+pub use decode::{BatchLimits, Decoder, Filled};
 pub use download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use error::{DecodeError, FilePosition, ScanError, SourceError};
 pub use extent::{Extent, Gap, PartitionExtent};
 pub use import::{ImportedStream, import_array};
 pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted};
 pub use plan::{OnDataLoss, ScanPlan};
+pub use poll::{RawRange, Unread, decode_fetched};
 pub use requested_types::{as_requested, cast_batch};
 pub use scan::Scan;
 pub use schema::{BytesLayout, Column, Projection, ProjectionError};
 pub use table::{FieldSource, TableOptions};
 pub use times::{parse_duration, parse_time};
 pub use typed::{
-    BadRows, Cell, Coverage, DdlError, DecodedRow, Decoding, Definition, Encoding, Envelope, Format,
-    InferError, Inferred, Part, RowDecoder, Schemas, SqlTypes, TextDecoder, ValueSchema, ValueSchemaError,
-    Warnings,
+    BadRows, Cell, Coverage, DdlError, DecodeLimit, DecodedRow, Decoding, Definition, Encoding, Envelope,
+    Format, InferError, Inferred, Part, RowDecoder, Schemas, SqlTypes, TextDecoder, ValueSchema,
+    ValueSchemaError, Warnings,
 };

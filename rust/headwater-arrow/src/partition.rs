@@ -50,17 +50,15 @@ impl PartitionScan {
         self.skips_deleted = true;
     }
 
-    /// Returns the number of offsets that were read or skipped.
-    pub(crate) fn offsets_done(&self) -> u64 {
-        self.next.min(self.range.end).abs_diff(self.range.start)
-    }
-
     /// Returns the next batch, `None` at the end. Blocking. Must not be called again after an error.
     pub(crate) fn next_batch(&mut self) -> Result<Option<RecordBatch>, ScanError> {
-        self.plan.interrupt.check()?;
         loop {
+            self.plan.interrupt.check()?;
             if self.decoder.fill()? == Filled::Full {
-                return Ok(Some(self.decoder.take()?));
+                match self.decoder.take()? {
+                    batch if batch.num_rows() > 0 => return Ok(Some(batch)),
+                    _ => continue,
+                }
             }
             if self.reading {
                 self.note_progress()?;
@@ -91,7 +89,6 @@ impl PartitionScan {
     }
 
     fn read(&mut self) -> Result<(), ScanError> {
-        self.plan.interrupt.check()?;
         let raw = match self.source.read(self.next, self.plan.read_size(), &*self.plan.interrupt) {
             Err(SourceError::OffsetOutOfRange { start, .. }) if self.skips_deleted && start > self.next => {
                 self.next = start;

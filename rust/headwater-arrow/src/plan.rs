@@ -81,7 +81,8 @@ impl ScanPlan {
 
     /// Returns a plan for all records of the topic; `None` if this is one.
     pub fn whole_topic(&self) -> Option<ScanPlan> {
-        let whole = ScanPlan { interrupt: self.interrupt.clone(), ..ScanPlan::default() };
+        let whole =
+            ScanPlan { interrupt: self.interrupt.clone(), limits: self.limits, ..ScanPlan::default() };
         (self.start != whole.start || self.end != whole.end || self.partitions.is_some()).then_some(whole)
     }
 }

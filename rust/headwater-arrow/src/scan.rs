@@ -17,8 +17,6 @@ pub struct Scan {
     schema: SchemaRef,
     extent: Arc<Extent>,
     partitions: VecDeque<PartitionScan>,
-    // The offsets of the partitions that were read to their end.
-    offsets_done: u64,
     warnings: Option<Warnings>,
 }
 
@@ -45,7 +43,7 @@ impl Scan {
         }
         let typed = plan.projection.typed(Part::Value).or(plan.projection.typed(Part::Key));
         let warnings = typed.map(|typed| typed.decoding.warnings.clone());
-        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, offsets_done: 0, warnings })
+        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, warnings })
     }
 
     /// Returns the offsets that the scan reads.
@@ -65,7 +63,7 @@ impl Scan {
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, ScanError> {
         while let Some(current) = self.partitions.front_mut() {
             match current.next_batch() {
-                Ok(None) => self.offsets_done += current.offsets_done(),
+                Ok(None) => {}
                 Ok(batch) => return Ok(batch),
                 Err(error) => {
                     self.partitions.clear();
@@ -75,11 +73,6 @@ impl Scan {
             self.partitions.pop_front();
         }
         Ok(None)
-    }
-
-    /// Returns the number of offsets that were read or skipped.
-    pub(crate) fn offsets_done(&self) -> u64 {
-        self.offsets_done + self.partitions.front().map_or(0, PartitionScan::offsets_done)
     }
 
     /// Makes the scan pass over records that are deleted while it runs, instead of failing.

@@ -112,6 +112,9 @@ pub enum ClientError {
         /// What is wrong with it.
         reason: String,
     },
+    /// Raise the limit, or seek past the records.
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
     /// Fix the call: it is not valid with this argument or in this state.
     #[error("{0}")]
     Misuse(String),
@@ -175,6 +178,7 @@ impl ClientError {
             Self::Unsupported { .. } => Some(ErrorCode::UnsupportedVersion),
             Self::OffsetOutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
             Self::CorruptBatch { .. } => Some(ErrorCode::CorruptMessage),
+            Self::TooLarge(_) => Some(ErrorCode::MessageTooLarge),
             Self::TransactionFailed(cause) | Self::ProducerFailed(cause) => cause.code(),
             _ => None,
         }
@@ -330,6 +334,25 @@ impl From<ProduceError> for ClientError {
             other => Self::Misuse(other.to_string()),
         }
     }
+}
+
+/// A batch, or a record with its headers, exceeds `headwater.decoded.bytes.max`. It is not necessarily damaged.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{topic}-{partition}: the records at offset {} expand to more than {bytes_max} bytes; raise the client setting \
+     `headwater.decoded.bytes.max`, or continue at offset {}",
+    offsets.start,
+    offsets.end
+)]
+pub struct TooLarge {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: i32,
+    /// The offsets that cannot be read.
+    pub offsets: std::ops::Range<i64>,
+    /// The value of the setting.
+    pub bytes_max: usize,
 }
 
 #[cfg(test)]

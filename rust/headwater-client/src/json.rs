@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use headwater_record::{NO_TIMESTAMP, RecordView};
-use serde::de::Error as _;
+use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -211,32 +211,38 @@ struct OneHeader {
     value_base64: Option<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum HeaderForms {
-    List(Vec<OneHeader>),
-    Object(BTreeMap<String, Option<String>>),
-    None(()),
-}
+const HEADER_FORMS: &str =
+    "`headers` must be a list of {\"key\":…,\"value\":…} or an object with string values";
 
+// An untagged enum would first copy any JSON into a tree, which can be 60 times as large as its text.
 impl<'de> Deserialize<'de> for HeaderList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let forms = HeaderForms::deserialize(deserializer).map_err(|_| {
-            D::Error::custom(
-                "`headers` must be a list of {\"key\":…,\"value\":…} or an object with string values",
-            )
-        })?;
-        let headers = match forms {
-            HeaderForms::None(()) => Vec::new(),
-            HeaderForms::Object(map) => map
-                .into_iter()
-                .map(|(key, value)| (key.into_bytes(), value.map(String::into_bytes)))
-                .collect(),
-            HeaderForms::List(list) => {
-                list.into_iter().map(OneHeader::read).collect::<Result<_, _>>().map_err(D::Error::custom)?
-            }
-        };
-        Ok(Self(headers))
+        let text = <&RawValue>::deserialize(deserializer)?.get();
+        if text.starts_with('[') {
+            let list = serde_json::Deserializer::from_str(text).deserialize_seq(HeaderList::default());
+            return list.map_err(|error| D::Error::custom(plain(&error)));
+        }
+        let object: Option<BTreeMap<String, Option<String>>> =
+            serde_json::from_str(text).map_err(|_| D::Error::custom(HEADER_FORMS))?;
+        let pairs = object.into_iter().flatten();
+        Ok(Self(pairs.map(|(key, value)| (key.into_bytes(), value.map(String::into_bytes))).collect()))
+    }
+}
+
+impl<'de> Visitor<'de> for HeaderList {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a list of headers")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
+        while let Some(header) =
+            list.next_element::<OneHeader>().map_err(|_| A::Error::custom(HEADER_FORMS))?
+        {
+            self.0.push(header.read().map_err(A::Error::custom)?);
+        }
+        Ok(self)
     }
 }
 

@@ -47,7 +47,7 @@ pub use consumer::{
     Consumer, DecodeStop, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead, RebalanceEvent,
     RebalanceKind, RecordCursor, RecordFormat,
 };
-pub use error::{Blocked, ClientError, ProduceError};
+pub use error::{Blocked, ClientError, ProduceError, TooLarge};
 pub use headwater_protocol::ErrorCode;
 pub use headwater_security::{SecuritySettings, Token, TokenCallback};
 pub use link::Link;

@@ -191,7 +191,10 @@ impl Callers {
         credentials: &Credentials,
         client: ClientConfig,
     ) -> Result<(Caller, Option<ClientError>)> {
-        let config = AdminConfig { client, default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64 };
+        let config = AdminConfig {
+            client: crate::records::limited(client),
+            default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64,
+        };
         // Use the known brokers only if the bootstrap servers fail. The health check reports every address that a
         // client starts with, even that of a node that was removed on purpose.
         let (mut bootstrap, mut fallback) =

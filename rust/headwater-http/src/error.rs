@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use headwater_client::admin::ItemResults;
-use headwater_client::{ClientError, ErrorCode, Explanation};
+use headwater_client::{ClientError, ErrorCode, Explanation, TooLarge};
 use serde::{Serialize, Serializer};
 
 /// How many warnings an answer lists.
@@ -132,6 +132,16 @@ impl From<ClientError> for Error {
                 Self::new(StatusCode::BAD_GATEWAY, "CONNECTION_REJECTED", error)
                     .hint("the HTTP server is a client of the cluster; check its trust store and its login")
             }
+            (ClientError::TooLarge(TooLarge { topic, partition, offsets, bytes_max }), _) => {
+                let message = format!(
+                    "offsets {} to {} of {topic}-{partition} expand to more than {} MiB, the limit of the HTTP port",
+                    offsets.start,
+                    offsets.end - 1,
+                    bytes_max >> 20
+                );
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
+                    .hint("read them with a Kafka client, and choose a range without them")
+            }
             (ClientError::Misuse(_), _) => Self::invalid(error),
             (_, code) => Self::kafka(code.unwrap_or(ErrorCode::UnknownServerError), error),
         }
@@ -164,6 +174,13 @@ impl Warnings {
             warning if self.listed.len() < WARNINGS_MAX => self.listed.push(warning),
             _ => self.others += 1,
         }
+    }
+
+    /// Returns these warnings, followed by `later`.
+    pub(crate) fn and(mut self, later: Self) -> Self {
+        later.listed.iter().for_each(|warning| self.add(warning));
+        self.others += later.others;
+        self
     }
 
     /// Returns the value of `outcome`, or adds that `what` is unknown.

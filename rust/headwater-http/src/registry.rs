@@ -4,7 +4,7 @@ use axum::extract::{Query, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use headwater_registry::{MEDIA_TYPE, parse_json};
+use headwater_registry::{MEDIA_TYPE, parse_json_within};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -15,8 +15,8 @@ use crate::request::{Body, OTHER_BODY_BYTES_MAX, header};
 /// The form of another site can send none of them.
 const BODY_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
-/// The JSON values in a body. Each can take a hundred times as much memory as its text.
-const VALUES_MAX: usize = 10_000;
+/// The memory of a parsed body. Small values can take a hundred times as much as their text.
+const PARSED_BYTES_MAX: usize = OTHER_BODY_BYTES_MAX + (1 << 20);
 
 /// Answers any call of the registry.
 pub(crate) async fn serve(
@@ -58,19 +58,8 @@ fn parse(body: &Body) -> Result<Value> {
         return Err(Error::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", message)
             .hint("send `Content-Type: application/json`"));
     }
-    let json = parse_json(body.parse::<&RawValue>()?.get().as_bytes()).map_err(Error::unprocessable)?;
-    if count(&json) > VALUES_MAX {
-        return Err(Error::unprocessable(format!("the body has more than {VALUES_MAX} values")));
-    }
-    Ok(json)
-}
-
-fn count(json: &Value) -> usize {
-    1 + match json {
-        Value::Array(items) => items.iter().map(count).sum::<usize>(),
-        Value::Object(members) => members.values().map(count).sum(),
-        _ => 0,
-    }
+    parse_json_within(body.parse::<&RawValue>()?.get().as_bytes(), PARSED_BYTES_MAX)
+        .map_err(Error::unprocessable)
 }
 
 impl From<headwater_registry::Error> for Error {

@@ -131,7 +131,7 @@ impl IntoPyErr for ClientError {
             }
             Self::TimedOut { .. } => ExceptionClass::TimedOut,
             Self::OffsetOutOfRange { .. } | Self::NoOffset { .. } => ExceptionClass::Offset,
-            Self::CorruptBatch { .. } => ExceptionClass::CorruptRecord,
+            Self::CorruptBatch { .. } | Self::TooLarge(_) => ExceptionClass::CorruptRecord,
             Self::Config(_) => ExceptionClass::Config,
             Self::Misuse(_) => ExceptionClass::Misuse,
             Self::Closed => ExceptionClass::Closed,

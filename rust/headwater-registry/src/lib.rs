@@ -33,7 +33,7 @@ use error::{Code, Result};
 use headwater_client::Admin;
 use headwater_env::Env;
 use headwater_schema::Schema;
-pub use headwater_schema::{Format, parse_json};
+pub use headwater_schema::{Format, parse_json, parse_json_within};
 use imports::Imports;
 pub use names::{SchemaId, Subject, VersionId};
 use remote::Remote;

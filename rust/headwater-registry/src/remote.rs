@@ -14,9 +14,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::{Code, Error, Result};
 use crate::request::decoded;
-use crate::{MEDIA_TYPE, Request, parse_json};
+use crate::{MEDIA_TYPE, Request, parse_json_within};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Enough for a list of 100,000 versions.
+const ANSWER_MEMORY_BYTES_MAX: usize = 160 << 20;
 /// The pauses between attempts, for each round through all URLs.
 const PAUSES_MS: [u64; 3] = [0, 200, 1000];
 
@@ -100,7 +102,7 @@ async fn send(env: &Env, api: &Api, request: &Request) -> Result<Value> {
             .await
             .unwrap_or_else(|_| Err(std::io::Error::other(format!("no answer in {REQUEST_TIMEOUT:?}"))))
             .map_err(|why| Code::Store.error(format_args!("cannot reach {name}: {why}")))?;
-    let answer = parse_json(&body).unwrap_or_default();
+    let answer = parse_json_within(&body, ANSWER_MEMORY_BYTES_MAX).unwrap_or_default();
     let message = match (status, answer["message"].as_str()) {
         (200..300, _) if !answer.is_null() => return Ok(answer),
         (401, _) => {

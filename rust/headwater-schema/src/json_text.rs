@@ -5,13 +5,23 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::InvalidSchema;
+use crate::{InvalidSchema, MEMORY_BYTES_MAX, json_memory};
 
 /// serde_json parses the string under this key as JSON, with a new limit of depth. Repeating that overflows the stack.
 const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
-/// Parses untrusted JSON, which may be nested 128 levels deep. Unlike `serde_json::from_slice`, it has no way around that.
+/// Parses untrusted JSON, which may be nested 128 levels deep and take [`MEMORY_BYTES_MAX`].
 pub fn parse_json(json: &[u8]) -> serde_json::Result<Value> {
+    parse_json_within(json, MEMORY_BYTES_MAX)
+}
+
+/// Like [`parse_json`], with another limit for the memory of the result.
+pub fn parse_json_within(json: &[u8], bytes_max: usize) -> serde_json::Result<Value> {
+    if json_memory(json) > bytes_max {
+        return Err(serde::de::Error::custom(format_args!(
+            "its values need more than {bytes_max} bytes of memory"
+        )));
+    }
     let (mut before, mut inside): (&[u8], &[u8]) = (b"", b"");
     for after in json.split(|byte| *byte == b'"') {
         if matches!(inside, [b'$' | b'\\', ..])

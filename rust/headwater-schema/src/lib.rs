@@ -8,6 +8,7 @@ pub mod avro;
 mod compatibility;
 pub mod json;
 mod json_text;
+mod memory;
 pub mod protobuf;
 
 use std::fmt;
@@ -15,12 +16,15 @@ use std::str::FromStr;
 
 use compatibility::Report;
 pub use compatibility::{Direction, Problem};
-pub use json_text::parse_json;
+pub use json_text::{parse_json, parse_json_within};
+pub use memory::json_memory;
 pub use prost_reflect;
 use serde::{Deserialize, Serialize};
 
 /// The size of a schema together with its imports.
 pub const TEXT_BYTES_MAX: usize = 4 << 20;
+/// The estimated memory of a parsed schema together with its imports: about 25,000 fields, or 12,000 in Protobuf.
+pub const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// The number of a schema's direct and indirect imports.
 pub const IMPORTS_MAX: usize = 200;
 
@@ -35,6 +39,16 @@ pub enum Format {
     Protobuf,
     /// JSON Schema.
     Json,
+}
+
+impl Format {
+    /// Estimates the memory of a schema without parsing it. While it is parsed, it can take three times as much.
+    pub fn memory_bytes(self, text: &str) -> usize {
+        match self {
+            Self::Avro | Self::Json => json_memory(text.as_bytes()),
+            Self::Protobuf => memory::protobuf_memory(text.as_bytes()),
+        }
+    }
 }
 
 impl fmt::Display for Format {
@@ -76,8 +90,8 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, InvalidSchema> {
     Err(InvalidSchema(reason.into()))
 }
 
-/// Checks that `text` is not empty, and that it is within the limits together with `imports`. Returns their size.
-fn check_size(text: &str, imports: &[Import]) -> Result<usize, InvalidSchema> {
+/// Checks that `text` is not empty, and that it is within the limits together with `imports`. Returns their memory.
+fn check_size(text: &str, imports: &[Import], format: Format) -> Result<usize, InvalidSchema> {
     let bytes = text.len() + imports.iter().map(|import| import.text.len()).sum::<usize>();
     if text.trim().is_empty() {
         invalid("the schema is empty")
@@ -86,8 +100,18 @@ fn check_size(text: &str, imports: &[Import]) -> Result<usize, InvalidSchema> {
     } else if bytes > TEXT_BYTES_MAX {
         invalid(format!("the schema and its references have more than {TEXT_BYTES_MAX} bytes"))
     } else {
-        Ok(bytes)
+        let texts = imports.iter().map(|import| &*import.text).chain([text]);
+        check_memory(texts.map(|text| format.memory_bytes(text)).sum())
     }
+}
+
+fn check_memory(bytes: usize) -> Result<usize, InvalidSchema> {
+    if bytes > MEMORY_BYTES_MAX {
+        return invalid(format!(
+            "the schema and its references need more than {MEMORY_BYTES_MAX} bytes of memory"
+        ));
+    }
+    Ok(bytes)
 }
 
 /// A schema of any format, with its imports.
@@ -129,12 +153,12 @@ impl Schema {
         }
     }
 
-    /// Returns the size of the original text together with its imports.
-    pub fn source_bytes(&self) -> usize {
+    /// Returns an estimate of its memory, including the imports.
+    pub fn memory_bytes(&self) -> usize {
         match self {
-            Self::Avro(schema) => schema.source_bytes,
-            Self::Protobuf(schema) => schema.source_bytes,
-            Self::Json(schema) => schema.source_bytes,
+            Self::Avro(schema) => schema.memory_bytes,
+            Self::Protobuf(schema) => schema.memory_bytes,
+            Self::Json(schema) => schema.memory_bytes,
         }
     }
 

@@ -36,8 +36,8 @@ impl Default for HeadersColumn {
 ///
 /// Takes the view by value: a reference would force the whole record into memory in the innermost loop.
 pub(super) fn size_of(headers: HeadersView<'_>) -> usize {
-    // Replacing an invalid byte in a key can take three bytes.
-    headers.iter().map(|header| 3 * header.key.len() + header.value.map_or(0, <[u8]>::len)).sum()
+    // Replacing an invalid byte in a key can take three bytes. Even an empty header has two offsets.
+    headers.iter().map(|header| 8 + 3 * header.key.len() + header.value.map_or(0, <[u8]>::len)).sum()
 }
 
 impl HeadersColumn {

@@ -15,15 +15,12 @@ use arrow_schema::ArrowError;
 use binary::BinaryColumn;
 use constants::{Constants, Run};
 use headers::HeadersColumn;
-use headwater_record::RecordView;
+use headwater_record::{RecordView, TopicPartition};
 
 use crate::requested_types::cast_column;
 use crate::schema::Slot;
 use crate::typed::{Decoded, Part, Undecodable, ValueDecoder};
 use crate::{BytesLayout, Column, DecodeError, Projection};
-
-/// A batch ends with the row at which its typed columns reach this size. They can be far larger than their records.
-const TYPED_BYTES_MAX: usize = 64 << 20;
 
 /// The buffer that contains a record's bytes, for columns that point into it.
 #[derive(Clone, Copy)]
@@ -188,6 +185,14 @@ impl Columns {
         self.rest.is_some()
     }
 
+    /// Returns the partition and the offset of the first of these records.
+    pub(crate) fn first_of_rest(&self) -> Option<(TopicPartition, i64)> {
+        let all = self.rest.as_ref()?;
+        let row = all.rows - self.rows;
+        let (topic, partition) = topic_partition_of(&all.runs, row);
+        Some((TopicPartition { topic, partition }, all.offsets.value(row)))
+    }
+
     /// Removes the appended records and returns them as a batch; only the first ones if their typed columns are large.
     pub(crate) fn take(&mut self) -> Result<RecordBatch, DecodeError> {
         let left = std::mem::take(&mut self.rows);
@@ -246,6 +251,9 @@ impl Columns {
         all: &Collected,
         start: usize,
     ) -> Result<(usize, [Option<Decoded>; 2]), DecodeError> {
+        // A batch ends with the row at which its typed columns reach this size. They can be far larger than their records.
+        let typed = self.projection.typed(Part::Value).or(self.projection.typed(Part::Key));
+        let bytes_max = typed.map_or(usize::MAX, |typed| typed.decoding.limit.columns());
         let headers = all.headers.as_ref().map(|headers| headers.as_list());
         let [keys, values] = [(&mut self.typed_key, &all.key), (&mut self.typed, &all.value)]
             .map(|(decoder, bytes)| Some(decoder.as_mut()?.begin(bytes.as_ref()?, headers)));
@@ -254,10 +262,10 @@ impl Columns {
         let mut run_end = 0;
         for run in &all.runs {
             run_end += run.rows;
-            if end < run_end && bytes < TYPED_BYTES_MAX {
+            if end < run_end && bytes < bytes_max {
                 parts.iter_mut().flatten().for_each(|rows| rows.enter(&run.topic));
             }
-            while end < run_end && bytes < TYPED_BYTES_MAX {
+            while end < run_end && bytes < bytes_max {
                 for rows in parts.iter_mut().flatten() {
                     bytes += rows.add(end).map_err(|error| all.locate(error, rows.part(), end))?;
                 }

@@ -42,6 +42,9 @@ pub(super) trait Column: Send {
     /// Returns the number of values.
     fn len(&self) -> usize;
 
+    /// Returns whether this row exists and is null.
+    fn has_null_at(&self, row: usize) -> bool;
+
     /// Keeps the first `len` values, and removes a partially appended one.
     fn truncate(&mut self, len: usize);
 
@@ -111,6 +114,10 @@ impl<V: Values> Column for Nullable<V> {
 
     fn len(&self) -> usize {
         self.nulls.len()
+    }
+
+    fn has_null_at(&self, row: usize) -> bool {
+        row < self.nulls.len() && !self.nulls.is_valid(row)
     }
 
     fn truncate(&mut self, len: usize) {

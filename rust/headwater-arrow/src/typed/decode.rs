@@ -12,7 +12,7 @@ use super::formats::{Content, Datum, Part, Reader, Resolver, framing_hint};
 use super::infer::FIELDS_MAX;
 use super::json::Json;
 use super::row::{Row, RowState, width};
-use super::shape::{Comparison, Objects};
+use super::shape::{Comparison, Objects, Survey};
 use super::warnings::SAMPLE_RECORDS;
 use super::{BadRows, TypedValues};
 
@@ -148,7 +148,6 @@ impl ValueDecoder {
             self.record_types.push(name.clone());
             self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
         }
-        state.has_json_schema = matches!(found, (Content::Json(_), Some(_)));
         match found {
             (Content::Json(text), _) => {
                 let (mut json, rows) = (Json::new(&text), columns.rows());
@@ -169,7 +168,7 @@ impl ValueDecoder {
                 if resolved.fields.is_none() && (self.typed.guard.is_some() || writer.fields.is_some()) {
                     return Err("its schema has too many fields".into());
                 }
-                resolved.conversion.apply(&mut datum, value.len())?;
+                resolved.conversion.apply(&mut datum, value.len(), self.typed.decoding.limit)?;
                 let Datum::Record(names, fields) = &datum else { return Err("not a record".into()) };
                 for (name, reason) in &resolved.misfits {
                     if names.iter().zip(fields).any(|(own, field)| !field.is_null() && own == name) {
@@ -231,7 +230,7 @@ impl RowsInProgress<'_> {
         };
         let header = self.headers.and_then(|headers| schema_header(headers, index, decoder.part));
         decoder.reader.prepare(value, header).map_err(Undecodable::Registry)?;
-        state.begin(value.len());
+        state.begin(value.len(), decoder.typed.decoding.limit);
         let types = self.schemas.as_mut().map(|(ids, types)| {
             ids.append_option(decoder.reader.schema_number(value, header));
             types
@@ -248,8 +247,8 @@ impl RowsInProgress<'_> {
             Some(reason) if decoder.typed.bad_rows == BadRows::Fail => Err(Undecodable::Row(reason)),
             reason => {
                 self.raw.append_option(reason.is_some().then_some(value));
-                self.errors.append_option(reason);
-                Ok(self.width + state.bytes)
+                self.errors.append_option(reason.as_ref());
+                Ok(self.width + state.bytes + reason.map_or(0, |reason| reason.len()))
             }
         }
     }
@@ -267,7 +266,10 @@ impl RowsInProgress<'_> {
             match reader.read(value, self.headers.and_then(|headers| schema_header(headers, row, *part))) {
                 Ok((Content::Json(text), writer)) if seen.count() <= FIELDS_MAX => {
                     seen.merge(writer.and_then(|writer| writer.fields.clone()).unwrap_or_default());
-                    seen.merge(Objects::read(&mut Json::new(&text), 0, &mut false).unwrap_or_default());
+                    seen.merge(
+                        Objects::read(&mut Json::new(&text), 0, &mut Survey::new(typed.decoding.limit))
+                            .unwrap_or_default(),
+                    );
                     count += 1;
                 }
                 // A schema lists all fields, so one record is enough.

@@ -23,6 +23,8 @@ pub(super) const BASE64: &str = "base64";
 /// The name of Arrow's extension type for JSON text.
 const JSON_EXTENSION: &str = "arrow.json";
 
+/// The memory for the two members of a decimal of variable scale.
+const SCALED_DECIMAL_BYTES_MAX: usize = 8 << 10;
 /// The names of the units, and their length in nanoseconds.
 const UNITS: [(&str, i128); 4] = [("s", SECOND), ("ms", 1_000_000), ("us", 1_000), ("ns", 1)];
 pub(super) const SECOND: i128 = 1_000_000_000;
@@ -125,6 +127,20 @@ pub(super) fn unscaled(bytes: &[u8]) -> Option<i256> {
 
 /// Returns Debezium's decimal of variable scale, `{"scale": 2, "value": "BNI="}`, as the text of a number.
 pub(super) fn scaled_decimal(object: &[u8]) -> Option<String> {
-    let object = headwater_schema::parse_json(object).ok()?;
+    let object = headwater_schema::parse_json_within(object, SCALED_DECIMAL_BYTES_MAX).ok()?;
     decimal(object.get("value")?.as_str()?, object.get("scale")?.as_i64()?)
+}
+
+/// Returns whether a column whose unit has `column_nanos` drops digits of a valid time. Like [`time`], it reads an
+/// integer in a unit of `unit_nanos` or by its size. The last digits of a float are noise, and do not count.
+pub(super) fn loses_digits(time: &[u8], unit_nanos: Option<i128>, column_nanos: i64) -> bool {
+    let dropped = column_nanos.ilog10() as usize;
+    if time.iter().skip(1).all(u8::is_ascii_digit) {
+        let by_size = || 18usize.saturating_sub(time.len()).next_multiple_of(3);
+        let absent = unit_nanos.map_or_else(by_size, |nanos| nanos.ilog10() as usize);
+        return time.iter().rev().take(dropped.saturating_sub(absent)).any(|digit| *digit != b'0');
+    }
+    let Some(point) = time.iter().rposition(|byte| *byte == b'.') else { return false };
+    let fraction = time[point + 1..].iter().take_while(|byte| byte.is_ascii_digit());
+    fraction.skip(9 - dropped).any(|digit| *digit != b'0') && time.contains(&b':')
 }

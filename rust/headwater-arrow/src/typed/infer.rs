@@ -16,12 +16,12 @@ use super::ValueSchema;
 use super::decode::schema_header;
 use super::formats::{Content, Lineages, Part, Reader, Resolver, Writer, framing_hint};
 use super::json::Json;
-use super::shape::{Comparison, Guard, Objects};
+use super::shape::{Comparison, Guard, Objects, Survey};
 use crate::extent::listed;
 use crate::source::Sources;
 use crate::{
-    BatchLimits, BytesLayout, Column, DecodeError, Projection, RawRange, Scan, ScanError, ScanPlan,
-    TableOptions, decode_fetched,
+    BatchLimits, BytesLayout, Column, DecodeError, DecodeLimit, Projection, RawRange, Scan, ScanError,
+    ScanPlan, TableOptions, Unread, decode_fetched,
 };
 
 /// The maximum number of fields, including nested ones: more indicate objects that are used as maps.
@@ -92,11 +92,12 @@ struct Examiner {
     /// Whether a value outside the range of its type makes its column text. Otherwise the value is bad: types that are
     /// already in use must stay, and a user who sets `bad_rows` has said what to do.
     widens: bool,
+    limit: DecodeLimit,
 }
 
 impl Inferred {
-    /// Adds the records that `plan` reads from `sources`, or only the first `sample` of them, and calls `progress` with
-    /// the offsets done and their total. Records that retention deletes meanwhile are passed over. Blocking.
+    /// Adds the records that `plan` reads from `sources`, or only the first `sample` of them. Records that retention
+    /// deletes meanwhile are passed over. Blocking.
     ///
     /// # Errors
     /// [`InferError`].
@@ -106,13 +107,12 @@ impl Inferred {
         plan: &ScanPlan,
         sources: Sources,
         sample: Option<usize>,
-        progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), InferError> {
         let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
         let (projection, mut parts) = self.begin(table, &topic)?;
         let mut left = sample.unwrap_or(usize::MAX);
-        let defaults = BatchLimits::default();
-        let limits = BatchLimits { rows: left.min(defaults.rows), bytes: BATCH_BYTES, ..defaults };
+        let limits =
+            BatchLimits { rows: left.min(BatchLimits::default().rows), bytes: BATCH_BYTES, ..plan.limits };
         let mut scan = Scan::new(ScanPlan { projection, limits, ..plan.clone() }, sources)?;
         scan.skip_deleted();
         while left > 0
@@ -121,7 +121,6 @@ impl Inferred {
             let rows = batch.num_rows().min(left);
             self.add_batch(&batch.slice(0, rows), &mut parts)?;
             left -= rows;
-            progress(scan.offsets_done(), scan.extent().offsets());
         }
         for examiner in &mut parts {
             if self.of(examiner.part).0.is_empty() {
@@ -134,7 +133,7 @@ impl Inferred {
         Ok(())
     }
 
-    /// Adds the records of a consumer's poll.
+    /// Adds the records of a consumer's poll. Ends early like [`decode_fetched`], and then returns where.
     ///
     /// # Errors
     /// [`InferError`].
@@ -142,21 +141,29 @@ impl Inferred {
         &mut self,
         table: &TableOptions,
         fetched: impl IntoIterator<Item: Into<RawRange>>,
-    ) -> Result<(), InferError> {
+    ) -> Result<Option<Unread>, InferError> {
         let fetched: Vec<RawRange> = fetched.into_iter().map(Into::into).collect();
         if fetched.is_empty() && self.records == 0 {
             self.begin(table, &Arc::default())?;
         }
+        let limits = BatchLimits { decompressed: table.decoding.limit.0, ..BatchLimits::default() };
+        let mut index = 0;
         for ranges in fetched.chunk_by(|one, next| one.topic == next.topic) {
             let (projection, mut parts) = self.begin(table, &ranges[0].topic)?;
-            let batches = decode_fetched(&projection, BatchLimits::default(), ranges.iter().cloned());
-            batches
-                .map_err(ScanError::from)?
-                .iter()
-                .try_for_each(|batch| self.add_batch(batch, &mut parts))?;
+            let (batches, unread) = match decode_fetched(&projection, limits, ranges.iter().cloned()) {
+                Err(DecodeError::TooLarge(_)) if index > 0 => {
+                    return Ok(Some(Unread { index, offset: ranges[0].range.start }));
+                }
+                decoded => decoded.map_err(ScanError::from)?,
+            };
+            batches.iter().try_for_each(|batch| self.add_batch(batch, &mut parts))?;
             self.end(parts);
+            if let Some(unread) = unread {
+                return Ok(Some(Unread { index: index + unread.index, ..unread }));
+            }
+            index += ranges.len();
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Adds the fields of given schemas. Returns the columns to read, which begin with one for each part.
@@ -172,7 +179,14 @@ impl Inferred {
                 let reader = Reader::skimming(&table.decoding, part);
                 let mut resolver = Resolver::new(&table.decoding, (topic, part), &self.lineages, None, None);
                 reader.given().map(|writer| self.declare(part, writer, &mut resolver)).transpose()?;
-                parts.push(Examiner { part, reader, resolver, comparison: Comparison::default(), widens });
+                parts.push(Examiner {
+                    part,
+                    reader,
+                    resolver,
+                    comparison: Comparison::default(),
+                    widens,
+                    limit: table.decoding.limit,
+                });
                 columns.push(column);
             }
         }
@@ -216,7 +230,7 @@ impl Inferred {
         bytes: &[u8],
         header: Option<&[u8]>,
     ) -> Result<Option<String>, InferError> {
-        let Examiner { part, reader, resolver, comparison, widens } = examiner;
+        let Examiner { part, reader, resolver, comparison, widens, limit } = examiner;
         let note = |reason: &str| format!("; the first bad {}: {reason}", part.name());
         reader.prepare(bytes, header).map_err(registry_failure)?;
         let (content, writer) = match reader.read(bytes, header) {
@@ -226,10 +240,10 @@ impl Inferred {
         let index = writer.map(|writer| self.declare(*part, writer, resolver)).transpose()?;
         let bad = match (content, index) {
             (Content::Json(text), _) => {
-                (!self.add_json(*part, &text, comparison)?).then(|| framing_hint(&text))
+                (!self.add_json(*part, &text, comparison, *limit)?).then(|| framing_hint(&text))
             }
             (Content::Datum { mut datum, has_invalid: true }, Some(index)) => {
-                let failure = resolver.get(index).conversion.apply(&mut datum, bytes.len()).err();
+                let failure = resolver.get(index).conversion.apply(&mut datum, bytes.len(), *limit).err();
                 failure.or_else(|| self.of(*part).admit(&datum, *widens)).map(note)
             }
             _ => None,
@@ -239,14 +253,21 @@ impl Inferred {
     }
 
     /// Returns whether the text is a valid object.
-    fn add_json(&mut self, part: Part, text: &[u8], comparison: &mut Comparison) -> Result<bool, InferError> {
+    fn add_json(
+        &mut self,
+        part: Part,
+        text: &[u8],
+        comparison: &mut Comparison,
+        limit: DecodeLimit,
+    ) -> Result<bool, InferError> {
         self.of(part).compare_value(text, true, comparison);
         if !comparison.is_new {
             return Ok(true);
         }
-        let (mut json, mut is_bad) = (Json::new(text), false);
-        match Objects::read(&mut json, 0, &mut is_bad).and_then(|fields| json.end().map(|()| fields)) {
-            Ok(fields) => self.merge(part, fields).map(|()| !is_bad),
+        let (mut json, mut survey) = (Json::new(text), Survey::new(limit));
+        match Objects::read(&mut json, 0, &mut survey).and_then(|fields| json.end().map(|()| fields)) {
+            _ if survey.is_full() => Err(InferError::TooMany),
+            Ok(fields) => self.merge(part, fields).map(|()| !survey.is_bad),
             Err(_) => Ok(false),
         }
     }
@@ -266,7 +287,7 @@ impl Inferred {
         if let (Part::Value, [name]) = (part, &writer.record_types[..])
             && self.record_types.len() < RECORD_TYPES_MAX
         {
-            self.record_types.extend(name.clone());
+            self.record_types.extend(name.iter().map(|name| format!("{name:.1000}")));
         }
         resolver.get(index).fields.as_ref().ok_or(InferError::TooMany)?;
         self.merge(part, std::mem::take(&mut resolver.declared)).map(|()| index)

@@ -14,8 +14,7 @@
 //!
 //! Avro, Protobuf and envelopes fill the same columns through [`formats`].
 //!
-//! A decoded record can be far larger than its bytes, so three limits apply: to the values of a record
-//! (`formats/model.rs`), to its [`row`], and to a batch, which leaves the remaining records for the next one.
+//! A decoded record can be far larger than its bytes, so each step has a [`limit`].
 //!
 //! Deliberately absent: writing (see [`crate::send`]).
 
@@ -26,6 +25,7 @@ pub(crate) mod encoding;
 pub(crate) mod formats;
 mod infer;
 mod json;
+mod limit;
 mod names;
 mod nested;
 mod numbers;
@@ -49,6 +49,7 @@ pub use formats::{
 };
 pub use infer::{Coverage, InferError, Inferred};
 pub(crate) use json::compact_json;
+pub use limit::DecodeLimit;
 pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};
 pub use schema::{ValueSchema, ValueSchemaError};
 pub(crate) use shape::{Guard, Shape};

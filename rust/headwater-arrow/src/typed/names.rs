@@ -18,6 +18,8 @@ pub(crate) const VALUE_RAW: &str = "value_raw";
 /// The same two columns for decoded keys.
 pub(crate) const KEY_ERROR: &str = "key_error";
 pub(crate) const KEY_RAW: &str = "key_raw";
+/// After this many bytes of prefixes, a name gets the number of its field. Thousands can differ only in case.
+const PREFIX_BYTES_MAX: usize = 48;
 
 /// Returns one column name per field: the field's own name, with the prefix `value_` if a record column or an earlier
 /// field has the same name.
@@ -49,8 +51,10 @@ fn unique_names(fields: &Fields, mut taken: HashSet<String>) -> Vec<String> {
     for field in fields {
         let (mut name, mut key) = (field.name().clone(), folded(field.name()));
         while taken.contains(&key) {
-            name.insert_str(0, "value_");
-            key.insert_str(0, "value_");
+            let is_long = name.len() - field.name().len() >= PREFIX_BYTES_MAX;
+            let prefix = if is_long { format!("value{}_", names.len()) } else { "value_".to_owned() };
+            name.insert_str(0, &prefix);
+            key.insert_str(0, &prefix);
         }
         taken.insert(key);
         names.push(name);

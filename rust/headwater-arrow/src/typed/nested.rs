@@ -96,7 +96,10 @@ impl Values for Structs {
     }
 
     fn truncate(&mut self, len: usize) {
-        self.row.truncate(len);
+        // A row removes a partial object itself, so an invalid value does not cost a step for each field.
+        if len < self.row.rows() {
+            self.row.truncate(len);
+        }
     }
 
     fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {

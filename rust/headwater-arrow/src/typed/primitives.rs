@@ -131,6 +131,8 @@ struct Primitive<P: ArrowPrimitiveType, F> {
     read: F,
     /// Returns how to declare a type that accepts a rejected value, if one might.
     advice: fn(&Value<'_>) -> Option<&'static str>,
+    /// The declared unit of numbers in a timestamp column, in nanoseconds.
+    number_unit: Option<i128>,
     values: Vec<P::Native>,
 }
 
@@ -138,7 +140,13 @@ fn primitive<P: ArrowPrimitiveType>(
     data_type: &DataType,
     read: impl Fn(&Value<'_>) -> Option<P::Native> + Send + 'static,
 ) -> Box<dyn Column> {
-    nullable(Primitive::<P, _> { data_type: data_type.clone(), read, advice: |_| None, values: Vec::new() })
+    nullable(Primitive::<P, _> {
+        data_type: data_type.clone(),
+        read,
+        advice: |_| None,
+        number_unit: None,
+        values: Vec::new(),
+    })
 }
 
 fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> Box<dyn Column> {
@@ -181,7 +189,13 @@ fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Box<dyn C
         let is_padded = matches!(value, Value::Text(text) if text.plain()?.ends_with(b"="));
         is_padded.then_some(" (for the decimals of Kafka Connect, add `[base64]` to the type)")
     };
-    nullable(Primitive::<P, _> { data_type: field.data_type().clone(), read, advice, values: Vec::new() })
+    nullable(Primitive::<P, _> {
+        data_type: field.data_type().clone(),
+        read,
+        advice,
+        number_unit: None,
+        values: Vec::new(),
+    })
 }
 
 fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
@@ -215,7 +229,13 @@ fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
                 .then_some(" (name the unit of the number in the type, as in `timestamp[ms, UTC]`)")
         },
     };
-    nullable(Primitive::<P, _> { data_type: field.data_type().clone(), read, advice, values: Vec::new() })
+    nullable(Primitive::<P, _> {
+        data_type: field.data_type().clone(),
+        read,
+        advice,
+        number_unit,
+        values: Vec::new(),
+    })
 }
 
 fn time_of_day(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
@@ -302,12 +322,6 @@ fn is_rounded(datum: &Datum<'_>, data_type: &DataType) -> bool {
         (Datum::Decimal(digits), DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale)) => {
             places(digits) > *scale as usize
         }
-        (Datum::Text(text), DataType::Timestamp(unit, _)) => {
-            places(text) + encoding::nanos_of(*unit).ilog10() as usize > 9
-        }
-        (Datum::Time(count, from), DataType::Time32(to)) => {
-            count * encoding::nanos_of(*from) % encoding::nanos_of(*to) != 0
-        }
         (Datum::Timestamp { nanos, .. }, DataType::Int64) => *nanos != 0,
         _ => false,
     }
@@ -342,11 +356,10 @@ where
                 return Err(mismatch(&type_names::data_type(&self.data_type), &value) + advice);
             }
         }
-        if state.has_json_schema
-            && let Value::Text(text) = value
-            && let Ok(text) = text.resolve()
+        if let DataType::Timestamp(unit, _) | DataType::Time32(unit) | DataType::Time64(unit) = self.data_type
         {
-            state.is_rounded |= is_rounded(&Datum::Text(text), &self.data_type);
+            let time = if let [b'"', text @ .., b'"'] = value.source() { text } else { value.source() };
+            state.is_rounded |= encoding::loses_digits(time, self.number_unit, encoding::nanos_of(unit));
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
 use super::columns::{Column, column_of};
 use super::formats::{self, Datum};
 use super::json::{Json, Malformed, Text};
+use super::limit::{DecodeLimit, TOO_LARGE};
 
 /// Maximum number of problems stored per row: a list may have a million elements with one problem each.
 const PROBLEMS_MAX: usize = 8;
@@ -38,8 +39,8 @@ pub(super) struct RowState {
     /// The size of its elements and decoded strings. Strings of JSON are no larger than the record, and do not count.
     pub(super) bytes: usize,
     bytes_max: usize,
-    /// Whether the record has a JSON Schema. Plain JSON is not checked for lost digits.
-    pub(super) has_json_schema: bool,
+    /// Whether `bytes_max` comes from the user's limit, and not from the size of the record.
+    is_limited: bool,
     /// Whether the value of the current field has lost digits.
     pub(super) is_rounded: bool,
     /// The names of all fields of the batch that have lost digits.
@@ -48,10 +49,11 @@ pub(super) struct RowState {
 
 impl RowState {
     /// Begins the row for a record of this length.
-    pub(super) fn begin(&mut self, length: usize) {
+    pub(super) fn begin(&mut self, length: usize, limit: DecodeLimit) {
         self.problems.clear();
         self.bytes = 0;
-        self.bytes_max = GROWTH_USUAL * length + (GROWTH_MAX * (length + 8)).min(EXTRA_BYTES_MAX);
+        let by_length = GROWTH_USUAL * length + (GROWTH_MAX * (length + 8)).min(EXTRA_BYTES_MAX);
+        (self.bytes_max, self.is_limited) = (by_length.min(limit.values()), by_length > limit.values());
     }
 
     /// Records the name of the current field if it has lost digits.
@@ -66,7 +68,8 @@ impl RowState {
     #[inline]
     pub(super) fn add_bytes(&mut self, bytes: usize) -> Result<(), String> {
         if bytes > self.bytes_max - self.bytes {
-            return Err("the row would be far larger than the record; select fewer fields".to_owned());
+            let too_wide = "the row would be far larger than the record; select fewer fields";
+            return Err(if self.is_limited { TOO_LARGE } else { too_wide }.to_owned());
         }
         self.bytes += bytes;
         Ok(())
@@ -229,8 +232,11 @@ impl Row {
                 Err(reason) => format!(": {reason}"),
             }
         };
-        column.truncate(self.rows);
-        column.null();
+        // A null in a wide struct is expensive, so a field that is repeated many times gets only one.
+        if !column.has_null_at(self.rows) {
+            column.truncate(self.rows);
+            column.null();
+        }
         state.problems.found.truncate(known);
         state.problems.add(self.names.get(index), reason);
         json.rewind(start);

@@ -22,7 +22,9 @@ use serde::{Deserialize, Serialize};
 use super::columns::mismatch;
 use super::ddl::map_of;
 use super::formats::{Datum, Scalar};
+use super::infer::FIELDS_MAX;
 use super::json::{Json, Malformed, Text, Value};
+use super::limit::DecodeLimit;
 use super::numbers::{Numbers, not_finite};
 use super::primitives::date;
 use super::row::Problems;
@@ -33,6 +35,8 @@ use super::type_names;
 pub(super) const DEPTH_MAX: usize = 32;
 /// How many levels a list or map counts as. Each one doubles the time that DuckDB needs for the whole table.
 pub(super) const LIST_DEPTH: usize = 2;
+/// The memory of a field in a shape. This much of its name counts as another field.
+const FIELD_BYTES: usize = 512;
 
 /// The type of the values seen for a field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,21 +88,41 @@ pub(super) struct Comparison {
     scratch: String,
 }
 
+/// The state of reading the shape of one record.
+pub(super) struct Survey {
+    /// Whether a field was invalid.
+    pub(super) is_bad: bool,
+    fields_left: usize,
+}
+
+impl Survey {
+    pub(super) fn new(limit: DecodeLimit) -> Survey {
+        Survey { is_bad: false, fields_left: (limit.values() / FIELD_BYTES).max(4 * FIELDS_MAX) }
+    }
+
+    /// Returns whether the shape is incomplete, because the record has too many different fields.
+    pub(super) fn is_full(&self) -> bool {
+        self.fields_left == 0
+    }
+}
+
 impl Objects {
-    /// Reads the shape of an object. Leaves out invalid fields, and sets `is_bad` if there are any.
-    pub(super) fn read(json: &mut Json<'_>, depth: usize, is_bad: &mut bool) -> Result<Objects, Malformed> {
+    /// Reads the shape of an object. Leaves out invalid fields, and notes them in `survey`.
+    pub(super) fn read(json: &mut Json<'_>, depth: usize, survey: &mut Survey) -> Result<Objects, Malformed> {
         let mut fields = Objects::default();
         let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
         while more {
+            survey.fields_left =
+                survey.fields_left.checked_sub(1).ok_or_else(|| json.malformed("too many fields"))?;
             // Arrow's C interface cannot pass a name with a NUL character.
             let name = json.name()?.resolve().ok().filter(|name| !name.contains('\0'));
             let start = json.position();
-            let shape = Shape::read(json, depth + 1, is_bad).or_else(|_| {
-                *is_bad = true;
+            let shape = Shape::read(json, depth + 1, survey).or_else(|_| {
+                survey.is_bad = true;
                 json.rewind(start);
                 json.value().map(|_| Shape::Null)
             })?;
-            *is_bad |= name.as_ref().is_none_or(|name| fields.0.contains_key(&**name));
+            survey.is_bad |= name.as_ref().is_none_or(|name| fields.0.contains_key(&**name));
             if let Some(name) = name {
                 fields.add(name.into_owned(), shape);
             }
@@ -176,9 +200,12 @@ impl Objects {
         reasons.fold(None, Option::or)
     }
 
-    /// Returns the number of fields, including nested ones.
+    /// Returns the number of fields, including nested ones. A very long name counts as several.
     pub(super) fn count(&self) -> usize {
-        self.0.values().map(|shape| 1 + shape.inner().map_or(0, Objects::count)).sum()
+        self.0
+            .iter()
+            .map(|(name, shape)| 1 + name.len() / FIELD_BYTES + shape.inner().map_or(0, Objects::count))
+            .sum()
     }
 
     /// Appends the path of every field whose values are kept as text because no other type holds all of them.
@@ -201,17 +228,22 @@ impl Objects {
 
 impl Shape {
     /// Reads the shape of the next value.
-    fn read(json: &mut Json<'_>, depth: usize, is_bad: &mut bool) -> Result<Shape, Malformed> {
+    fn read(json: &mut Json<'_>, depth: usize, survey: &mut Survey) -> Result<Shape, Malformed> {
         if depth > DEPTH_MAX {
             return json.copy_to(&mut String::new()).map(|()| Shape::Mixed);
         }
         if json.at_object() {
-            return Objects::read(json, depth, is_bad).map(Shape::Object);
+            return Objects::read(json, depth, survey).map(Shape::Object);
         }
         if let Some(mut more) = json.open_array() {
-            let mut item = Shape::Null;
+            let (mut item, before, mut kept) = (Shape::Null, survey.fields_left, 0);
             while more {
-                item = item.merge(Shape::read(json, depth + LIST_DEPTH, is_bad)?);
+                item = item.merge(Shape::read(json, depth + LIST_DEPTH, survey)?);
+                // Merging frees the fields that elements share. Counting after each element would be quadratic.
+                if before - survey.fields_left > 2 * kept && !survey.is_full() {
+                    kept = item.inner().map_or(0, Objects::count);
+                    survey.fields_left = before.saturating_sub(kept);
+                }
                 more = json.more_elements()?;
             }
             return Ok(Shape::List(Box::new(item)));
@@ -333,7 +365,13 @@ impl Shape {
         }
         let merged = match (self, Shape::of_leaf(value)) {
             (_, Some(Shape::Null)) => return Ok(None),
-            (_, None) | (Shape::List(_) | Shape::Object(_), _) => Shape::Mixed,
+            // Their types can have thousands of fields, which is too much work for each wrong element of a list.
+            (Shape::List(_) | Shape::Object(_) | Shape::Map(_), _) => {
+                result.is_new = true;
+                let expected = if matches!(self, Shape::List(_)) { "an array" } else { "an object" };
+                return Ok(Some(mismatch(expected, &value)));
+            }
+            (_, None) => Shape::Mixed,
             (_, Some(leaf)) => self.clone().merge(leaf),
         };
         if merged == *self {

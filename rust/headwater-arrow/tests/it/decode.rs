@@ -223,13 +223,13 @@ fn fetched_partitions_share_a_batch() {
         partition("t", 1, 0, &[simple("b", 5, 0, Compression::Lz4), simple("c", 5, 0, Compression::None)]);
     let polled = vec![fetched(0, zero, 12..15), fetched(1, one, 0..7)];
     let projection = Projection::all(BytesLayout::Binary);
-    let batches = decode_fetched(&projection, BatchLimits::default(), polled.clone()).unwrap();
+    let batches = decode_fetched(&projection, BatchLimits::default(), polled.clone()).unwrap().0;
     assert_eq!(batches.len(), 1);
     let rows = rows_of(&batches[0]);
     let found: Vec<_> = rows.iter().map(|row| (row.partition.unwrap(), row.offset.unwrap())).collect();
     assert_eq!(found, [(0, 12), (0, 13), (0, 14), (1, 0), (1, 1), (1, 2), (1, 3), (1, 4), (1, 5), (1, 6)]);
     let limits = BatchLimits { rows: 4, ..BatchLimits::default() };
-    let split = decode_fetched(&projection, limits, polled).unwrap();
+    let split = decode_fetched(&projection, limits, polled).unwrap().0;
     assert_eq!(split.iter().map(RecordBatch::num_rows).collect::<Vec<_>>(), [4, 4, 2]);
     assert_eq!(all_rows(&split), rows);
 }

@@ -62,7 +62,6 @@ pub(crate) fn infer(values: &[Option<Vec<u8>>], sample: usize) -> Result<Inferre
         &ScanPlan::default(),
         sources_of(values, Compression::Zstd),
         Some(sample),
-        &mut |_, _| {},
     )?;
     Ok(inferred)
 }

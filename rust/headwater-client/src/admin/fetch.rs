@@ -72,7 +72,7 @@ impl Admin {
             for data in topic.partitions {
                 let name = TopicPartition::new(&*topic.topic, data.partition_index);
                 let Some(offset) = requested.remove(&name) else { continue };
-                let outcome = verified(&name, offset, data);
+                let outcome = verified(&name, offset, data, self.client.config().headwater_decoded_bytes_max);
                 outcomes.insert(name, outcome);
             }
         }
@@ -84,6 +84,7 @@ fn verified(
     name: &TopicPartition,
     offset: i64,
     data: PartitionData,
+    decoded_bytes_max: usize,
 ) -> Result<FetchedPartition, ClientError> {
     ClientError::check(data.error_code, || name.to_string())?;
     let (bytes, mut size, mut end) = (data.records.unwrap_or_default(), 0, offset);
@@ -104,6 +105,7 @@ fn verified(
         }
     }
     let mut fetched = FetchedPartition::from_batches(topic, partition, bytes.slice(..size), offset, end);
+    fetched.decoded_bytes_max = decoded_bytes_max;
     let aborted = data.aborted_transactions.into_iter().flatten();
     fetched.aborted = aborted
         .map(|one| AbortedTransaction { producer_id: one.producer_id, first_offset: one.first_offset })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_security::SecuritySettings;
 
-use super::value::{BYTES, COUNT, FLAG, MILLISECONDS, TEXT, TIMEOUT};
+use super::value::{BYTES, COUNT, DECODED_BYTES, FLAG, MILLISECONDS, TEXT, TIMEOUT};
 use super::{ConfigError, ConfigKey, canonical, settings};
 
 settings! {
@@ -30,6 +30,8 @@ settings! {
         "metadata.max.age.ms" metadata_max_age_ms: u64 = 300_000, TIMEOUT;
         /// Maximum size of a response in bytes; a larger one closes the connection.
         "headwater.receive.bytes.max" headwater_receive_bytes_max: usize = 256 << 20, BYTES;
+        /// Maximum bytes that a batch may expand to. It also limits the memory for a decoded record and for a poll.
+        "headwater.decoded.bytes.max" headwater_decoded_bytes_max: usize = headwater_record::DECOMPRESSED_BYTES_MAX, DECODED_BYTES;
         /// Whether consumers read segment files directly if a Headwater broker of the same user on the same Linux machine offers them. Never with TLS or SASL.
         "headwater.local.reads" headwater_local_reads: bool = true, FLAG;
         /// Maximum number of requests in the queue of one connection; further requests are retried later.

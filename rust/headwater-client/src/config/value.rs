@@ -44,6 +44,12 @@ pub(crate) const BUDGET: Value<usize> = Value {
     show: usize::to_string,
 };
 
+pub(crate) const DECODED_BYTES: Value<usize> = Value {
+    expects: "a number of bytes from 1048576 to 2147483647",
+    parse: |text| (BYTES.parse)(text).filter(|bytes| *bytes >= 1 << 20),
+    show: usize::to_string,
+};
+
 pub(crate) const COUNT: Value<usize> = Value {
     expects: "a whole number from 1 to 2147483647",
     parse: |text| text.parse().ok().filter(|count| (1..=i32::MAX as usize).contains(count)),

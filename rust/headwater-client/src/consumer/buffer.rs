@@ -27,6 +27,7 @@ pub(super) struct FetchBuffer {
     last_stable_offset: i64,
     log_start_offset: i64,
     decoded: Arc<Decoded>,
+    decoded_bytes_max: usize,
     read_committed: bool,
 }
 
@@ -69,6 +70,7 @@ impl FetchBuffer {
         bytes: Bytes,
         log_offsets: LogOffsets,
         aborted: Option<Vec<AbortedTransaction>>,
+        decoded_bytes_max: usize,
     ) -> Self {
         Self {
             bytes,
@@ -80,6 +82,7 @@ impl FetchBuffer {
             last_stable_offset: log_offsets.last_stable_offset,
             log_start_offset: log_offsets.log_start_offset,
             decoded: Arc::default(),
+            decoded_bytes_max,
         }
     }
 
@@ -160,6 +163,7 @@ impl FetchBuffer {
                 last_stable_offset: self.last_stable_offset,
                 log_start_offset: self.log_start_offset,
                 decoded: Arc::clone(&self.decoded),
+                decoded_bytes_max: self.decoded_bytes_max,
             });
         }
         Ok(taken)

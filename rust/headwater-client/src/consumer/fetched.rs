@@ -8,20 +8,19 @@
 //! The bounds may lie inside a batch, so a poll of 500 records needs no copy. Decompressed records are kept with the
 //! response, so the next poll continues where this one stopped.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_env::sync::Mutex;
 use headwater_record::varint::read_varint;
 use headwater_record::{
-    AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchView, Compression, DecompressBuffer,
-    RecordIter, RecordView, TopicPartition, batches,
+    AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchView, Compression,
+    DECOMPRESSED_BYTES_MAX, DecompressBuffer, DecompressError, RecordIter, RecordView, TopicPartition,
+    batches,
 };
 
-use crate::error::ClientError;
-
-/// Maximum decompressed size of the records of one batch.
-pub const DECOMPRESSED_BYTES_MAX: usize = headwater_record::DECOMPRESSED_BYTES_MAX;
+use crate::error::{ClientError, TooLarge};
 
 /// Consecutive whole batches of one partition. Only the records in `start_offset..end_offset` are part of the poll.
 #[derive(Debug, Clone)]
@@ -46,6 +45,8 @@ pub struct FetchedPartition {
     pub last_stable_offset: i64,
     /// The first offset still retained when this was fetched, -1 if unknown.
     pub log_start_offset: i64,
+    /// The most bytes that one batch may expand to: `headwater.decoded.bytes.max`.
+    pub decoded_bytes_max: usize,
     pub(super) decoded: Arc<Decoded>,
 }
 
@@ -82,6 +83,9 @@ impl Decoded {
 }
 
 impl FetchedPartition {
+    /// What a header counts towards `decoded_bytes_max`. It can take two bytes in a batch, and this many as an object.
+    pub const HEADER_BYTES: usize = 128;
+
     /// Creates a result from whole batches that were not fetched but read in another way, with verified checksums.
     pub fn from_batches(
         topic: Arc<str>,
@@ -101,6 +105,7 @@ impl FetchedPartition {
             high_watermark: -1,
             last_stable_offset: -1,
             log_start_offset: -1,
+            decoded_bytes_max: DECOMPRESSED_BYTES_MAX,
             decoded: Arc::default(),
         }
     }
@@ -124,6 +129,18 @@ impl FetchedPartition {
     pub fn records_max(&self) -> usize {
         let counts = batches(&self.bytes).map_while(Result::ok).filter(|view| !view.header().is_control());
         counts.map(|view| count_between(view.header(), self.start_offset, self.end_offset)).sum()
+    }
+
+    #[cold]
+    fn too_large(&self, offsets: Range<i64>) -> ClientError {
+        let offsets = offsets.start.max(self.start_offset)..offsets.end;
+        TooLarge {
+            topic: Arc::clone(&self.topic),
+            partition: self.partition,
+            offsets,
+            bytes_max: self.decoded_bytes_max,
+        }
+        .into()
     }
 
     fn corrupt(&self, offset: i64, error: &dyn std::fmt::Display) -> ClientError {
@@ -163,6 +180,8 @@ pub struct RecordCursor<'a> {
 
 impl RecordCursor<'_> {
     /// Returns the next record, `None` at the end. It borrows from the cursor; see [`block`](Self::block) to keep it.
+    ///
+    /// After [`ClientError::TooLarge`], the next call continues behind the offsets of the error.
     #[inline]
     pub fn next_record(&mut self) -> Result<Option<RecordView<'_>>, ClientError> {
         loop {
@@ -227,7 +246,11 @@ impl RecordCursor<'_> {
         let header = BatchHeader { record_count: block.header.record_count - done, ..block.header };
         let corrupt = |error: BatchError| self.fetched.corrupt(block.header.base_offset, &error);
         let mut records = RecordIter::new(&header, &block.records[start..]).map_err(corrupt)?;
-        records.next().ok_or_else(missing)?.map_err(corrupt)
+        let record = records.next().ok_or_else(missing)?.map_err(corrupt)?;
+        if record.headers.len() > self.fetched.decoded_bytes_max / FetchedPartition::HEADER_BYTES {
+            return Err(self.fetched.too_large(record.offset..record.offset.saturating_add(1)));
+        }
+        Ok(record)
     }
 
     /// Moves to the next batch with visible records; false at the end.
@@ -261,16 +284,21 @@ impl RecordCursor<'_> {
 
     fn decompress(&self, view: &BatchView<'_>, start: usize) -> Result<Bytes, ClientError> {
         let corrupt = |error: &dyn std::fmt::Display| self.fetched.corrupt(view.header().base_offset, error);
-        let encoded = view.encoded_records();
+        let too_large = || self.fetched.too_large(view.header().base_offset..view.header().next_offset());
+        let (encoded, bytes_max) = (view.encoded_records(), self.fetched.decoded_bytes_max);
         match view.header().compression().map_err(|error| corrupt(&error))? {
+            Compression::None if encoded.len() > bytes_max => Err(too_large()),
             Compression::None => {
                 let end = start + view.bytes().len();
                 Ok(self.fetched.bytes.slice(end - encoded.len()..end))
             }
             codec => {
                 let mut buffer = DecompressBuffer::new();
-                buffer.decompress(codec, encoded, DECOMPRESSED_BYTES_MAX).map_err(|error| corrupt(&error))?;
-                Ok(Bytes::from(buffer.into_vec()))
+                match buffer.decompress(codec, encoded, bytes_max) {
+                    Ok(_) => Ok(Bytes::from(buffer.into_vec())),
+                    Err(DecompressError::TooLarge { .. }) => Err(too_large()),
+                    Err(error) => Err(corrupt(&error)),
+                }
             }
         }
     }

@@ -30,7 +30,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use fetched::{DECOMPRESSED_BYTES_MAX, FetchedPartition, RecordCursor};
+pub use fetched::{FetchedPartition, RecordCursor};
 use fetcher::Fetcher;
 use group::Member;
 pub(crate) use group::assignment_of;

@@ -42,6 +42,8 @@ pub trait RecordFormat {
 pub enum DecodeStop<E> {
     /// The next record is bad. Earlier records and those of other partitions are still returned.
     BadRecord(E),
+    /// The poll has used its memory. The remaining records are fetched again.
+    Full,
     /// The call must end now, for example after Ctrl-C. No records are returned.
     Interrupted(E),
 }
@@ -238,24 +240,23 @@ impl<F: RecordFormat> ReadAhead<F> {
         mut decode: impl FnMut(&FetchedPartition, &mut Vec<F::Record>) -> Result<(), DecodeStop<F::Error>>,
     ) -> Result<DecodeResult<F>, ClientError> {
         let mut records = Vec::with_capacity(capacity);
-        let mut bad = FirstOffsets::default();
+        let mut unread = FirstOffsets::default();
         let mut first_error = None;
         let decode_all = || {
             for piece in fetched {
                 let partition = piece.topic_partition();
-                if bad.0.contains_key(&partition) {
+                if unread.0.contains_key(&partition) {
                     continue;
                 }
                 let before = records.len();
                 match decode(piece, &mut records) {
-                    Ok(()) => {}
-                    Err(DecodeStop::BadRecord(error)) => {
-                        let last = records[before..].last();
-                        bad.0.insert(partition, last.map_or(piece.start_offset, |last| F::offset(last) + 1));
-                        first_error.get_or_insert(error);
-                    }
+                    Ok(()) => continue,
+                    Err(DecodeStop::BadRecord(error)) => _ = first_error.get_or_insert(error),
+                    Err(DecodeStop::Full) => {}
                     Err(DecodeStop::Interrupted(error)) => return Err(error),
                 }
+                let last = records[before..].last();
+                unread.0.insert(partition, last.map_or(piece.start_offset, |last| F::offset(last) + 1));
             }
             Ok(())
         };
@@ -264,7 +265,7 @@ impl<F: RecordFormat> ReadAhead<F> {
             Ok(None) => return Ok(Ok(Vec::new())),
             Err(error) => return Ok(Err(error)),
         }
-        self.rewind(&bad)?;
+        self.rewind(&unread)?;
         match first_error {
             Some(error) if records.is_empty() => Ok(Err(error)),
             error => {
@@ -339,7 +340,7 @@ impl<F: RecordFormat> ReadAhead<F> {
 
     /// Seeks back to records that were not returned, so that a later commit does not skip them. Ignores partitions that
     /// have been revoked in the meantime, or that have moved to an earlier position because their topic was recreated.
-    fn rewind(&self, to: &FirstOffsets) -> Result<(), ClientError> {
+    pub fn rewind(&self, to: &FirstOffsets) -> Result<(), ClientError> {
         if to.0.is_empty() {
             return Ok(());
         }

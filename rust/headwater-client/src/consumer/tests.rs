@@ -43,7 +43,7 @@ fn marker(kind: ControlType, base: i64, producer: i64) -> Vec<u8> {
 
 fn answer(bytes: Vec<u8>, aborted: Option<Vec<AbortedTransaction>>) -> FetchBuffer {
     let log_offsets = LogOffsets { high_watermark: 100, last_stable_offset: 100, log_start_offset: 0 };
-    FetchBuffer::new(Bytes::from(bytes), log_offsets, aborted)
+    FetchBuffer::new(Bytes::from(bytes), log_offsets, aborted, 1 << 20)
 }
 
 fn at(offset: i64, leader_epoch: Option<i32>) -> OffsetAndEpoch {

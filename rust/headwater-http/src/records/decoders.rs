@@ -1,6 +1,6 @@
 //! Decodes the keys and values that name a schema, for pages and tails with `decode=true`.
 
-use headwater_arrow::{BadRows, Decoding, Format, Part, Schemas, TextDecoder};
+use headwater_arrow::{BadRows, DecodeLimit, Decoding, Format, Part, Schemas, TextDecoder};
 use headwater_record::RecordView;
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -31,6 +31,10 @@ pub(super) fn schemas(caller: &Caller) -> Schemas {
     Schemas::new(caller.registry(), Handle::current())
 }
 
+pub(super) fn limit(caller: &Caller) -> DecodeLimit {
+    DecodeLimit::of(caller.admin.client().config())
+}
+
 impl Decoders {
     /// Returns `None` without `decode`.
     pub(super) fn new(caller: &Caller, decode: bool, bad_rows: Option<BadRows>) -> Result<Option<Self>> {
@@ -38,7 +42,13 @@ impl Decoders {
             return bad_rows.map_or(Ok(None), |_| Err(Error::invalid("`bad_rows` needs `decode=true`")));
         }
         let (value, key) = (Format::Auto.into(), Some(Format::Auto.into()));
-        let decoding = Decoding { value, key, registry: Some(schemas(caller)), ..Decoding::default() };
+        let decoding = Decoding {
+            value,
+            key,
+            registry: Some(schemas(caller)),
+            limit: limit(caller),
+            ..Decoding::default()
+        };
         let parts = [Part::Key, Part::Value].map(|part| TextDecoder::new(&decoding, part));
         Ok(Some(Self { parts, bad_rows: bad_rows.unwrap_or(BadRows::Column), failure: None }))
     }

@@ -1,21 +1,23 @@
 //! Serves a range of a topic as a table. A blocking thread scans and encodes, one piece ahead of the client.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Path, Query};
-use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use axum::http::{StatusCode, Version};
-use axum::response::{AppendHeaders, IntoResponse, Response};
-use futures_util::{StreamExt, stream};
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Version};
+use axum::response::{IntoResponse, Response};
 use headwater_arrow::source::ClusterSources;
 use headwater_arrow::{
     BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource,
     FileFormat, Format, InferError, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
     ValueSchema,
 };
-use headwater_client::{ErrorCode, IsolationLevel};
+use headwater_client::{ClientError, ErrorCode, IsolationLevel};
+use hyper::body::Frame;
 use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -26,7 +28,9 @@ use crate::error::{Error, Result};
 use crate::login::Call;
 
 const DURATION_MAX: Duration = Duration::from_secs(3600);
-const BATCH_LIMITS: BatchLimits = BatchLimits { rows: 8192, bytes: 1 << 20, decompressed: 32 << 20 };
+const BATCH_ROWS: usize = 8192;
+const BATCH_BYTES: usize = 1 << 20;
+const WARNING_FIELD: &str = "headwater-warning";
 const WARNING_CHARACTERS_MAX: usize = 1000;
 
 #[derive(Default, Deserialize)]
@@ -58,6 +62,7 @@ impl Parameters {
             key: parsed::<Format>("key_format", &self.key_format)?.map(Into::into),
             envelope,
             registry: Some(super::decoders::schemas(call)),
+            limit: super::decoders::limit(call),
             ..Decoding::default()
         };
         let fields = match self.value_schema.as_deref() {
@@ -94,7 +99,7 @@ pub(crate) async fn download(
         return Err(Error::invalid("with HTTP/1.0, a download that fails would look complete")
             .hint("use HTTP/1.1; for nginx, set `proxy_http_version 1.1`"));
     }
-    let table = parameters.table(&call)?;
+    let mut table = parameters.table(&call)?;
     call.topic(&topic).await?;
     let slot = call.app.limits.downloads.take().await?;
     let (env, (sender, pieces)) = (call.app.env.clone(), mpsc::channel(1));
@@ -103,7 +108,7 @@ pub(crate) async fn download(
         start: parameters.start,
         end: parameters.end,
         partitions: parameters.partitions.map(|partitions| partitions.0.into_iter().collect()),
-        limits: BATCH_LIMITS,
+        limits: BatchLimits { rows: BATCH_ROWS, bytes: BATCH_BYTES, decompressed: table.decoding.limit.0 },
         interrupt: Arc::new(move || match own_env.now() < deadline {
             _ if client.is_closed() => Err(Interruption::Cancelled),
             true => Ok(()),
@@ -111,6 +116,8 @@ pub(crate) async fn download(
         }),
         ..ScanPlan::default()
     };
+    table.decoding.registry =
+        table.decoding.registry.map(|schemas| schemas.with_interrupt(plan.interrupt.clone()));
     let disposition = format!("attachment; filename=\"{topic}.{extension}\"");
     // Encode the first piece before responding, so that an early error can still set the HTTP status.
     let begin = move || {
@@ -118,21 +125,49 @@ pub(crate) async fn download(
         Ok::<_, Error>((download.next_piece()?, download, slot))
     };
     let (first, mut download, slot) = env.blocking(begin).await?;
-    let warnings: Vec<_> =
-        download.warnings.iter().map(|warning| ("headwater-warning", ascii(warning))).collect();
+    let warnings = take_warnings(&mut download);
     drop(env.blocking(move || {
-        while sender.blocking_send(download.next_piece().map_err(Error::from)).is_ok() {}
+        let mut piece = Ok(first);
+        while let Ok(Some(bytes)) = piece {
+            if sender.blocking_send(Ok(Frame::data(bytes.into()))).is_err() {
+                return;
+            }
+            piece = download.next_piece();
+        }
+        let last = piece.map(|_| Frame::trailers(take_warnings(&mut download)));
+        sender.blocking_send(last.map_err(Error::from)).ok();
         drop(slot);
     }));
-    // Only the explicit end completes the response. A closed channel means that the thread has panicked.
-    let others = stream::try_unfold(pieces, |mut pieces| async {
-        let piece = pieces.recv().await.unwrap_or_else(|| Err(Error::not_ready("the scan has stopped")));
+    let headers = [(CONTENT_TYPE, media_type), (CONTENT_DISPOSITION, &disposition), (TRAILER, WARNING_FIELD)];
+    Ok((headers, warnings, Body::new(Pieces { pieces, is_complete: false })).into_response())
+}
+
+/// The body of a download. It ends with the warnings that arose after its first piece.
+struct Pieces {
+    pieces: mpsc::Receiver<Result<Frame<Bytes>>>,
+    is_complete: bool,
+}
+
+impl HttpBody for Pieces {
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>>>> {
+        if self.is_complete {
+            return Poll::Ready(None);
+        }
+        // Only the trailers complete the response. A closed channel means that the thread has panicked.
+        let piece = ready!(self.pieces.poll_recv(context))
+            .unwrap_or_else(|| Err(Error::not_ready("the scan has stopped")));
         let piece = piece.inspect_err(|error| tracing::warn!(reason = error.message, "download failed"))?;
-        Ok::<_, Error>(piece.map(|piece| (piece, pieces)))
-    });
-    let body = Body::from_stream(stream::iter(first.map(Ok)).chain(others));
-    let headers = [(CONTENT_TYPE, media_type), (CONTENT_DISPOSITION, &disposition)];
-    Ok((headers, AppendHeaders(warnings), body).into_response())
+        self.is_complete = piece.is_trailers();
+        Poll::Ready((!piece.trailers_ref().is_some_and(HeaderMap::is_empty)).then_some(Ok(piece)))
+    }
+}
+
+fn take_warnings(download: &mut Download) -> HeaderMap {
+    let values = download.take_warnings().into_iter().filter_map(|warning| ascii(&warning).parse().ok());
+    values.map(|value| (HeaderName::from_static(WARNING_FIELD), value)).collect()
 }
 
 fn begin(
@@ -170,6 +205,7 @@ impl From<DownloadError> for Error {
     fn from(error: DownloadError) -> Self {
         match error {
             DownloadError::Scan(error) | DownloadError::Infer(InferError::Scan(error)) => error.into(),
+            DownloadError::TooLarge(_) => Self::unprocessable(error),
             DownloadError::NotText(_) => {
                 Self::unprocessable(error).hint("add `encoding=base64`, or download Arrow or Parquet")
             }
@@ -185,12 +221,12 @@ impl From<ScanError> for Error {
             ScanError::Source { .. } | ScanError::DataLoss { .. } | ScanError::Recreated { .. } => {
                 Self::kafka(ErrorCode::OffsetOutOfRange, error)
             }
-            ScanError::Decode(DecodeError::BadValue { .. }) => {
-                Self::unprocessable(error).hint("correct `value_schema`, set it to `infer`, or add `bad_rows=column`")
-            }
-ScanError::Decode(DecodeError::Registry(_)) => Self::unprocessable(error).hint("check that you may read the schemas, or download the values as bytes"),
-            ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error)
-                .hint("`headwater export` reads batches that expand to over 32 MiB; otherwise see the log of the broker"),
+            ScanError::Decode(DecodeError::BadValue { .. }) => Self::unprocessable(error)
+                .hint("correct `value_schema`, set it to `infer`, or add `bad_rows=column`"),
+            ScanError::Decode(DecodeError::Registry(_)) => Self::unprocessable(error)
+                .hint("check that you may read the schemas, or download the values as bytes"),
+            ScanError::Decode(DecodeError::TooLarge(error)) => ClientError::from(error).into(),
+            ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error),
             ScanError::UnknownPartitions { .. } => {
                 Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
             }

@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use decoders::{Decoded, Decoders};
 use headwater_arrow::BadRows;
 use headwater_client::json::LocatedRecord;
-use headwater_client::{ConsumerConfig, FetchedPartition, IsolationLevel};
+use headwater_client::{ClientConfig, ConsumerConfig, FetchedPartition, IsolationLevel};
 use headwater_record::RecordView;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,8 @@ use crate::error::{Error, Result};
 const SEARCH_CHARACTERS_MAX: usize = 1000;
 /// The largest JSON of a record. Control characters take six bytes each, and compress to almost nothing.
 const JSON_BYTES_MAX: usize = 12 << 20;
+/// The highest `headwater.decoded.bytes.max` of the HTTP port. Any producer chooses what its readers decode.
+const DECODED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -134,7 +136,7 @@ impl io::Write for Limited {
     }
 }
 
-/// Decodes records on a blocking thread. Few run at a time, because one batch can expand to 256 MiB.
+/// Decodes records on a blocking thread. Few run at a time, because one batch can expand to [`DECODED_BYTES_MAX`].
 async fn decode<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> T {
     let turn = Arc::clone(&app.limits.decoders).acquire_owned().await;
     app.env.blocking(move || (work(), turn).0).await
@@ -149,4 +151,11 @@ fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> Consumer
         ..ConsumerConfig::from_pairs(headwater_arrow::source::SCAN_SETTINGS)
             .expect("the settings of scans are valid")
     }
+}
+
+/// Lowers the limits of a caller's clients for what they fetch and decode.
+pub(crate) fn limited(mut client: ClientConfig) -> ClientConfig {
+    client.headwater_decoded_bytes_max = client.headwater_decoded_bytes_max.min(DECODED_BYTES_MAX);
+    client.headwater_receive_bytes_max = client.headwater_receive_bytes_max.min(2 * DECODED_BYTES_MAX);
+    client
 }

@@ -18,7 +18,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use headwater_arrow::{BadRows, ScanBound};
-use headwater_client::{FetchedPartition, IsolationLevel};
+use headwater_client::{ClientError, FetchedPartition, IsolationLevel, RecordCursor};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -140,7 +140,7 @@ pub(crate) async fn read(
         topic_id: selection.topic_id.to_string(),
         next: selection.cursor(&next),
         scanned: page.scanned,
-        warnings: selection.warnings,
+        warnings: page.warnings.and(selection.warnings),
     };
     let unsent = Unsent { json: serde_json::to_vec(&answer).map_err(Error::invalid)?, _slot: slot };
     Ok(([(CONTENT_TYPE, "application/json")], Body::from(Bytes::from_owner(unsent))).into_response())
@@ -208,6 +208,7 @@ struct Page {
     records: BTreeMap<(i64, i32, i64), Match>,
     bytes: usize,
     scanned: u64,
+    warnings: Warnings,
 }
 
 struct Partition {
@@ -239,7 +240,16 @@ impl Page {
         let window = (limit / ranges.len() + 1) as i64;
         let partition = |unread| Partition { unread, rank: i64::MIN, window, is_stopped: false };
         let partitions = ranges.iter().map(|(index, range)| (*index, partition(range.clone()))).collect();
-        Self { order, limit, search, partitions, records: BTreeMap::new(), bytes: 0, scanned: 0 }
+        Self {
+            order,
+            limit,
+            search,
+            partitions,
+            records: BTreeMap::new(),
+            bytes: 0,
+            scanned: 0,
+            warnings: Warnings::default(),
+        }
     }
 
     fn partition(&mut self, index: i32) -> &mut Partition {
@@ -278,14 +288,41 @@ impl Page {
         Ok(())
     }
 
+    /// Reads the next record, or passes over those that are too large. Returns the offset after it, and its match.
+    fn examine(
+        &mut self,
+        fetched: &FetchedPartition,
+        records: &mut RecordCursor<'_>,
+    ) -> Result<Option<(i64, Option<Match>)>> {
+        let large = match records.next_record() {
+            Ok(None) => return Ok(None),
+            Ok(Some(record)) => {
+                self.scanned += 1;
+                let (offset, timestamp) = (record.offset, record.timestamp);
+                let found = self.search.select(fetched, record).map(|json| Match { offset, timestamp, json });
+                return Ok(Some((offset + 1, found)));
+            }
+            Err(ClientError::TooLarge(large)) => large,
+            Err(error) => return Err(error.into()),
+        };
+        let (start, end) = (large.offsets.start, large.offsets.end.min(fetched.end_offset));
+        let error = Error::from(ClientError::from(large));
+        if matches!(self.search.decoders, Some(Decoders { bad_rows: BadRows::Column, .. })) {
+            self.warnings.add(format_args!("records are left out: {error}"));
+            return Ok(Some((end, None)));
+        }
+        // The error ranks last, so the records of other partitions come first.
+        let (offset, timestamp) =
+            if self.order == Order::Oldest { (start, i64::MAX) } else { (end - 1, i64::MIN) };
+        Ok(Some((end, Some(Match { offset, timestamp, json: Err(error) }))))
+    }
+
     fn add_forwards(&mut self, fetched: &FetchedPartition, is_late: &dyn Fn() -> bool) -> Result<()> {
         let (index, mut records) = (fetched.partition, fetched.records());
-        while let Some(record) = records.next_record()? {
-            self.scanned += 1;
-            self.partition(index).unread.start = record.offset + 1;
-            if let Some(json) = self.search.select(fetched, record) {
-                let (offset, timestamp) = (record.offset, record.timestamp);
-                self.offer(index, Match { offset, timestamp, json });
+        while let Some((end, found)) = self.examine(fetched, &mut records)? {
+            self.partition(index).unread.start = end;
+            if let Some(found) = found {
+                self.offer(index, found);
             }
             if self.partition(index).is_stopped || is_late() {
                 return Ok(());
@@ -299,13 +336,11 @@ impl Page {
         let (index, mut records) = (fetched.partition, fetched.records());
         // The last matches, which are all those from `first` on.
         let (mut last, mut bytes, mut first) = (VecDeque::new(), 0, fetched.start_offset);
-        while let Some(record) = records.next_record()? {
+        while let Some((_, found)) = self.examine(fetched, &mut records)? {
             if is_late() {
                 return Ok(());
             }
-            self.scanned += 1;
-            if let Some(json) = self.search.select(fetched, record) {
-                let found = Match { offset: record.offset, timestamp: record.timestamp, json };
+            if let Some(found) = found {
                 bytes += found.size();
                 last.push_back(found);
             }

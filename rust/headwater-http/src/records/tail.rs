@@ -30,6 +30,8 @@ const DURATION_MAX: Duration = Duration::from_secs(600);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_WAIT_MS: u64 = 2000;
 const PIECE_BYTES: usize = 256 << 10;
+/// How long a search decodes before other requests get a turn. A small poll can expand to gigabytes without a match.
+const TURN_MAX: Duration = Duration::from_millis(200);
 /// With more partitions, an id is too long to repeat in each event.
 const PARTITIONS_WITH_EACH_ID_MAX: usize = 64;
 
@@ -227,15 +229,18 @@ impl Tail {
     fn write_records(&mut self, piece: &mut String) -> Result<()> {
         let has_each_id = self.positions.len() <= PARTITIONS_WITH_EACH_ID_MAX;
         let is_full = |piece: &str, left| piece.len() >= PIECE_BYTES || left == 0;
+        let (turn_ends_at, mut is_late) = (self.call.app.env.now() + TURN_MAX, false);
         while !is_full(piece, self.records_left)
+            && !is_late
             && let Some(mut fetched) = self.polled.pop_front()
         {
             let (mut records, mut next) = (fetched.records(), fetched.end_offset);
             while let Some(record) = records.next_record()? {
-                if is_full(piece, self.records_left) {
+                if is_full(piece, self.records_left) || is_late {
                     next = record.offset;
                     break;
                 }
+                is_late = self.call.app.env.now() >= turn_ends_at;
                 if let Some(json) = self.search.select(&fetched, record) {
                     let json = json?;
                     self.positions.insert(fetched.partition, record.offset + 1);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use headwater_arrow::Inferred;
+use headwater_arrow::{DecodeLimit, Inferred};
 use headwater_client::{
     ClientError, ConsumerConfig, DecodeStop, FetchedPartition, GroupMetadata, PollLimits, Polled, ReadAhead,
 };
@@ -219,6 +219,7 @@ impl Consumer {
         let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
         let mut table = table.read(py, |given| self.registry.get(given, self.inner.client()).map(Some))?;
         table.decoding.warnings = self.decoding_warnings.clone();
+        table.decoding.limit = self.limit();
         poll_arrow(self, py, max_records, timeout, &table)
     }
 
@@ -493,6 +494,10 @@ impl Consumer {
         Err(misuse(py, &format!("{call} needs a group: create the Consumer with group=\"…\"")))
     }
 
+    fn limit(&self) -> DecodeLimit {
+        DecodeLimit::of(&self.inner.config().client)
+    }
+
     fn has_group(&self) -> bool {
         self.inner.config().group_id.as_deref().is_some_and(|group| !group.is_empty())
     }
@@ -541,15 +546,19 @@ impl Consumer {
     ) -> PyResult<Vec<Py<Record>>> {
         let raise = |error: Py<PyBaseException>| PyErr::from_value(error.into_bound(py).into_any());
         self.ahead.begin_poll().map_err(raise)?;
-        let fetched = self.poll_fetched(py, PollLimits { records, bytes: BYTES_MAX }, timeout)?;
+        let DecodeLimit(mut bytes_left) = self.limit();
+        let fetched =
+            self.poll_fetched(py, PollLimits { records, bytes: BYTES_MAX.min(bytes_left / 4) }, timeout)?;
         let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
             let topic = self.topic_name(py, &piece.topic);
-            decode(py, piece, &topic, &self.deserializers, convert, into).map_err(|error| {
-                match error.is_instance_of::<PyException>(py) {
-                    true => DecodeStop::BadRecord(error.into_value(py)),
-                    false => DecodeStop::Interrupted(error.into_value(py)),
+            match decode(py, piece, &topic, &self.deserializers, convert, into, &mut bytes_left) {
+                Ok(true) => Ok(()),
+                Ok(false) => Err(DecodeStop::Full),
+                Err(error) if error.is_instance_of::<PyException>(py) => {
+                    Err(DecodeStop::BadRecord(error.into_value(py)))
                 }
-            })
+                Err(error) => Err(DecodeStop::Interrupted(error.into_value(py))),
+            }
         });
         decoded.map_err(|error| error.into_py_err(py))?.map_err(raise)
     }

@@ -5,7 +5,8 @@ use arrow_ipc::reader::StreamReader;
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{Schema, SchemaRef};
 use headwater_arrow::{
-    BatchLimits, Coverage, Projection, ScanError, TableOptions, as_requested, cast_batch, decode_fetched,
+    BatchLimits, Coverage, Projection, ScanError, TableOptions, Unread, as_requested, cast_batch,
+    decode_fetched,
 };
 use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
 use pyo3::prelude::*;
@@ -123,19 +124,29 @@ pub(crate) fn poll_arrow(
     }
     let known = table.known().map_err(|error| error.into_py_err(py))?;
     consumer.rewind_unread(py)?;
-    let limits = PollLimits { records: max_records, bytes: POLL_BYTES };
-    let fetched = consumer.poll_fetched(py, limits, timeout.map(Into::into))?;
+    let limits = PollLimits { records: max_records, bytes: POLL_BYTES.min(table.decoding.limit.0 / 4) };
+    let mut fetched = consumer.poll_fetched(py, limits, timeout.map(Into::into))?;
     let starts = FirstOffsets::of_poll(&fetched);
     let mut schema = SchemaRef::new(Schema::empty());
+    // Inference and decoding can each end early, if the records are large.
+    let mut unread = Vec::new();
     let decode = || {
-        let projection = known.map_or_else(|| infer(py, consumer, &fetched, table), Ok)?;
-        let limits = BatchLimits { rows: max_records, ..BatchLimits::default() };
-        let decoded = without_gil(py, || decode_fetched(&projection, limits, fetched));
+        let (projection, end) =
+            known.map_or_else(|| infer(py, consumer, &fetched, table), |known| Ok((known, None)))?;
+        unread.extend(end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
+        let limits =
+            BatchLimits { rows: max_records, decompressed: table.decoding.limit.0, ..BatchLimits::default() };
+        let decoded = without_gil(py, || decode_fetched(&projection, limits, fetched.iter().cloned()));
         schema = projection.schema().clone();
         values::warn(py, &table.decoding.warnings.take())?;
-        decoded.map_err(|error| ScanError::from(error).into_py_err(py))
+        let (batches, end) = decoded.map_err(|error| ScanError::from(error).into_py_err(py))?;
+        unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
+        PyResult::Ok(batches)
     };
     let batches = consumer.ahead.while_decoding(starts, decode).map_err(|error| error.into_py_err(py))??;
+    if batches.is_some() {
+        consumer.ahead.rewind(&FirstOffsets::of_poll(&unread)).map_err(|error| error.into_py_err(py))?;
+    }
     Ok(ArrowBatch { schema, batches: batches.unwrap_or_default() })
 }
 
@@ -145,7 +156,7 @@ fn infer(
     consumer: &Consumer,
     fetched: &[FetchedPartition],
     table: &TableOptions,
-) -> PyResult<Projection> {
+) -> PyResult<(Projection, Option<Unread>)> {
     let mut before = consumer.inferred();
     let Some(first) = fetched.first() else {
         before.add_fetched(table, fetched.iter().cloned()).map_err(|error| error.into_py_err(py))?;
@@ -153,10 +164,10 @@ fn infer(
         let all = TableOptions { columns: None, ..table.clone() };
         let projection =
             table.inferred(&before, Coverage::SoFar).or_else(|_| all.inferred(&before, Coverage::SoFar));
-        return projection.map_err(|error| error.into_py_err(py));
+        return Ok((projection.map_err(|error| error.into_py_err(py))?, None));
     };
     let mut after = before.clone();
-    without_gil(py, || after.add_fetched(table, fetched.iter().cloned()))
+    let unread = without_gil(py, || after.add_fetched(table, fetched.iter().cloned()))
         .map_err(|error| error.into_py_err(py))?;
     let projection = table.inferred(&after, Coverage::SoFar).map_err(|error| error.into_py_err(py))?;
     if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {
@@ -166,5 +177,5 @@ fn infer(
     warnings.retain(|warning| !issued.contains(warning));
     values::warn(py, &warnings)?;
     consumer.keep_inferred(after);
-    Ok(projection)
+    Ok((projection, unread))
 }

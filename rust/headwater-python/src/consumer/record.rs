@@ -116,6 +116,10 @@ impl Record {
         }
     }
 
+    pub(super) fn topic_name(&self) -> &Arc<str> {
+        &self.batch.source.topic
+    }
+
     pub(super) fn last_header(&self, name: &str) -> Option<&[u8]> {
         let mut headers = self.headers.iter().flatten();
         self.batch
@@ -317,6 +321,8 @@ fn add_note(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, 
 }
 
 /// Creates the records of one fetched partition. With `convert`, the value of each is `convert(record)`.
+///
+/// Subtracts their memory from `bytes_left`, and returns false if that ends them early.
 pub(crate) fn decode(
     py: Python<'_>,
     fetched: &FetchedPartition,
@@ -324,29 +330,33 @@ pub(crate) fn decode(
     deserializers: &Deserializers,
     convert: Option<&Bound<'_, PyAny>>,
     into: &mut Vec<Py<Record>>,
-) -> PyResult<()> {
+    bytes_left: &mut usize,
+) -> PyResult<bool> {
     let mut current: Option<(i64, Arc<Batch>)> = None;
     let mut cursor = fetched.records();
-    loop {
+    while *bytes_left > 0 {
         let Some(found) = cursor.next_record().map_err(|error| error.into_py_err(py))?.map(RecordLayout::new)
         else {
-            return Ok(());
+            return Ok(true);
         };
-        let Some((header, block)) = cursor.batch_header().zip(cursor.block()) else { return Ok(()) };
+        let Some((header, block)) = cursor.batch_header().zip(cursor.block()) else { return Ok(true) };
         let batch = match &current {
             Some((base_offset, batch)) if *base_offset == header.base_offset => Arc::clone(batch),
             _ => {
+                *bytes_left = bytes_left.saturating_sub(block.len());
                 let batch = Arc::new(Batch::new(py, fetched.topic_partition(), topic, header, block));
                 current = Some((header.base_offset, Arc::clone(&batch)));
                 batch
             }
         };
+        *bytes_left = bytes_left.saturating_sub(found.headers.len() * FetchedPartition::HEADER_BYTES);
         let record = Py::new(py, found.record(py, batch, block.as_ptr() as usize, deserializers)?)?;
         into.push(match convert {
             Some(convert) => converted(&record, convert)?,
             None => record,
         });
     }
+    Ok(false)
 }
 
 /// Returns a record at the same position whose only content is the value `convert(record)`.

@@ -42,8 +42,9 @@ impl RowDecoder {
         let (py, consumer) = (consumer.py(), consumer.get());
         let (key, value) = ((Some(key_format), None), (Some(value_format), None));
         let table = TableArguments { value, key, envelope, schema_registry, ..TableArguments::default() };
-        let table =
+        let mut table =
             table.read(py, |given| consumer.registry.get(given, consumer.inner.client()).map(Some))?;
+        table.decoding.limit = consumer.limit();
         let decoder = |part| PartDecoder {
             part,
             inner: headwater_arrow::RowDecoder::new(&table.decoding, part),
@@ -66,7 +67,7 @@ impl PartDecoder {
         let Some(bytes) = record.bytes(py, self.part)? else { return Ok(py.None()) };
         let header = record.last_header(self.part.header());
         if self.inner.needs_schema(bytes, header) {
-            without_gil(py, || self.inner.look_up(bytes, header))
+            without_gil(py, || self.inner.look_up(record.topic_name(), bytes, header))
                 .map_err(|reason| ScanError::from(DecodeError::Registry(reason)).into_py_err(py))?;
         }
         let row = match self.inner.decode(bytes, header) {

@@ -1,5 +1,6 @@
 //! The columns, rows and files that `headwater.lake` works with. Python passes rows on without looking into them.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,6 +66,11 @@ impl TableColumns {
 
     fn widen(&self, py: Python<'_>, records: &Bound<'_, PyAny>) -> PyResult<Self> {
         self.0.widen(&capsule::schema_of(records)?).map(Self).map_err(|error| error.into_py_err(py))
+    }
+
+    /// Returns the same columns with metadata for the footer of a file.
+    fn with_metadata(&self, metadata: HashMap<String, String>) -> Self {
+        Self(export::TableColumns(self.0.0.as_ref().clone().with_metadata(metadata).into()))
     }
 
     fn without(&self, names: Vec<String>) -> Self {

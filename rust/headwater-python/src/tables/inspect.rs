@@ -66,20 +66,14 @@ pub(crate) fn read_records(
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<BTreeMap<i32, Vec<Py<Record>>>> {
     let interrupt = python_interrupt();
-    let py = target.py();
-    let sources = sources::open(
-        target,
-        topic,
-        BytesLayout::Binary,
-        &ReadConfig::read(target, config, None)?,
-        &interrupt,
-    )?;
+    let (py, config) = (target.py(), ReadConfig::read(target, config, None)?);
+    let sources = sources::open(target, topic, BytesLayout::Binary, &config, &interrupt)?;
     let mut found = BTreeMap::new();
     for mut source in sources {
         if let Some((start, end)) = ranges.get(&source.partition()) {
             let bounds =
                 without_gil(py, || source.bounds(&*interrupt)).map_err(|error| error.into_py_err(py))?;
-            let records = read(py, &mut *source, *start, bounds.end.min(*end), limit, &*interrupt)?;
+            let records = read(py, &mut *source, *start, bounds.end.min(*end), limit, &config, &*interrupt)?;
             found.insert(source.partition(), records);
         }
     }
@@ -92,6 +86,7 @@ fn read(
     start: i64,
     end: i64,
     limit: usize,
+    config: &ReadConfig,
     interrupt: &dyn Interrupt,
 ) -> PyResult<Vec<Py<Record>>> {
     let (topic, partition) = (Arc::clone(source.topic()), source.partition());
@@ -111,7 +106,10 @@ fn read(
         let bytes = raw.bytes.slice(..whole);
         let mut fetched = FetchedPartition::from_batches(Arc::clone(&topic), partition, bytes, next, until);
         fetched.aborted = raw.aborted;
-        decode(py, &fetched, &name, &Deserializers::default(), None, &mut records)?;
+        fetched.decoded_bytes_max = config.limit().0;
+        // Like a table, the result has all requested records.
+        let mut bytes_left = usize::MAX;
+        decode(py, &fetched, &name, &Deserializers::default(), None, &mut records, &mut bytes_left)?;
         next = until;
     }
     Ok(records)

@@ -158,10 +158,11 @@ impl Scan {
         py: Python<'_>,
         topic: String,
         target: Py<PyAny>,
-        plan: ScanPlan,
-        table: TableOptions,
+        mut plan: ScanPlan,
+        mut table: TableOptions,
         config: ReadConfig,
     ) -> PyResult<Scan> {
+        (plan.limits.decompressed, table.decoding.limit) = (config.limit().0, config.limit());
         let known = table.known().map_err(|error| error.into_py_err(py))?;
         let projection = known.map(OnceLock::from).unwrap_or_default();
         let (earlier, extent, inferred, failure) = Default::default();
@@ -208,8 +209,7 @@ impl Scan {
         }
         let mut inferred = self.earlier.get().cloned().unwrap_or_default();
         let add = |inferred: &mut Inferred, plan: &ScanPlan, sources, sample| {
-            let added =
-                without_gil(py, || inferred.add_scan(&self.table, plan, sources, sample, &mut |_, _| {}));
+            let added = without_gil(py, || inferred.add_scan(&self.table, plan, sources, sample));
             added.map_err(|error| error.into_py_err(py))
         };
         let (plan, sources) = self.open(py, BytesLayout::Binary)?;
@@ -440,6 +440,9 @@ impl IntoPyErr for ScanError {
             }
             ScanError::Decode(DecodeError::Registry(reason)) => signals::take_raised()
                 .unwrap_or_else(|| ExceptionClass::ConnectionFailed.error(py, &reason, None, true, false)),
+            ScanError::Decode(DecodeError::TooLarge(error)) => {
+                headwater_client::ClientError::from(error).into_py_err(py)
+            }
             error @ ScanError::Decode(_) => ExceptionClass::CorruptRecord.error(
                 py,
                 &message(&error),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use headwater_arrow::source::{
     ClusterSources, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources, StoppedDirError,
 };
-use headwater_arrow::{BytesLayout, Interrupt, Schemas};
+use headwater_arrow::{BytesLayout, DecodeLimit, Interrupt, Schemas};
 use headwater_client::{AdminConfig, Client, ConsumerConfig, IsolationLevel};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
@@ -44,6 +44,10 @@ impl ReadConfig {
             settings.isolation_level = choice(py, "isolation_level", level)?;
         }
         Ok(ReadConfig(settings))
+    }
+
+    pub(crate) fn limit(&self) -> DecodeLimit {
+        DecodeLimit::of(&self.0.client)
     }
 }
 

@@ -6,6 +6,9 @@ use std::mem::discriminant;
 use super::{Definition, Field, Kind, Named, Schema, Type, split_name};
 use crate::compatibility::{Report, child};
 
+/// Paths wait in a queue, so their memory counts as work.
+const PATH_BYTES_PER_STEP: usize = 8;
+
 pub(crate) fn compare(reader: &Schema, writer: &Schema, report: &mut Report) {
     let mut comparison = Comparison { reader, writer, report, seen: BTreeSet::new(), open: VecDeque::new() };
     comparison.types(&reader.root, &writer.root, "");
@@ -75,6 +78,7 @@ impl Comparison<'_> {
                 self.decimals(read, written, path);
                 if let (&Kind::Named(read), &Kind::Named(written)) = kinds
                     && self.seen.insert((read, written))
+                    && self.report.spend(path.len() / PATH_BYTES_PER_STEP)
                 {
                     self.open.push_back((read, written, path.to_owned()));
                 }

@@ -9,7 +9,7 @@ pub(crate) use compare::compare;
 use serde_json::{Map, Value};
 pub(crate) use validate::validate;
 
-use crate::{Import, InvalidSchema, check_size, json_text};
+use crate::{Format, Import, InvalidSchema, check_size, json_text};
 
 /// A parsed schema. Named types may be recursive or shared, so code that expands them needs a limit.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub struct Schema {
     /// The records, enums and fixed types, including those of the imports.
     pub named: Vec<Named>,
     pub(crate) text: String,
-    pub(crate) source_bytes: usize,
+    pub(crate) memory_bytes: usize,
     imports: Vec<Import>,
 }
 
@@ -122,7 +122,7 @@ pub struct Field {
 impl Schema {
     /// Parses `text`, which may use the named types of `imports`.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
-        let source_bytes = check_size(text, imports)?;
+        let memory_bytes = check_size(text, imports, Format::Avro)?;
         let mut parser = parse::Parser::default();
         for import in imports {
             parser.document(&import.text).map_err(|error| error.within("reference", &import.name))?;
@@ -130,7 +130,7 @@ impl Schema {
         let root = parser.document(text)?;
         Ok(Self {
             root,
-            source_bytes,
+            memory_bytes: memory_bytes + parser.name_bytes,
             named: parser.named,
             text: print::canonical(text),
             imports: imports.to_vec(),

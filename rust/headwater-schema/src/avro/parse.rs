@@ -21,7 +21,7 @@ pub(super) struct Parser {
     indexes: BTreeMap<String, usize>,
     /// How many types earlier documents have defined. Only these may be defined again.
     imported: usize,
-    name_bytes: usize,
+    pub(super) name_bytes: usize,
 }
 
 impl Parser {

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use regex::RegexBuilder;
+use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
 use super::compare::Comparison;
 use super::scalars::{ALL, OBJECT, STRING, types_of};
 use super::{ANY, Node};
-use crate::compatibility::child;
+use crate::compatibility::{Report, child};
 
+/// Longer patterns count as unsupported. The parser needs kilobytes for each `\w`, before any other limit applies.
+const PATTERN_TEXT_BYTES_MAX: usize = 2048;
+/// The size of a compiled pattern. One above the usual size counts as [`LARGE_PATTERN_STEPS`] more.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
+const PATTERN_BYTES_USUAL: usize = 128 << 10;
+const LARGE_PATTERN_STEPS: usize = 100_000;
 /// What compiling a pattern counts against the limit of a comparison.
 const PATTERN_STEPS: usize = 20_000;
 /// The same for matching one byte of a name.
@@ -104,8 +109,7 @@ impl<'a> Comparison<'a> {
             if !self.report.spend(compiling + MATCH_STEPS * (1 + name.len())) {
                 break;
             }
-            let compile = || RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().ok();
-            let regex = self.patterns.entry(pattern).or_insert_with(compile);
+            let regex = self.patterns.entry(pattern).or_insert_with(|| compile(pattern, self.report));
             if regex.as_ref().map_or(in_doubt && schemas.is_empty(), |regex| regex.is_match(name)) {
                 schemas.push(schema);
             }
@@ -166,4 +170,18 @@ fn items(array: Node<'_>) -> (Vec<Node<'_>>, Node<'_>) {
 
 fn names(list: &Value) -> BTreeSet<&str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+fn compile(pattern: &str, report: &mut Report) -> Option<Regex> {
+    if pattern.len() > PATTERN_TEXT_BYTES_MAX {
+        return None;
+    }
+    let build =
+        |bytes| RegexBuilder::new(pattern).size_limit(bytes).dfa_size_limit(PATTERN_BYTES_USUAL).build();
+    match build(PATTERN_BYTES_USUAL) {
+        Err(regex::Error::CompiledTooBig(_)) if report.spend(LARGE_PATTERN_STEPS) => {
+            build(PATTERN_BYTES_MAX).ok()
+        }
+        outcome => outcome.ok(),
+    }
 }

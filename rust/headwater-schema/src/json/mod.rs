@@ -5,12 +5,13 @@ mod containers;
 mod scalars;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 pub(crate) use compare::compare;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use crate::{Import, InvalidSchema, check_size, invalid, json_text};
+use crate::{Format, Import, InvalidSchema, check_memory, check_size, invalid, json_text};
 
 const POINTER_BYTES_MAX: usize = 1024;
 /// How many `$ref` in a row are followed.
@@ -24,9 +25,9 @@ pub struct Schema {
     /// The schema itself, and then the imports.
     documents: Vec<Value>,
     /// The document and the JSON pointer of each import, `$id` and anchor. Anchors have the form `DOCUMENT#NAME`.
-    targets: BTreeMap<String, (usize, String)>,
+    targets: BTreeMap<String, (usize, Arc<str>)>,
     text: String,
-    pub(crate) source_bytes: usize,
+    pub(crate) memory_bytes: usize,
 }
 
 /// A part of a schema.
@@ -59,10 +60,10 @@ impl<'a> Node<'a> {
 impl Schema {
     /// Parses `text`, whose `$ref` may name `imports`.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
-        let source_bytes = check_size(text, imports)?;
+        let mut memory_bytes = check_size(text, imports, Format::Json)?;
         let (mut documents, mut targets) = (vec![json_text::parse(text)?], BTreeMap::new());
         for import in imports {
-            targets.insert(import.name.clone(), (documents.len(), String::new()));
+            targets.insert(import.name.clone(), (documents.len(), Arc::<str>::default()));
             documents.push(
                 json_text::parse(&import.text).map_err(|error| error.within("reference", &import.name))?,
             );
@@ -75,16 +76,17 @@ impl Schema {
                 {
                     let id = id.trim_end_matches('#');
                     let id = if id.starts_with('#') { format!("{document}{id}") } else { id.to_owned() };
-                    targets.entry(id).or_insert((document, pointer.to_owned()));
+                    memory_bytes += pointer.len();
+                    targets.entry(id).or_insert((document, pointer.into()));
                 }
-                Ok(())
+                check_memory(memory_bytes).map(drop)
             })?;
         }
         // Instead of resolving relative URLs, a `$ref` without an exact match is found by its file name.
         for (id, target) in targets.clone() {
             targets.entry(file_name(&id).to_owned()).or_insert(target);
         }
-        Ok(Self { documents, source_bytes, targets, text: json_text::compact(text, false) })
+        Ok(Self { documents, memory_bytes, targets, text: json_text::compact(text, false) })
     }
 
     /// Returns the text without white space, with the keys in their original order.

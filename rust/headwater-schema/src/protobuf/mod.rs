@@ -14,7 +14,7 @@ pub(crate) use compare::compare;
 use prost_reflect::prost::Message;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
 
-use crate::{Import, InvalidSchema, check_size, invalid};
+use crate::{Format, Import, InvalidSchema, check_size, invalid};
 
 /// A compiled file.
 #[derive(Clone, Debug)]
@@ -22,25 +22,25 @@ pub struct Schema {
     /// The file. Its pool also has the imports.
     pub file: FileDescriptor,
     pub(crate) text: String,
-    pub(crate) source_bytes: usize,
+    pub(crate) memory_bytes: usize,
     source: files::Source,
 }
 
 impl Schema {
     /// Compiles `text`. It can import `imports`, and the common types of Google and Confluent.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
-        let source_bytes = check_size(text, imports)?;
+        let memory_bytes = check_size(text, imports, Format::Protobuf)?;
         // prost-reflect panics on some descriptors that no compiler produces.
-        let outcome = std::panic::catch_unwind(|| Self::compile(text, imports, source_bytes));
+        let outcome = std::panic::catch_unwind(|| Self::compile(text, imports, memory_bytes));
         let schema = outcome.unwrap_or_else(|_| invalid("malformed file descriptor"))?;
         // Only the parser checks everything, for example that names are identifiers.
         if is_serialized(text) { Self::parse(&schema.text, imports) } else { Ok(schema) }
     }
 
-    fn compile(text: &str, imports: &[Import], source_bytes: usize) -> Result<Self, InvalidSchema> {
+    fn compile(text: &str, imports: &[Import], memory_bytes: usize) -> Result<Self, InvalidSchema> {
         let (file, written, source) = files::compile(text, imports)?;
         check_groups(&file)?;
-        Ok(Self { text: print::file(&file, &source, Some(&written)), file, source, source_bytes })
+        Ok(Self { text: print::file(&file, &source, Some(&written)), file, source, memory_bytes })
     }
 
     /// Returns the message that the indexes before a serialized value select. No indexes select the first one.

@@ -8,7 +8,9 @@ use serde_json::Value;
 
 use super::avro_values::Defaults;
 use super::logical::Logical;
-use super::model::{Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, simple_name, text};
+use super::model::{
+    ENTRY_CELLS, Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, simple_name, text,
+};
 use super::{Datum, connect};
 
 pub(super) fn model(schema: &avro::Schema) -> Model {
@@ -198,9 +200,10 @@ impl<'a> Decoder<'a, '_> {
                 .progress
                 .symbol(symbols.get(&self.input.zigzag()?).ok_or("an enum has no symbol with that index")?)?,
             Kind::List(item) => Datum::List(self.blocks(depth, |this| this.value(item, depth))?),
-            Kind::Map(pair) => Datum::map(
-                self.blocks(depth, |this| Ok((text(this.bytes()?)?, this.value(&pair[1], depth)?)))?,
-            ),
+            Kind::Map(pair) => Datum::map(self.blocks(depth, |this| {
+                this.progress.spend(ENTRY_CELLS, depth)?;
+                Ok((text(this.bytes()?)?, this.value(&pair[1], depth)?))
+            })?),
             Kind::Union(null, branches) => {
                 let Some(index) = self.branch(*null)? else { return Ok(Datum::Null) };
                 self.progress.spend(branches.cells, depth)?;
@@ -246,6 +249,9 @@ impl<'a> Decoder<'a, '_> {
                 self.input.zigzag()?;
             }
             self.progress.spend(count.unsigned_abs() as usize, depth)?;
+            if items.is_empty() {
+                items.reserve_exact(count.unsigned_abs() as usize);
+            }
             for _ in 0..count.unsigned_abs() {
                 items.push(item(self)?);
             }

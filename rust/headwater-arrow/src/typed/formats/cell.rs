@@ -17,6 +17,8 @@ use crate::typed::numbers::{is_number, not_finite};
 
 /// The deepest nesting of JSON, which bounds the stack.
 const NESTING_MAX: usize = 256;
+/// A new list or object has room for four values.
+const CONTAINER_CELLS: usize = 4;
 /// The most dimensions of an array in PostgreSQL.
 const DIMENSIONS_MAX: usize = 6;
 /// The longest decimal, about 4,900 digits. The work grows with the square of the length.
@@ -27,7 +29,7 @@ const SECOND_NANOS: i128 = 1_000_000_000;
 const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
 
 /// A value of a row.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub enum Cell {
     /// Null.
     #[default]
@@ -61,13 +63,18 @@ impl Cell {
             .unwrap_or_default()
     }
 
-    pub(super) fn of_json(text: &[u8]) -> Result<Cell, String> {
+    pub(super) fn of_json(text: &[u8], progress: &mut Progress) -> Result<Cell, String> {
         let mut json = Json::new(text);
-        let cell = read(&mut json, 0)?;
+        let cell = read(&mut json, 0, progress)?;
         Ok(json.end().map(|()| cell)?)
     }
 
-    pub(super) fn of_datum(model: &Model, ty: &Type, datum: &Datum<'_>) -> Result<Cell, String> {
+    pub(super) fn of_datum(
+        model: &Model,
+        ty: &Type,
+        datum: &Datum<'_>,
+        progress: &mut Progress,
+    ) -> Result<Cell, String> {
         let (unknown, ty) =
             (&Type::default(), if let Kind::Optional(_, inner) = &ty.kind { inner } else { ty });
         Ok(match datum {
@@ -90,16 +97,19 @@ impl Cell {
             Datum::Date(days) => moment(Logical::Date, (*days).into())?,
             &Datum::Time(count, unit) => moment(Logical::Time(unit), count)?,
             &Datum::Timestamp { count, unit, utc, .. } => moment(Logical::Timestamp(unit, utc), count)?,
-            Datum::Json(text) => Cell::of_json(text.as_bytes())?,
+            Datum::Json(text) => Cell::of_json(text.as_bytes(), progress)?,
             Datum::List(items) => {
                 let item = if let Kind::List(item) = &ty.kind { item } else { unknown };
                 Cell::List(
-                    items.iter().map(|datum| Cell::of_datum(model, item, datum)).collect::<Result<_, _>>()?,
+                    items
+                        .iter()
+                        .map(|datum| Cell::of_datum(model, item, datum, progress))
+                        .collect::<Result<_, _>>()?,
                 )
             }
             Datum::Map(entries) => {
                 let ty = if let Kind::Map(pair) = &ty.kind { &pair[1] } else { unknown };
-                object(model, entries.iter().map(|(key, datum)| (&**key, ty, datum)))?
+                object(model, progress, entries.iter().map(|(key, datum)| (&**key, ty, datum)))?
             }
             Datum::Record(names, fields) => {
                 let types = model
@@ -109,43 +119,48 @@ impl Cell {
                     .chain(std::iter::repeat(unknown));
                 object(
                     model,
+                    progress,
                     names.iter().zip(types).zip(fields).map(|((name, ty), datum)| (&**name, ty, datum)),
                 )?
             }
-            Datum::Invalid(_) => {
-                stored(model, ty, &datum.to_json()).ok_or(datum.invalid().unwrap_or_default())?
-            }
+            Datum::Invalid(_) => stored(model, ty, &datum.to_json(), progress)
+                .ok_or(progress.exceeded.or(datum.invalid()).unwrap_or_default())?,
         })
     }
 }
 
 fn object<'a>(
     model: &Model,
+    progress: &mut Progress,
     fields: impl Iterator<Item = (&'a str, &'a Type, &'a Datum<'a>)>,
 ) -> Result<Cell, String> {
-    let fields = fields.map(|(name, ty, datum)| match Cell::of_datum(model, ty, datum) {
+    let fields = fields.map(|(name, ty, datum)| match Cell::of_datum(model, ty, datum, progress) {
         Ok(cell) => Ok((name.to_owned(), cell)),
         Err(reason) => Err(format!("field `{name:.100}`: {reason}")),
     });
     fields.collect::<Result<_, _>>().map(Cell::Object)
 }
 
-fn read(json: &mut Json<'_>, depth: usize) -> Result<Cell, String> {
+fn read(json: &mut Json<'_>, depth: usize, progress: &mut Progress) -> Result<Cell, String> {
+    progress.spend(1, 0)?;
     if depth > NESTING_MAX {
         return Err("it is nested too deeply".to_owned());
     }
     if let Some(mut more) = json.open_object() {
+        progress.spend(CONTAINER_CELLS, 0)?;
         let mut fields = Vec::new();
         while more {
-            fields.push((text(json.name()?)?, read(json, depth + 1)?));
+            progress.spend(2, 0)?;
+            fields.push((text(json.name()?)?, read(json, depth + 1, progress)?));
             more = json.more_fields()?;
         }
         return Ok(Cell::Object(fields));
     }
     if let Some(mut more) = json.open_array() {
+        progress.spend(CONTAINER_CELLS, 0)?;
         let mut items = Vec::new();
         while more {
-            items.push(read(json, depth + 1)?);
+            items.push(read(json, depth + 1, progress)?);
             more = json.more_elements()?;
         }
         return Ok(Cell::List(items));
@@ -186,9 +201,9 @@ fn number(text: &str) -> Cell {
 }
 
 /// Reads the JSON of a value that its Arrow type cannot hold.
-fn stored(model: &Model, ty: &Type, json: &[u8]) -> Option<Cell> {
-    match (ty.logical, Cell::of_json(json).ok()?) {
-        (_, Cell::List(_)) => dimensions(model, ty, &mut Json::new(json), 1),
+fn stored(model: &Model, ty: &Type, json: &[u8], progress: &mut Progress) -> Option<Cell> {
+    match (ty.logical, Cell::of_json(json, progress).ok()?) {
+        (_, Cell::List(_)) => dimensions(model, ty, &mut Json::new(json), 1, progress),
         (Some(Logical::Decimal { scale, .. }), digits) => decimal(&digits, scale),
         (Some(Logical::VariableDecimal), mut parts) => {
             let Cell::Integer(scale) = parts.take("scale") else { return None };
@@ -200,15 +215,21 @@ fn stored(model: &Model, ty: &Type, json: &[u8]) -> Option<Cell> {
     }
 }
 
-fn dimensions(model: &Model, item: &Type, json: &mut Json<'_>, depth: usize) -> Option<Cell> {
+fn dimensions(
+    model: &Model,
+    item: &Type,
+    json: &mut Json<'_>,
+    depth: usize,
+    progress: &mut Progress,
+) -> Option<Cell> {
     let Some(mut more) = json.open_array() else {
         let source = json.value().ok()?.source();
-        let datum = connect::decode_as(model, item, source, &mut Progress::new(model, source)).ok()?;
-        return Cell::of_datum(model, item, &datum).ok();
+        let datum = connect::decode_as(model, item, source, progress).ok()?;
+        return Cell::of_datum(model, item, &datum, progress).ok();
     };
     let mut items = Vec::new();
     while more && depth < DIMENSIONS_MAX {
-        items.push(dimensions(model, item, json, depth + 1)?);
+        items.push(dimensions(model, item, json, depth + 1, progress)?);
         more = json.more_elements().ok()?;
     }
     (!more).then_some(Cell::List(items))

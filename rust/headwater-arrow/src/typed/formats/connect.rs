@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::Datum;
 use super::logical::Logical;
-use super::model::{Kind, Model, Progress, Read, Record, Type, nulls};
+use super::model::{ENTRY_CELLS, Kind, Model, Progress, Read, Record, Type, nulls};
 use crate::typed::json::{Json, Value};
 use crate::typed::numbers::{integer, is_number};
 use crate::typed::primitives::float;
@@ -97,7 +97,8 @@ pub(super) fn decode_as<'a>(
     payload: &'a [u8],
     progress: &mut Progress,
 ) -> Read<Datum<'a>> {
-    Decoder { model, json: Json::new(payload), progress }.value(ty).ok_or(MALFORMED)
+    let datum = Decoder { model, json: Json::new(payload), progress }.value(ty);
+    datum.ok_or(progress.exceeded.unwrap_or(MALFORMED))
 }
 
 /// Recurses no deeper than the schema, which `serde_json` has limited.
@@ -151,7 +152,7 @@ impl<'a> Decoder<'a, '_> {
                 this.json.open_array()?;
                 let key = this.value(key).filter(|key| key.invalid().is_none())?;
                 // A key becomes JSON text, whose escapes double with each key around it.
-                this.progress.spend(key.to_json().len(), 0).ok()?;
+                this.progress.spend(ENTRY_CELLS + key.to_json().len(), 0).ok()?;
                 this.json.more_elements().ok().filter(|more| *more)?;
                 let value = this.value(value)?;
                 (!this.json.more_elements().ok()?).then_some((key, value))
@@ -159,6 +160,7 @@ impl<'a> Decoder<'a, '_> {
         };
         let mut entries = Vec::new();
         while more {
+            self.progress.spend(ENTRY_CELLS, 0).ok()?;
             entries.push((Datum::Text(self.json.name().ok()?.resolve().ok()?), self.value(value)?));
             more = self.json.more_fields().ok()?;
         }
@@ -167,6 +169,8 @@ impl<'a> Decoder<'a, '_> {
 
     fn elements<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let (mut items, mut more) = (Vec::new(), self.json.open_array()?);
+        // A new list has room for four items.
+        self.progress.spend(3, 0).ok()?;
         while more {
             items.push(item(self)?);
             more = self.json.more_elements().ok()?;

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::model::Read;
 use super::reader::FIELD_BYTES;
 use super::{Datum, Names};
+use crate::typed::limit::{DecodeLimit, TOO_LARGE};
 
-/// How many bytes of names and defaults a conversion may add: to any record, for each of its bytes, and in all.
+/// How many bytes of names and defaults a conversion may add: to any record, and for each of its bytes.
 const ADDED_BYTES_BASE: usize = 1 << 20;
 const ADDED_BYTES_PER_BYTE: usize = 8 << 10;
-const ADDED_BYTES_MAX: usize = 128 << 20;
 
 /// The default of a field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,11 +73,13 @@ impl Conversion {
 
     /// Converts a value that was decoded from `length` bytes.
     #[inline]
-    pub(crate) fn apply<'a>(&'a self, datum: &mut Datum<'a>, length: usize) -> Read<()> {
+    pub(crate) fn apply<'a>(&'a self, datum: &mut Datum<'a>, length: usize, limit: DecodeLimit) -> Read<()> {
         if matches!(self, Conversion::Keep) {
             return Ok(());
         }
-        self.convert(datum, &mut (ADDED_BYTES_BASE + ADDED_BYTES_PER_BYTE * length).min(ADDED_BYTES_MAX))
+        let by_length = ADDED_BYTES_BASE + ADDED_BYTES_PER_BYTE * length;
+        let converted = self.convert(datum, &mut by_length.min(limit.values()));
+        converted.map_err(|reason| if by_length < limit.values() { reason } else { TOO_LARGE })
     }
 
     fn convert<'a>(&'a self, datum: &mut Datum<'a>, bytes_left: &mut usize) -> Read<()> {

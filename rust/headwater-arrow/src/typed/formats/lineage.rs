@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::conversion::{Constant, Conversion};
 use super::model::{Identity, Kind, Model, Progress, Record, Type, simple_name};
 use super::{Datum, Writer, avro};
+use crate::DecodeLimit;
 use crate::typed::infer::is_default;
 use crate::typed::shape::{Objects, Shape};
 
@@ -114,6 +115,7 @@ impl Lineage {
         let Some(row) = &model.row else { return Some((fields.clone(), Conversion::Keep)) };
         let mut walk = Walk {
             model,
+            limit: writer.output.limit,
             family: self.family(&model.type_names)?,
             renames: origin == Origin::NewSubject,
             bytes: &mut self.bytes,
@@ -243,6 +245,7 @@ fn entries(record: &Record) -> Vec<Entry<'_>> {
 /// Adds one writer. It follows the writer's shape, whose size and depth are already limited.
 struct Walk<'a> {
     model: &'a Model,
+    limit: DecodeLimit,
     family: Family,
     renames: bool,
     bytes: &'a mut usize,
@@ -348,8 +351,9 @@ impl Walk<'_> {
 
     fn default_of(&self, field: &Identity, ty: &Type, conversion: &Conversion) -> Option<Constant> {
         let bytes = field.default.as_ref()?;
-        let mut datum = avro::decode(self.model, ty, bytes, &mut Progress::new(self.model, bytes)).ok()?;
-        conversion.apply(&mut datum, bytes.len()).ok()?;
+        let mut datum =
+            avro::decode(self.model, ty, bytes, &mut Progress::new(self.model, bytes, self.limit)).ok()?;
+        conversion.apply(&mut datum, bytes.len(), self.limit).ok()?;
         Some(match datum {
             Datum::Null => Constant::Null,
             Datum::Text(text) => Constant::Text(text.into_owned()),

@@ -26,6 +26,7 @@ mod protobuf;
 mod reader;
 mod record_type;
 mod resolver;
+mod row_defaults;
 mod rows;
 mod schemas;
 mod text;

@@ -7,6 +7,7 @@ use super::datum::Invalid;
 use super::logical::Logical;
 use super::{Datum, Names, Scalar};
 use crate::typed::infer::FIELDS_MAX;
+use crate::typed::limit::{DecodeLimit, TOO_LARGE};
 use crate::typed::shape::{DEPTH_MAX, LIST_DEPTH, Objects, Shape};
 use crate::typed::type_names;
 
@@ -16,8 +17,8 @@ const NESTING_MAX: usize = 100;
 const CELL_BYTES: usize = size_of::<Datum<'_>>();
 /// The cells that a byte of a record may become. Nulls and absent fields take no bytes at all.
 const CELLS_PER_BYTE: usize = 64;
-/// The most cells of a record: 128 MiB.
-const CELLS_MAX: usize = 4 << 20;
+/// The further cells of a map's entry, which is copied while duplicate keys are removed.
+pub(super) const ENTRY_CELLS: usize = 4;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Type {
@@ -185,23 +186,45 @@ pub(super) type Read<T> = Result<T, &'static str>;
 /// The state of decoding one record.
 pub(super) struct Progress {
     cells_left: usize,
+    /// The reason for the limit that `cells_left` comes from.
+    excess: &'static str,
+    /// That reason, once the limit is exceeded.
+    pub(super) exceeded: Option<&'static str>,
     /// Whether the result contains a [`Datum::Invalid`].
     pub(super) has_invalid: bool,
 }
 
 impl Progress {
-    pub(super) fn new(model: &Model, bytes: &[u8]) -> Progress {
+    pub(super) fn new(model: &Model, bytes: &[u8], limit: DecodeLimit) -> Progress {
         let root = model.record(&model.root).map_or(0, |record| record.cells);
+        let (cells_left, all) = (root + CELLS_PER_BYTE * (bytes.len() + 8), Progress::within(limit));
+        if cells_left < all.cells_left {
+            Progress { cells_left, excess: "it has too many values for its size", ..all }
+        } else {
+            all
+        }
+    }
+
+    /// Creates the state for values whose number does not depend on the size of a record.
+    pub(super) fn within(limit: DecodeLimit) -> Progress {
         Progress {
-            cells_left: (root + CELLS_PER_BYTE * (bytes.len() + 8)).min(CELLS_MAX),
+            cells_left: limit.values() / CELL_BYTES,
+            excess: TOO_LARGE,
+            exceeded: None,
             has_invalid: false,
         }
+    }
+
+    /// Accounts for a value and the bytes that it owns.
+    pub(super) fn spend_bytes(&mut self, bytes: usize) -> Read<()> {
+        self.spend(1 + bytes / CELL_BYTES, 0)
     }
 
     /// Accounts for values before they are allocated.
     #[inline]
     pub(super) fn spend(&mut self, cells: usize, depth: usize) -> Read<()> {
-        self.cells_left = self.cells_left.checked_sub(cells).ok_or("it has too many values for its size")?;
+        self.cells_left =
+            self.cells_left.checked_sub(cells).ok_or_else(|| *self.exceeded.insert(self.excess))?;
         if depth > NESTING_MAX { Err("it is nested too deeply") } else { Ok(()) }
     }
 

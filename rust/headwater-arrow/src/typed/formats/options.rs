@@ -10,7 +10,7 @@ use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Format as Language, Import, Schema};
 
 use super::Schemas;
-use crate::{ValueSchema, Warnings};
+use crate::{DecodeLimit, ValueSchema, Warnings};
 
 /// The largest schema file.
 const FILE_BYTES_MAX: usize = 16 << 20;
@@ -30,6 +30,8 @@ pub struct Decoding {
     pub registry: Option<Schemas>,
     /// Receives the warnings that arise while records are decoded.
     pub warnings: Warnings,
+    /// The memory for decoding a record.
+    pub limit: DecodeLimit,
 }
 
 impl Decoding {

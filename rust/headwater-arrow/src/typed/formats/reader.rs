@@ -10,9 +10,10 @@ use headwater_registry::SchemaId;
 use headwater_schema::Schema;
 
 use super::model::Input;
-use super::schemas::{CACHED_BYTES_MAX, CACHED_MAX, is_full};
+use super::schemas::{CACHED_MAX, is_full};
 use super::writer::{Content, Output, Writer};
 use super::{Datum, Decoding, Encoding, Format, Part, Schemas, connect};
+use crate::typed::limit::{DecodeLimit, TOO_LARGE};
 
 /// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
 const UNKNOWN_MAX: usize = 1000;
@@ -63,18 +64,21 @@ impl Writers {
     fn get(
         &mut self,
         key: &[u8],
-        bytes: usize,
+        limit: DecodeLimit,
         compile: impl FnOnce() -> Result<Writer, String>,
     ) -> &Compiled {
         if self.all.get(self.last).is_none_or(|(last, _)| last != key) {
-            if self.all.len() > CACHED_MAX || self.bytes > CACHED_BYTES_MAX {
+            if self.all.len() > CACHED_MAX || self.bytes > limit.schemas() {
                 *self = Writers::default();
             }
             self.last = *self.index.entry(key.to_vec()).or_insert(self.all.len());
             if self.last == self.all.len() {
                 let writer = compile().map(Arc::new);
-                let fields = writer.iter().flat_map(|writer| &writer.fields).map(|fields| fields.count());
-                self.bytes += bytes + FIELD_BYTES * fields.sum::<usize>();
+                let size = |writer: &Arc<Writer>| {
+                    writer.memory_bytes
+                        + FIELD_BYTES * writer.fields.as_ref().map_or(0, |fields| fields.count())
+                };
+                self.bytes += 2 * key.len() + writer.as_ref().map_or(0, size);
                 self.all.push((key.to_vec(), writer));
             }
         }
@@ -150,6 +154,16 @@ impl Reader {
         self.frame(bytes, header).ok()?.map(|(id, _)| id).filter(|id| !self.schemas.contains_key(id))
     }
 
+    /// Returns a schema that was just looked up, if it is usable.
+    pub(super) fn schema(&self, id: SchemaId) -> Option<&Arc<Schema>> {
+        self.schemas.get(&id)?.as_ref().ok()
+    }
+
+    /// Makes the next record with this id need a lookup again.
+    pub(super) fn forget(&mut self, id: SchemaId) {
+        self.schemas.remove(&id);
+    }
+
     /// Asks the registry. An unknown id makes records bad; any other failure says nothing about them, and is an error.
     pub(super) async fn look_up(&mut self, id: SchemaId) -> Result<(), String> {
         let Some(registry) = &self.registry else { return Ok(()) };
@@ -158,16 +172,22 @@ impl Reader {
                 "the records name more than {UNKNOWN_MAX} unknown schema ids; check the format and the registry"
             ));
         }
-        let answer = match registry.get(id).await {
+        let limit = self.output.limit;
+        let answer = match registry.get(id, limit).await {
+            Ok(schema) if schema.memory_bytes() > limit.schemas() => {
+                Err(format!("cannot use schema {id}: {TOO_LARGE}"))
+            }
             Ok(schema) => Ok(schema),
             Err(error) if error.is_not_found() => Err(format!(
                 "unknown schema id {id}; if the topic uses another schema registry, give its URL"
             )),
-            Err(error) if error.is_invalid_schema() => Err(format!("schema {id} is invalid: {error}")),
+            Err(error) if error.is_invalid_schema() => {
+                Err(format!("schema {id} is invalid: {:.300}", error.to_string()))
+            }
             Err(error) => return Err(format!("cannot get schema {id} from the registry: {error}")),
         };
         self.unknown += usize::from(answer.is_err());
-        if is_full(self.schemas.values().flatten()) {
+        if is_full(self.schemas.values().flatten().chain(&answer), limit.schemas()) {
             self.schemas.retain(|_, answer| answer.is_err());
         }
         self.schemas.insert(id, answer);
@@ -189,6 +209,9 @@ impl Reader {
         bytes: &'a [u8],
         header: Option<&'a [u8]>,
     ) -> Result<Found<'a>, String> {
+        if bytes.len() > self.output.limit.input() {
+            return Err(TOO_LARGE.to_owned());
+        }
         let frame = self.frame(bytes, header).map_err(|id| {
             format!("its first bytes can be fields or the schema id {id}; start at an earlier record, or use a registry instead of the given schema")
         })?;
@@ -211,10 +234,11 @@ impl Reader {
         }
         let frame = header.unwrap_or(bytes);
         let frame = &frame[..frame.len() - rest.0.len()];
-        let writer = self.writers.get(frame, schema.source_bytes(), || {
+        let writer = self.writers.get(frame, self.output.limit, || {
             let label = format!("{stands_in}schema {id}");
             let mut writer = Writer::of_schema(schema, message(schema, &indexes), label, self.output)?;
             writer.is_registered = stands_in.is_empty();
+            writer.memory_bytes = schema.memory_bytes();
             Ok(writer)
         });
         if let (Some(frames), Ok(writer)) = (&mut self.skimmed, writer)
@@ -242,7 +266,7 @@ impl Reader {
         match self.opens_connect.then(|| connect::split(bytes)).flatten() {
             Some((Some(schema), payload)) => {
                 return decode(
-                    self.writers.get(schema, schema.len(), || Writer::of_connect(schema, output)),
+                    self.writers.get(schema, output.limit, || Writer::of_connect(schema, output)),
                     payload,
                 );
             }

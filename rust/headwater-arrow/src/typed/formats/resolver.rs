@@ -12,14 +12,14 @@ use headwater_schema::prost_reflect::MessageDescriptor;
 
 use super::conversion::Conversion;
 use super::lineage::{Lineage, Lineages, Origin};
+use super::reader::FIELD_BYTES;
 use super::schemas::Version;
 use super::writer::Output;
 use super::{Decoding, Format, Part, Writer};
 use crate::typed::shape::{Guard, Objects};
 
-/// The maximum number of writers whose conversions are kept, and their maximum number of fields together.
+/// The maximum number of writers whose conversions are kept.
 const WRITERS_MAX: usize = 1024;
-const WRITER_FIELDS_MAX: usize = 1 << 17;
 
 /// How the records of one writer become rows.
 pub(crate) struct Resolved {
@@ -44,7 +44,7 @@ pub(crate) struct Resolver {
     /// The record types whose subject was read.
     looked_up: HashSet<Option<String>>,
     resolved: Vec<Resolved>,
-    field_count: usize,
+    resolved_bytes: usize,
     /// The fields of all versions and writers since inference has last taken them.
     pub(crate) declared: Objects,
 }
@@ -71,7 +71,7 @@ impl Resolver {
             guard,
             looked_up: HashSet::new(),
             resolved: Vec::new(),
-            field_count: 0,
+            resolved_bytes: 0,
             declared: Objects::default(),
         }
     }
@@ -101,7 +101,7 @@ impl Resolver {
         let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.model.row.is_some());
         let is_new = needs_subject && !self.lineage.has_version(writer);
         if is_new && self.looked_up.insert(writer.model.type_names.first().cloned()) {
-            self.add_subject_of(writer)?;
+            self.add_versions(&self.versions_of(writer)?, writer.model.type_names.first());
         }
         let mut added = self.lineage.add(writer, Origin::Record);
         report(&mut self.lineage, &self.decoding);
@@ -118,10 +118,11 @@ impl Resolver {
             added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
         let misfits =
             self.guard.iter().zip(&fields).flat_map(|(guard, fields)| guard.misfits(fields)).collect();
-        if self.resolved.len() >= WRITERS_MAX || self.field_count > WRITER_FIELDS_MAX {
-            (self.resolved, self.field_count) = Default::default();
+        if self.resolved.len() >= WRITERS_MAX || self.resolved_bytes > self.output.limit.schemas() {
+            (self.resolved, self.resolved_bytes) = Default::default();
         }
-        self.field_count += fields.as_ref().map_or(0, Objects::count) + conversion.size();
+        let field_count = fields.as_ref().map_or(0, Objects::count) + conversion.size();
+        self.resolved_bytes += writer.memory_bytes + FIELD_BYTES * field_count;
         self.declare(fields.clone());
         self.resolved.push(Resolved { writer: writer.clone(), fields, conversion, misfits });
         Ok(())
@@ -134,19 +135,18 @@ impl Resolver {
         }
     }
 
-    /// Adds the subject that has the writer's record type, under any of Confluent's three naming strategies.
-    fn add_subject_of(&mut self, writer: &Writer) -> Result<(), String> {
+    /// Returns the subject that has the writer's record type, under any of Confluent's three naming strategies.
+    pub(super) fn versions_of(&self, writer: &Writer) -> Result<Vec<Version>, String> {
         let name = writer.model.type_names.first();
         let by_type = name.into_iter().flat_map(|name| [format!("{}-{name}", self.topic), name.clone()]);
         for subject in Vec::from_iter([self.subject.clone()].into_iter().chain(by_type)) {
             let versions = self.versions(&subject)?;
             let mut writers = versions.iter().rev().filter_map(|version| self.compile(version, name));
             if writers.any(|version| version.record_types == writer.record_types) {
-                self.add_versions(&versions, name);
-                break;
+                return Ok(versions);
             }
         }
-        Ok(())
+        Ok(Vec::new())
     }
 
     /// Adds the subject of a topic whose records have named no schema. If a Protobuf file has several messages that
@@ -166,7 +166,7 @@ impl Resolver {
         let Some(registry) = self.decoding.registry.as_ref().filter(|_| expected != Format::Json) else {
             return Ok(Vec::new());
         };
-        let mut versions = match registry.versions(subject)? {
+        let mut versions = match registry.versions(subject, self.output.limit)? {
             Err(error) if error.status() == 403 => {
                 self.decoding.warnings.add(format!(
                     "the columns come only from the records, because the subject `{subject}` cannot be read: {error}"
@@ -198,7 +198,7 @@ impl Resolver {
     }
 
     /// Returns the writer of a version; `None` if it lacks the Protobuf `message`, or the envelope.
-    fn compile(&self, (id, schema): &Version, message: Option<&String>) -> Option<Writer> {
+    pub(super) fn compile(&self, (id, schema): &Version, message: Option<&String>) -> Option<Writer> {
         let message = match &**schema {
             Schema::Protobuf(schema) => schema.file.parent_pool().get_message_by_name(message?),
             _ => None,

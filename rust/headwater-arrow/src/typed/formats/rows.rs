@@ -10,8 +10,10 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::cell::Cell;
 use super::logical::Logical;
-use super::model::{Kind, Model, Type};
+use super::model::{Kind, Model, Progress, Type};
+use super::row_defaults::RowDefaults;
 use super::{Content, Datum, Decoding, Envelope, Format, Part, Reader, Scalar, Writer, debezium};
+use crate::DecodeLimit;
 
 /// What Debezium writes in place of a large value that an update has not changed.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
@@ -45,6 +47,8 @@ pub struct RowDecoder {
     allows_text: bool,
     last: Option<Layout>,
     no_types: SqlTypes,
+    defaults: RowDefaults,
+    limit: DecodeLimit,
 }
 
 /// What the rows of a writer have in common.
@@ -53,6 +57,8 @@ struct Layout {
     is_event: bool,
     identities: Option<Arc<str>>,
     types: SqlTypes,
+    /// The fields that only the newest version has.
+    defaults: Vec<(String, Cell)>,
 }
 
 impl RowDecoder {
@@ -67,6 +73,8 @@ impl RowDecoder {
                 && decoding.key.as_ref().is_some_and(|key| key.format == Format::Auto),
             last: None,
             no_types: SqlTypes::default(),
+            defaults: RowDefaults::new(whole),
+            limit: decoding.limit,
         }
     }
 
@@ -75,12 +83,20 @@ impl RowDecoder {
         self.reader.missing(bytes, header).is_some()
     }
 
-    /// Gets the schema of a record from the registry. Blocking.
+    /// Gets the schema of a record from the registry, and for a value the defaults of its subject. Blocking.
     ///
     /// # Errors
     /// The registry has failed.
-    pub fn look_up(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<(), String> {
-        self.reader.prepare(bytes, header)
+    pub fn look_up(&mut self, topic: &Arc<str>, bytes: &[u8], header: Option<&[u8]>) -> Result<(), String> {
+        let Some(id) = self.reader.missing(bytes, header) else { return Ok(()) };
+        self.reader.prepare(bytes, header)?;
+        let Some(schema) = self.reader.schema(id).filter(|_| self.part == Part::Value) else { return Ok(()) };
+        self.last = None;
+        let found = self.defaults.look_up(topic, self.reader.schema_number(bytes, header), schema);
+        // The next attempt must ask again, or its rows would lack their defaults.
+        found
+            .inspect_err(|_| self.reader.forget(id))
+            .map_err(|reason| format!("cannot get the defaults for schema {id}: {reason}"))
     }
 
     /// Returns the row of a record.
@@ -93,25 +109,28 @@ impl RowDecoder {
         let mut is_event = self.envelope == Some(Envelope::Debezium);
         if let Some(writer) = writer {
             self.last.take_if(|last| !Arc::ptr_eq(&last.writer, writer));
-            let layout = self.last.get_or_insert_with(|| Layout::new(writer, self.part, self.envelope));
+            let layout = self
+                .last
+                .get_or_insert_with(|| Layout::new(writer, self.part, self.envelope, &self.defaults));
             (is_event, row.types) = (layout.is_event, layout.types.clone());
             row.identities.clone_from(&layout.identities);
             row.record_type = writer.record_type(&content).map(str::to_owned);
         }
+        let progress = &mut Progress::within(self.limit);
         let mut cell = match (content, writer) {
             (Content::Json(text), None)
                 if self.allows_text && *text == *bytes && !bytes.starts_with(b"{") =>
             {
                 Cell::Text(str::from_utf8(bytes).map_err(|_| "no schema id, and not UTF-8")?.to_owned())
             }
-            (Content::Json(text), _) => {
-                Cell::of_json(&text).map_err(|reason| format!("not JSON: {reason}"))?
-            }
+            (Content::Json(text), _) => Cell::of_json(&text, progress).map_err(|reason| {
+                if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
+            })?,
             (Content::Datum { mut datum, .. }, Some(writer)) => {
                 if is_event {
                     drop_unused_parts(&mut datum);
                 }
-                Cell::of_datum(&writer.model, &writer.model.root, &datum)?
+                Cell::of_datum(&writer.model, &writer.model.root, &datum, progress)?
             }
             (Content::Datum { .. }, None) => Cell::Null,
         };
@@ -134,6 +153,9 @@ impl RowDecoder {
             }
             single => vec![(single_name(self.part), single)],
         };
+        if let Some(layout) = writer.and(self.last.as_ref()) {
+            row.fields.extend_from_slice(&layout.defaults);
+        }
         for (name, value) in row.fields.iter_mut().filter(|(_, value)| is_event && is_placeholder(value)) {
             *value = Cell::Null;
             row.unchanged.push(name.clone());
@@ -143,7 +165,7 @@ impl RowDecoder {
 }
 
 impl Layout {
-    fn new(writer: &Arc<Writer>, part: Part, envelope: Option<Envelope>) -> Layout {
+    fn new(writer: &Arc<Writer>, part: Part, envelope: Option<Envelope>, defaults: &RowDefaults) -> Layout {
         let model = &writer.model;
         let root = model.record(&model.root);
         let nested = |name| model.record(&root?.types[root?.names.iter().position(|known| known == name)?]);
@@ -155,15 +177,22 @@ impl Layout {
             Some(record) => record.names.iter().cloned().zip(&record.types).collect(),
             None => vec![(single_name(part), &model.root)],
         };
-        let types = fields.into_iter().filter_map(|(name, ty)| Some((name, sql_type(model, ty)?))).collect();
+        let added =
+            root.filter(|_| !is_event).map(|record| defaults.missing_in(writer, record)).unwrap_or_default();
+        let types = fields.into_iter().filter_map(|(name, ty)| Some((name, sql_type(model, ty)?)));
+        let types = types
+            .chain(added.iter().filter_map(|field| Some((field.name.clone(), field.sql_type.clone()?))))
+            .collect();
         // The Protobuf numbers of a change event can be the positions of columns, which shift when one is dropped.
         let identities = root.filter(|record| !is_event && !record.identities.is_empty()).map(|record| {
             let fields = record.names.iter().zip(&record.identities);
             let fields =
                 fields.map(|(name, identity)| serde_json::json!([name, identity.key, identity.aliases]));
-            fields.collect::<serde_json::Value>().to_string().into()
+            let added = added.iter().map(|field| serde_json::json!([field.name, field.name, field.names]));
+            fields.chain(added).collect::<serde_json::Value>().to_string().into()
         });
-        Layout { writer: writer.clone(), is_event, identities, types }
+        let defaults = added.iter().map(|field| (field.name.clone(), field.value.clone())).collect();
+        Layout { writer: writer.clone(), is_event, identities, types, defaults }
     }
 }
 
@@ -199,7 +228,7 @@ fn is_placeholder(cell: &Cell) -> bool {
 }
 
 /// Returns `None` for the type null.
-fn sql_type(model: &Model, ty: &Type) -> Option<String> {
+pub(super) fn sql_type(model: &Model, ty: &Type) -> Option<String> {
     let name = match (ty.logical, &ty.kind) {
         (Some(Logical::Sql(name)), _) => name,
         (Some(Logical::Decimal { .. } | Logical::VariableDecimal), _) | (_, Kind::UnsignedLong) => "decimal",

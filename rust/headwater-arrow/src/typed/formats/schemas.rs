@@ -13,12 +13,10 @@ use tokio::runtime::Handle;
 use super::lineage::Lineage;
 use crate::send::RowProblem;
 use crate::source::Sources;
-use crate::{Column, Interrupt, Projection, Scan, ScanError, ScanPlan, Uninterrupted};
+use crate::{Column, DecodeLimit, Interrupt, Projection, Scan, ScanError, ScanPlan, Uninterrupted};
 
 /// The most schemas in a cache. A full cache starts again empty.
 pub(super) const CACHED_MAX: usize = 1024;
-/// The most bytes of schema text in a cache. Each schema has its own copy of its imports.
-pub(super) const CACHED_BYTES_MAX: usize = 16 << 20;
 /// How often a wait checks the interrupt.
 const WAIT_SLICE: Duration = Duration::from_millis(100);
 
@@ -97,16 +95,19 @@ impl Schemas {
         }
     }
 
-    pub(super) async fn get(&self, id: SchemaId) -> Result<Arc<Schema>, Error> {
+    pub(super) async fn get(&self, id: SchemaId, limit: DecodeLimit) -> Result<Arc<Schema>, Error> {
         if let Some(known) = self.shared.by_id.lock().get(&id) {
             return Ok(known.clone());
         }
-        Ok(self.keep(id, self.shared.registry.schema(id).await?))
+        Ok(self.keep(id, self.shared.registry.schema(id).await?, limit))
     }
 
-    fn keep(&self, id: SchemaId, schema: Arc<Schema>) -> Arc<Schema> {
+    fn keep(&self, id: SchemaId, schema: Arc<Schema>, limit: DecodeLimit) -> Arc<Schema> {
+        if schema.memory_bytes() > limit.schemas() {
+            return schema;
+        }
         let mut by_id = self.shared.by_id.lock();
-        if is_full(by_id.values()) {
+        if is_full(by_id.values().chain([&schema]), limit.schemas()) {
             by_id.clear();
         }
         by_id.insert(id, schema.clone());
@@ -114,8 +115,12 @@ impl Schemas {
     }
 
     /// Returns the versions of a subject, oldest first: none if it does not exist, and only the newest ones if they do
-    /// not fit into a cache. The outer error is an interruption. Blocking.
-    pub(super) fn versions(&self, subject: &str) -> Result<Result<Vec<Version>, Error>, String> {
+    /// not fit into `limit`. The outer error is an interruption. Blocking.
+    pub(super) fn versions(
+        &self,
+        subject: &str,
+        limit: DecodeLimit,
+    ) -> Result<Result<Vec<Version>, Error>, String> {
         self.wait(async {
             let (registry, subject, mut versions) = (&self.shared.registry, subject.parse()?, Vec::new());
             for number in registry.version_numbers(&subject).await?.into_iter().rev() {
@@ -124,10 +129,10 @@ impl Schemas {
                     Err(error) if error.is_not_found() || error.is_invalid_schema() => {}
                     version => {
                         let (id, schema) = version?;
-                        versions.push((id, self.keep(SchemaId::Number(id), schema)));
+                        versions.push((id, self.keep(SchemaId::Number(id), schema, limit)));
                     }
                 }
-                if is_full(versions.iter().map(|(_, schema)| schema)) {
+                if is_full(versions.iter().map(|(_, schema)| schema), limit.0) {
                     break;
                 }
             }
@@ -155,13 +160,16 @@ impl Schemas {
 
     /// Reads the versions that rows can be written with. Blocking.
     pub(crate) fn refresh(&self, subject: &str) -> Result<Vec<Version>, RowProblem> {
-        let versions = match self.versions(subject) {
+        let limit = DecodeLimit::default();
+        let versions = match self.versions(subject, limit) {
             // A producer may be allowed to register schemas, but not to list them.
             Ok(Err(error)) if error.status() == 403 => self.writable(subject),
             other => for_writer(subject, other)?,
         };
         let mut writable = self.shared.writable.lock();
-        if writable.len() >= CACHED_MAX || is_full(writable.values().flatten().map(|(_, schema)| schema)) {
+        if writable.len() >= CACHED_MAX
+            || is_full(writable.values().flatten().map(|(_, schema)| schema), limit.0)
+        {
             writable.clear();
         }
         writable.insert(subject.to_owned(), versions.clone());
@@ -186,8 +194,8 @@ fn for_writer<T>(subject: &str, answer: Result<Result<T, Error>, String>) -> Res
     answer.map_err(|error| failed(error.to_string(), error.status() >= 500))
 }
 
-pub(super) fn is_full<'a>(cache: impl Iterator<Item = &'a Arc<Schema>>) -> bool {
+pub(super) fn is_full<'a>(cache: impl Iterator<Item = &'a Arc<Schema>>, bytes_max: usize) -> bool {
     let (count, bytes) =
-        cache.fold((0, 0), |(count, bytes), schema| (count + 1, bytes + schema.source_bytes()));
-    count >= CACHED_MAX || bytes >= CACHED_BYTES_MAX
+        cache.fold((0, 0), |(count, bytes), schema| (count + 1, bytes + schema.memory_bytes()));
+    count >= CACHED_MAX || bytes >= bytes_max
 }

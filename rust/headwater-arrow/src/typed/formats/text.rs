@@ -2,18 +2,24 @@
 
 use headwater_record::RecordView;
 
-use super::{Content, Decoding, Part, Reader};
+use super::{Content, Decoding, Encoding, Format, Part, Reader, connect};
+use crate::typed::limit::TOO_LARGE;
 
 /// Decodes the keys or the values of records to JSON.
 pub struct TextDecoder {
     reader: Reader,
     part: Part,
+    allows_plain: bool,
 }
 
 impl TextDecoder {
     /// Creates a decoder for one part of the records.
     pub fn new(decoding: &Decoding, part: Part) -> TextDecoder {
-        TextDecoder { reader: Reader::new(decoding, part, false), part }
+        let Encoding { format, definition } = decoding.encoding(part);
+        let allows_plain = matches!(format, Format::Auto | Format::Json)
+            && definition.is_none()
+            && decoding.envelope.is_none();
+        TextDecoder { reader: Reader::new(decoding, part, false), part, allows_plain }
     }
 
     /// Returns the JSON text or the reason why the record is bad; `None` if the part is null or needs no decoding.
@@ -35,9 +41,20 @@ impl TextDecoder {
             self.reader.look_up(id).await?;
         }
         Ok(match self.reader.read(bytes, header) {
+            // A large value that is plain text needs no decoding, so it is not bad.
+            Err(reason)
+                if reason == TOO_LARGE && header.is_none() && self.allows_plain && is_plain(bytes) =>
+            {
+                None
+            }
             Ok((Content::Json(text), _)) => (*text != *bytes).then(|| Ok(text.into_owned())),
             Ok((Content::Datum { datum, .. }, _)) => Some(Ok(datum.to_json())),
             Err(reason) => Some(Err(reason)),
         })
     }
+}
+
+/// Returns whether the bytes have neither a schema id nor the envelope of Kafka Connect.
+fn is_plain(bytes: &[u8]) -> bool {
+    !matches!(bytes, [0 | 1, ..]) && connect::split(bytes).is_none()
 }

@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 
-use headwater_schema::Schema;
 use headwater_schema::prost_reflect::MessageDescriptor;
+use headwater_schema::{Schema, json_memory};
 
 use super::model::{Identity, Kind, Model, Progress, Record};
 use super::record_type::{self, RecordTypes};
 use super::{Datum, Decoding, Envelope, Names, Part, avro, connect, debezium, json_schema, protobuf};
 use crate::typed::json::Json;
+use crate::typed::limit::{DecodeLimit, TOO_LARGE};
 use crate::typed::shape::{Objects, Shape};
 
 /// A decoded key or value.
@@ -29,6 +30,7 @@ pub(super) struct Output {
     pub(super) flattens: bool,
     /// Whether contents must have fields. A key, or a value that is not a record, then becomes one field.
     pub(super) is_row: bool,
+    pub(super) limit: DecodeLimit,
 }
 
 impl Output {
@@ -37,6 +39,7 @@ impl Output {
             part,
             flattens: part == Part::Value && decoding.envelope == Some(Envelope::Debezium),
             is_row,
+            limit: decoding.limit,
         }
     }
 
@@ -70,7 +73,9 @@ pub(crate) struct Writer {
     pub(super) model: Model,
     /// Whether the schema comes from the registry.
     pub(super) is_registered: bool,
-    output: Output,
+    /// An estimate of its memory, for the caches that hold it.
+    pub(super) memory_bytes: usize,
+    pub(super) output: Output,
     /// The names of the row if it is flattened or wrapped.
     names: Option<Names>,
 }
@@ -105,6 +110,10 @@ impl Writer {
     }
 
     pub(super) fn of_connect(schema: &[u8], output: Output) -> Result<Writer, String> {
+        let memory_bytes = json_memory(schema);
+        if memory_bytes > output.limit.schemas() {
+            return Err(TOO_LARGE.to_owned());
+        }
         let model = connect::model(schema).ok_or("the field `schema` is not a schema of Kafka Connect")?;
         Writer::new(
             Codec::Connect,
@@ -114,6 +123,7 @@ impl Writer {
             "its Kafka Connect schema".to_owned(),
             output,
         )
+        .map(|writer| Writer { memory_bytes, ..writer })
     }
 
     fn new(
@@ -148,7 +158,17 @@ impl Writer {
             });
             model.records.extend(row);
         }
-        Ok(Writer { fields, record_types, label, codec, model, is_registered: false, output, names })
+        Ok(Writer {
+            fields,
+            record_types,
+            label,
+            codec,
+            model,
+            is_registered: false,
+            memory_bytes: 0,
+            output,
+            names,
+        })
     }
 
     /// Returns a name that tells this writer from the other versions and messages of its subject.
@@ -162,7 +182,7 @@ impl Writer {
     }
 
     pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
-        let mut progress = Progress::new(&self.model, bytes);
+        let mut progress = Progress::new(&self.model, bytes, self.output.limit);
         let datum = match &self.codec {
             Codec::Avro => avro::decode(&self.model, &self.model.root, bytes, &mut progress),
             Codec::Protobuf(layout) => protobuf::decode(&self.model, layout, bytes, &mut progress),

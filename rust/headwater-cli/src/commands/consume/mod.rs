@@ -154,7 +154,9 @@ impl Consume {
     }
 
     async fn read(&self, session: &Session, consumer: &Consumer, output: &mut Output) -> Result<(), Failure> {
-        let decoders = Decoders::new(&self.formats.table(session, &self.client)?, self.bad_rows)?;
+        let mut table = self.formats.table(session, &self.client)?;
+        table.decoding.limit = headwater_arrow::DecodeLimit::of(&consumer.config().client);
+        let decoders = Decoders::new(&table, self.bad_rows)?;
         let reading = session.unless_interrupted(self.begin(session, consumer, decoders)).await?;
         reading.run(session, output).await
     }

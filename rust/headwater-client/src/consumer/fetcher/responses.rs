@@ -222,7 +222,8 @@ impl Fetcher {
             aborted.collect()
         });
         let end = OffsetAndEpoch { offset: end.offset.max(parameters.offset), ..end };
-        partition.push(FetchBuffer::new(bytes, log_offsets, aborted), end);
+        let decoded_bytes_max = self.shared.config.client.headwater_decoded_bytes_max;
+        partition.push(FetchBuffer::new(bytes, log_offsets, aborted, decoded_bytes_max), end);
         false
     }
 
