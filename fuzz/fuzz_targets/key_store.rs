@@ -2,4 +2,7 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| headwater_security::fuzzing::key_store(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| headwater_fuzz::run(
+    headwater_security::fuzzing::key_store,
+    bytes
+));

@@ -10,12 +10,19 @@
 //! values), and [`Pack`] creates them. [`seeds`] generates the seeds with Headwater's encoders; the repository contains
 //! none.
 //!
+//! Every target also fails if it holds too much memory ([`run`]). Those for values and schemas repeat a part of their
+//! input, as compression lets a producer do.
+//!
 //! Deliberately absent: anything that needs real time, threads or a real disk. Files are on the simulated disk.
 
+#[path = "../../rust/headwater-arrow/tests/it/allocation.rs"]
+mod allocation;
 mod arrow;
 mod batches;
 mod checksums;
 mod coordinators;
+#[path = "../../rust/headwater-arrow/tests/it/crafted.rs"]
+mod crafted;
 pub(crate) mod entry;
 mod feed;
 mod log_files;
@@ -35,6 +42,18 @@ pub use feed::{Feed, Pack};
 pub use log_files::{data_directory, log_recovery};
 pub use messages::{protocol_record, protocol_request, protocol_response};
 pub use metadata::{metadata_log, metadata_records};
-pub use schemas::schemas;
+pub use schemas::{repeated_schemas, schemas};
 pub use settings::settings;
-pub use typed::typed_values;
+pub use typed::{rest_record, typed_values};
+
+/// The memory that any input may take. An LZ4 frame can ask for buffers of 16 MiB.
+const MEMORY_BYTES_BASE: usize = 24 << 20;
+/// The further memory for each byte of the input.
+const MEMORY_BYTES_PER_BYTE: usize = 256;
+
+/// Runs a target, and panics if it holds more memory than its input justifies.
+pub fn run(target: fn(&[u8]), input: &[u8]) {
+    allocation::within("the input", MEMORY_BYTES_BASE + MEMORY_BYTES_PER_BYTE * input.len(), || {
+        target(input)
+    });
+}

@@ -1,13 +1,38 @@
 //! Fuzz target for the parsers, printers and comparisons of Avro, Protobuf and JSON Schema.
 
-use headwater_schema::{Direction, Format, Import, Schema};
+use headwater_schema::{Direction, Format, Import, MEMORY_BYTES_MAX, Schema};
 
+use crate::allocation::within;
+use crate::crafted::SCHEMAS;
+use crate::typed::{expanded, with_pattern};
 use crate::{Feed, Pack};
 
 const FORMATS: [Format; 3] = [Format::Avro, Format::Protobuf, Format::Json];
 
 /// Input: a format, then the texts of an import, an old version and a new one, with zero bytes between them.
 pub fn schemas(input: &[u8]) {
+    within("the schemas", 3 * MEMORY_BYTES_MAX, || compare(input));
+}
+
+/// Input: a format, then the pattern of a schema, whose memory must be near its estimate.
+pub fn repeated_schemas(input: &[u8]) {
+    /// Protobuf's built-in files.
+    const BYTES_BASE: usize = 4 << 20;
+    let mut feed = Feed::new(input);
+    let format = FORMATS[usize::from(feed.u8()) % FORMATS.len()];
+    let text = String::from_utf8_lossy(&expanded(feed)).into_owned();
+    // Avro's full names have their own limit, and are stored twice.
+    let names = if format == Format::Avro { MEMORY_BYTES_MAX } else { 0 };
+    let bytes_max = BYTES_BASE + names + 3 * format.memory_bytes(&text).min(MEMORY_BYTES_MAX);
+    within("the schema", bytes_max, || drop(Schema::parse(format, &text, &[])));
+}
+
+pub(crate) fn repeated_seeds() -> Vec<Vec<u8>> {
+    let index = |name: &str| FORMATS.iter().position(|format| name.parse() == Ok(*format)).expect("a format");
+    SCHEMAS.map(|(name, pattern)| with_pattern(Pack::new().u8(index(name) as u8), 16, pattern)).into()
+}
+
+fn compare(input: &[u8]) {
     let mut feed = Feed::new(input);
     let format = FORMATS[usize::from(feed.u8()) % FORMATS.len()];
     let texts = String::from_utf8_lossy(feed.rest());

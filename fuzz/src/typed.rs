@@ -1,50 +1,49 @@
-//! Decodes a value with an Avro, Protobuf or Kafka Connect schema, and expects one valid row.
+//! Decodes a value of any format for a table, a sink and the console, and parses the records of REST bodies.
 
-use arrow_array::Array;
-use headwater_arrow::source::RawBatches;
-use headwater_arrow::{
-    BadRows, BatchLimits, Coverage, Decoding, Definition, Encoding, Envelope, FieldSource, Format, Inferred,
-    RawRange, TableOptions, decode_fetched,
-};
-use headwater_env::Disk;
-use headwater_record::{BatchBuilder, Compression};
+use headwater_arrow::Envelope;
+use headwater_client::json::JsonRecord;
 
+use crate::crafted::{self, LIMIT, Pattern, VALUES};
 use crate::{Feed, Pack};
 
-/// Input: a flag for change events, the text of a schema, then a value.
+/// Reads a size in KiB and a [`Pattern`], and returns the expanded bytes.
+pub(crate) fn expanded(mut feed: Feed<'_>) -> Vec<u8> {
+    let bytes = usize::from(feed.u8()) << 10;
+    let mut text = crafted::expand([feed.chunk(), feed.chunk(), feed.rest()], bytes);
+    text.truncate(LIMIT / 2);
+    text
+}
+
+/// Ends an input with what [`expanded`] reads.
+pub(crate) fn with_pattern(pack: Pack, kib: u8, [start, middle, end]: Pattern<'_>) -> Vec<u8> {
+    pack.u8(kib).chunk(start).chunk(middle).raw(end).finish()
+}
+
+/// Input: a flag for change events, a schema or column types, then the pattern of a value.
 pub fn typed_values(input: &[u8]) {
     let mut feed = Feed::new(input);
     let envelope = (feed.u8() & 1 != 0).then_some(Envelope::Debezium);
-    let schema = String::from_utf8_lossy(feed.chunk());
-    // Only paths would use the disk.
-    if schema.contains('#') || schema.trim().ends_with(".avsc") || schema.trim().ends_with(".proto") {
-        return;
+    if let Some(table) = crafted::table(&String::from_utf8_lossy(feed.chunk()), envelope) {
+        crafted::decode(&table, &expanded(feed));
     }
-    let Ok(definition) = Definition::read(&Disk::REAL, Format::Auto, &schema) else { return };
-    let decoding =
-        Decoding { value: Encoding { format: Format::Auto, definition }, envelope, ..Decoding::default() };
-    let table = TableOptions {
-        columns: None,
-        fields: Some(FieldSource::Records { sample: None }),
-        bad_rows: Some(BadRows::Column),
-        decoding,
-    };
-    let mut builder = BatchBuilder::new(Compression::None);
-    builder.append(0, None, Some(feed.rest()), &[]).expect("an appended record");
-    let records = [RawRange {
-        topic: "t".into(),
-        partition: 0,
-        raw: RawBatches::new(builder.finish().expect("a batch")),
-        range: 0..1,
-    }];
-    let mut inferred = Inferred::default();
-    if inferred.add_fetched(&table, records.clone()).is_err() {
-        return;
-    }
-    let projection = table.inferred(&inferred, Coverage::All).expect("all columns");
-    for column in decode_fetched(&projection, BatchLimits::default(), records).expect("a row")[0].columns() {
-        column.to_data().validate_full().expect("a valid column");
-    }
+}
+
+/// Input: the pattern of a record in JSON.
+pub fn rest_record(input: &[u8]) {
+    let line = expanded(Feed::new(input));
+    crate::allocation::within("the record", 4096 + 32 * line.len(), || drop(JsonRecord::parse(&line)));
+}
+
+pub(crate) fn rest_seeds() -> Vec<Vec<u8>> {
+    let patterns: [Pattern<'_>; 2] = [
+        [
+            br#"{"key_base64":"AA==","value":1,"headers":["#,
+            br#"{"key":""},"#,
+            br#"{"key":"a","value":"b"}]}"#,
+        ],
+        [br#"{"partition":0,"value":"a","headers":{"#, b"\"#\":null,", br#""a":"b"}}"#],
+    ];
+    patterns.map(|pattern| with_pattern(Pack::new(), 16, pattern)).into()
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
@@ -58,9 +57,11 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         (0, "", connect),
         (1, "", r#"{"op":"c","after":{"a":1}}"#),
     ];
-    seeds
-        .map(|(flag, schema, value)| {
-            Pack::new().u8(flag).chunk(schema.as_bytes()).raw(value.as_bytes()).finish()
-        })
-        .into()
+    let begin = |flag, schema: &str| Pack::new().u8(flag).chunk(schema.as_bytes());
+    let small =
+        seeds.map(|(flag, schema, value)| with_pattern(begin(flag, schema), 0, [b"", b"", value.as_bytes()]));
+    small
+        .into_iter()
+        .chain(VALUES.map(|(schema, pattern)| with_pattern(begin(0, schema), 250, pattern)))
+        .collect()
 }
