@@ -81,6 +81,14 @@ def test_a_connect_schema_with_many_values(rest):
     assert "more memory" in decoding_error(rest, value)
 
 
+def test_the_registry_skips_a_batch_that_expands(rest):
+    assert register_proto(rest, "before", "message A {}").ok
+    servers = rest.get("session")["bootstrap_servers"]
+    with headwater.Producer(servers, compression_type="zstd", max_request_size=20 << 20) as producer:
+        producer.produce("_schemas", bytes(17 << 20), key="k")
+    assert register_proto(rest, "after", "message B {}").ok
+
+
 def test_maps_as_keys_of_maps(rest):
     schema, payload = {"type": "string"}, "a"
     for _ in range(24):

@@ -4,7 +4,7 @@ use axum::extract::{Query, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use headwater_registry::{MEDIA_TYPE, parse_json_within};
+use headwater_registry::{BODY_MEMORY_BYTES_MAX, MEDIA_TYPE, parse_json_within};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -15,8 +15,6 @@ use crate::request::{Body, OTHER_BODY_BYTES_MAX, header};
 /// The form of another site can send none of them.
 const BODY_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
-/// The memory of a parsed body. Small values can take a hundred times as much as their text.
-const PARSED_BYTES_MAX: usize = OTHER_BODY_BYTES_MAX + (1 << 20);
 
 /// Answers any call of the registry.
 pub(crate) async fn serve(
@@ -58,7 +56,7 @@ fn parse(body: &Body) -> Result<Value> {
         return Err(Error::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", message)
             .hint("send `Content-Type: application/json`"));
     }
-    parse_json_within(body.parse::<&RawValue>()?.get().as_bytes(), PARSED_BYTES_MAX)
+    parse_json_within(body.parse::<&RawValue>()?.get().as_bytes(), BODY_MEMORY_BYTES_MAX)
         .map_err(Error::unprocessable)
 }
 

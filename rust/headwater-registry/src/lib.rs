@@ -33,7 +33,7 @@ use error::{Code, Result};
 use headwater_client::Admin;
 use headwater_env::Env;
 use headwater_schema::Schema;
-pub use headwater_schema::{Format, parse_json, parse_json_within};
+pub use headwater_schema::{Format, parse_json_within};
 use imports::Imports;
 pub use names::{SchemaId, Subject, VersionId};
 use remote::Remote;
@@ -51,6 +51,10 @@ pub const TOPIC_CONFIGS: [(&str, &str); 2] =
     [("cleanup.policy", "compact"), ("unclean.leader.election.enable", "false")];
 /// The content type of the API.
 pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+/// The memory for the parsed body of a request. Small values can take a hundred times as much as their text.
+pub const BODY_MEMORY_BYTES_MAX: usize = 3 << 20;
+/// The same for an answer, which is enough for a list of 100,000 versions.
+const ANSWER_MEMORY_BYTES_MAX: usize = 160 << 20;
 /// The compatibility levels.
 pub const LEVELS: [&str; 7] =
     ["NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE"];

@@ -14,11 +14,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::{Code, Error, Result};
 use crate::request::decoded;
-use crate::{MEDIA_TYPE, Request, parse_json_within};
+use crate::{ANSWER_MEMORY_BYTES_MAX, MEDIA_TYPE, Request, parse_json_within};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Enough for a list of 100,000 versions.
-const ANSWER_MEMORY_BYTES_MAX: usize = 160 << 20;
 /// The pauses between attempts, for each round through all URLs.
 const PAUSES_MS: [u64; 3] = [0, 200, 1000];
 

@@ -10,7 +10,7 @@ use headwater_env::sync::Mutex;
 use crate::error::{Code, Error, Result};
 use crate::state::{USER_BYTES_MAX, weight};
 use crate::topic::Topic;
-use crate::{Cache, Caller, Request, parse_json};
+use crate::{BODY_MEMORY_BYTES_MAX, Cache, Caller, Request, parse_json_within};
 
 /// The limits of a call, as at the HTTP port.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -90,7 +90,7 @@ fn parse((method, target, body): (&str, &str, &[u8])) -> Result<Request> {
     if target.len() > TARGET_BYTES_MAX || body.len() > BODY_BYTES_MAX {
         return too_large();
     }
-    match parse_json(body).map_err(|error| Code::InvalidBody.error(error))? {
+    match parse_json_within(body, BODY_MEMORY_BYTES_MAX).map_err(|error| Code::InvalidBody.error(error))? {
         body if weight(&body) > USER_BYTES_MAX / 2 => too_large(),
         body => Ok(Request::of_target(method, target).with_body(body)),
     }

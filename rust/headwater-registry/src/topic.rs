@@ -29,13 +29,15 @@ use crate::api::{self, Caller, Decision};
 use crate::error::{Code, Error, Result};
 use crate::records::{Key, Marker, Record};
 use crate::state::{STATE_BYTES_MAX, State};
-use crate::{Request, TOPIC, TOPIC_CONFIGS, parse_json};
+use crate::{ANSWER_MEMORY_BYTES_MAX, Request, TOPIC, TOPIC_CONFIGS, parse_json_within};
 
 /// Brokers assign producer ids from zero upwards, and never reach this one.
 const PRODUCER_ID: i64 = i64::from_be_bytes(*b"_schemas");
 /// The header with the principal whose share a record uses.
 const OWNER: &str = "headwater.owner";
 const FETCH_BYTES: i32 = 1 << 20;
+/// Batches that expand to more are skipped. This is not the client's setting, because all readers must skip the same.
+const BATCH_BYTES_MAX: usize = 16 << 20;
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause while a new topic, or the batch of another writer, is not visible yet.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -78,7 +80,17 @@ impl Snapshot {
         let headers: Vec<_> =
             batches(&fetched.bytes).map_while(|batch| Some(*batch.ok()?.header())).collect();
         let (mut records, mut count) = (fetched.records(), 0);
-        while let Some(record) = records.next_record()? {
+        while let Some(record) = records.next_record().transpose() {
+            if let Err(ClientError::TooLarge(large)) = &record {
+                tracing::warn!(
+                    topic = TOPIC,
+                    offset = large.offsets.start,
+                    "skipping oversized records of the schema registry"
+                );
+                count += large.offsets.end - large.offsets.start;
+                continue;
+            }
+            let record = record?;
             count += 1;
             let header = headers.get(headers.partition_point(|header| header.last_offset() < record.offset));
             if header.is_some_and(|header| header.is_transactional()) {
@@ -166,7 +178,9 @@ impl Topic {
     async fn ask_node(&self, request: &Request) -> Result<Value> {
         let call = (&*request.method, &*request.target(), request.body.to_string().into());
         match self.admin.call_registry(call, CALL_TIMEOUT).await? {
-            (200, body) => parse_json(&body).map_err(|error| Code::Store.error(error)),
+            (200, body) => {
+                parse_json_within(&body, ANSWER_MEMORY_BYTES_MAX).map_err(|error| Code::Store.error(error))
+            }
             (code, body) => {
                 Err(Error { code: code.unsigned_abs(), message: String::from_utf8_lossy(&body).into() })
             }
@@ -249,7 +263,8 @@ impl Topic {
     async fn replay(&self, snapshot: &mut Snapshot, mut end: i64) -> Result<bool> {
         let mut is_complete = true;
         while snapshot.end_offset < end {
-            let fetched = self.fetch(snapshot.end_offset).await?;
+            let mut fetched = self.fetch(snapshot.end_offset).await?;
+            fetched.decoded_bytes_max = BATCH_BYTES_MAX;
             if fetched.bytes.is_empty() {
                 sleep(PAUSE).await;
             }
