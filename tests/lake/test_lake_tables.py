@@ -10,6 +10,7 @@ from pathlib import Path
 import deltalake
 import duckdb
 import headwater
+import pandas as pd
 import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -107,6 +108,9 @@ def test_the_day_of_a_field(local: Lake) -> None:
         local.export(partition_by="paid at", commit_records=3, merge=True)
     assert local.column("paid_at_day") == [date(2026, 3, 2), date(1969, 12, 31), None, None, date(2026, 3, 2)]
     assert local.scan()["paid at"].to_pylist() == texts
+    if local.format == "parquet":
+        for days in (pd.read_parquet(local.to).sort_values("n"), local.polars().collect().sort("n")):
+            assert pa.array(days["paid_at_day"]).to_pylist() == local.column("paid_at_day")
 
 
 @pytest.mark.parametrize("limit", ["OPEN_FILES_MAX", "FILE_BYTES_MAX"])

@@ -71,8 +71,13 @@ class ParquetDirectory(Table):
     def begin(self, state: State) -> TableColumns:
         if not state.columns.without(["topic"]).names:
             raise self.unsupported("its files need a column besides `topic`")
-        # pyarrow rejects a column that is both in a file and in the name of its folder.
-        return state.columns if state.partition_by else state.columns.without(["topic"])
+        if not state.day_column:
+            # pyarrow rejects a column that is both in a file and in the name of its folder.
+            return state.columns.without(["topic"])
+        # Without this type, pandas makes categories of the folder names, and fails if one of them is null.
+        day = dict.fromkeys(("name", "field_name"), state.day_column)
+        column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
+        return state.columns.with_metadata({"pandas": json.dumps({"index_columns": [], "columns": [column]})})
 
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         self._store.claim(self.format)
