@@ -141,6 +141,10 @@ def test_the_recipe_for_a_lost_password(node: Node, monkeypatch: pytest.MonkeyPa
         pass
 
 
+def test_settings_can_come_from_a_pipe(node: Node) -> None:
+    assert b"admin" in command("user", "list", "-F", "/dev/stdin", stdin=Path(node.file).read_text()).stdout
+
+
 def test_every_denial_is_logged_or_counted_for_its_user(node: Node) -> None:
     node.add_user("noisy")
     with node.log_in("noisy") as noisy, node.log_in("other") as other:

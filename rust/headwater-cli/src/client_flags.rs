@@ -7,14 +7,14 @@ use std::time::Duration;
 use clap::Args;
 use headwater_client::admin::Verdict;
 use headwater_client::{
-    Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigFile, ConfigKey, ConsumerConfig,
+    Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigError, ConfigFile, ConfigKey, ConsumerConfig,
     ProducerConfig, SecuritySettings,
 };
-use headwater_env::Disk;
 use serde::{Serialize, Serializer};
 
 use crate::escape::printable;
 use crate::failure::{Failure, print_error, print_to_stderr};
+use crate::input::read_file_blocking;
 use crate::options::key_value;
 use crate::session::Session;
 
@@ -26,6 +26,7 @@ const LOGIN_WAIT: Duration = Duration::from_millis(800);
 const OPERATION_TIMEOUT: [(&str, &str); 1] = [("default.api.timeout.ms", "15000")];
 const PRODUCE_TIMEOUTS: [(&str, &str); 2] =
     [("request.timeout.ms", "10000"), ("delivery.timeout.ms", "30000")];
+const FILE_BYTES_MAX: usize = 1 << 20;
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
@@ -60,9 +61,13 @@ pub(crate) struct ClientFlags {
 }
 
 /// Reads the file, unless its name is empty.
-fn read_file(path: &str) -> Result<Arc<ConfigFile>, headwater_client::ConfigError> {
-    let file =
-        if path.is_empty() { ConfigFile::default() } else { ConfigFile::read(&Disk::REAL, Path::new(path))? };
+fn read_file(path: &str) -> Result<Arc<ConfigFile>, ConfigError> {
+    if path.is_empty() {
+        return Ok(Arc::default());
+    }
+    let bytes = read_file_blocking(Path::new(path), FILE_BYTES_MAX)
+        .map_err(|error| ConfigError::File { path: path.into(), reason: error.to_string() })?;
+    let file = ConfigFile::from_bytes(bytes, Path::new(path))?;
     if let Some(warning) = &file.warning {
         print_to_stderr(&format!("warning: {warning}"));
     }

@@ -55,20 +55,21 @@ impl Input {
 /// Reads a file that an argument names. It may be a pipe, such as `/dev/stdin`, whose length is not known in advance.
 pub(crate) async fn read_file(env: &Env, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
-    #[expect(clippy::disallowed_methods, reason = "the `Env` has no pipes")]
-    let read = move || {
-        let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
-        match path.to_str() {
-            // Opening it fails if it is a socket, or belongs to another user.
-            Some("/dev/stdin" | "-") => io::stdin().take(limit).read_to_end(&mut bytes)?,
-            _ => std::fs::File::open(&path)?.take(limit).read_to_end(&mut bytes)?,
-        };
-        if bytes.len() > bytes_max {
-            return Err(io::Error::other(format!("it has more than {bytes_max} bytes")));
-        }
-        Ok(bytes)
+    env.blocking(move || read_file_blocking(&path, bytes_max)).await
+}
+
+#[expect(clippy::disallowed_methods, reason = "the `Env` has no pipes")]
+pub(crate) fn read_file_blocking(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
+    match path.to_str() {
+        // Opening it fails if it is a socket, or belongs to another user.
+        Some("/dev/stdin" | "-") => io::stdin().take(limit).read_to_end(&mut bytes)?,
+        _ => std::fs::File::open(path)?.take(limit).read_to_end(&mut bytes)?,
     };
-    env.blocking(read).await
+    if bytes.len() > bytes_max {
+        return Err(io::Error::other(format!("it has more than {bytes_max} bytes")));
+    }
+    Ok(bytes)
 }
 
 /// The error for a line that exceeds the maximum length.

@@ -31,6 +31,12 @@ impl ConfigFile {
         let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
         let bytes =
             crashsafe::read_file(disk, path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
+        Self::from_bytes(bytes, path)
+    }
+
+    /// Like [`read`](Self::read), with the content of the file.
+    pub fn from_bytes(bytes: Vec<u8>, path: &Path) -> Result<Self, ConfigError> {
+        let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
         let text = String::from_utf8(bytes)
             .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect());
         Self::parse(&text, path).map_err(failed)

@@ -1,8 +1,8 @@
 //! What a caller may do with a subject, and how much it may store.
 //!
 //! A subject has the ACLs of a topic, so Kafka's tools manage them: `orders-key` and `orders-value` those of `orders`,
-//! and any other subject those of its own name. An ACL on `_schemas` applies to all subjects. Whatever affects the
-//! subjects of others, such as choosing an id, needs `AlterConfigs` on `_schemas`.
+//! and any other subject those of the topic with its name. An ACL on `_schemas` applies to all subjects. Whatever
+//! affects the subjects of others, such as choosing an id, needs `AlterConfigs` on `_schemas`.
 
 use headwater_access::Operation::{self, AlterConfigs, Delete, Read, Write};
 
