@@ -9,7 +9,7 @@ use headwater_env::sync::Mutex;
 
 use crate::error::{Code, Error, Result};
 use crate::state::{USER_BYTES_MAX, weight};
-use crate::topic::Topic;
+use crate::topic::{CALL_TIMEOUT, Topic};
 use crate::{BODY_MEMORY_BYTES_MAX, Cache, Caller, Request, parse_json_within};
 
 /// The limits of a call, as at the HTTP port.
@@ -41,7 +41,7 @@ impl Service {
         call: (&'a str, &'a str, &'a [u8]),
         has_topic: bool,
     ) -> Boxed<'a, Option<(i32, String)>> {
-        Box::pin(async move {
+        let answering = async move {
             let _turn = self.turn_of(caller.principal()).lock_owned().await;
             let topic = self.topic(Some(caller));
             let outcome = match parse(call) {
@@ -53,7 +53,15 @@ impl Service {
                 },
             };
             Some(outcome.map_or_else(answer, |reply| (200, reply.to_string())))
-        })
+        };
+        // The wait for the turn counts too.
+        let late = |_| {
+            Some(answer(
+                Code::Timeout
+                    .error(format_args!("no result in {CALL_TIMEOUT:?}; a change may still take effect")),
+            ))
+        };
+        Box::pin(async move { tokio::time::timeout(CALL_TIMEOUT, answering).await.unwrap_or_else(late) })
     }
 
     /// Returns the answer to a call that the node cannot complete.

@@ -38,7 +38,7 @@ const OWNER: &str = "headwater.owner";
 const FETCH_BYTES: i32 = 1 << 20;
 /// Batches that expand to more are skipped. This is not the client's setting, because all readers must skip the same.
 const BATCH_BYTES_MAX: usize = 16 << 20;
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause while a new topic, or the batch of another writer, is not visible yet.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How many calls compile schemas at a time. A compiled schema can be hundreds of times as large as its text.
