@@ -210,6 +210,7 @@ release-check: .venv/release-tools.stamp licenses ## build the sdist and a porta
 .PHONY: bench
 bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, as ratios
 	@$(PY) benches/compare_python_clients.py $(BENCH_ARGS)
+	@$(PY) benches/abusive_user.py
 	@$(PY) benches/follow_export.py
 	@$(PY) benches/decoding.py
 	@scripts/need-packages initdb

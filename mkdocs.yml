@@ -172,6 +172,7 @@ nav:
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
+      - Budgets: reference/budgets.md
       - Exported tables: reference/export.md
       - Platforms: reference/platforms.md
       - Damage and backups: reference/recovery.md

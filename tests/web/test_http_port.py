@@ -103,7 +103,7 @@ def test_vanished_readers_free_their_slots(rest: Rest) -> None:
 def test_stalled_readers_lose_their_slots(rest: Rest) -> None:
     topic = large_topic(rest)
     with ExitStack() as stalled:
-        for _ in range(8):
+        for _ in range(3):
             stalled.enter_context(rest.connect(f"topics/{topic}/records.arrow"))
         rest.produce(topic, "other calls work")
         statuses = []

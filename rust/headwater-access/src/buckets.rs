@@ -12,6 +12,8 @@ use crate::{Quota, QuotaKind};
 
 /// Full buckets are removed when there are this many, or twice as many as after the last removal.
 const SWEEP_AT_MIN: usize = 1024;
+/// With this many buckets, further client ids of a user share one. Clients can choose any number of ids.
+const BUCKETS_MAX: usize = 100_000;
 /// The longest throttle time that Kafka's protocol can express.
 const THROTTLE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 
@@ -55,7 +57,15 @@ impl Buckets {
             self.buckets.retain(|_, bucket| bucket.used_at(now) > 0.0);
             self.sweep_at = (2 * self.buckets.len()).max(SWEEP_AT_MIN);
         }
-        let (key, per_second) = (self.hasher.hash_one(quota.account), quota.per_second);
+        let (mut key, per_second) = (self.hasher.hash_one(quota.account), quota.per_second);
+        if let Account::Client(kind, user, Some(_)) = quota.account
+            && self.buckets.len() >= BUCKETS_MAX
+            && !self.buckets.contains_key(&key)
+        {
+            key = self.hasher.hash_one((kind, user));
+            // The map no longer grows, so bring the next removal closer instead.
+            self.sweep_at -= 1;
+        }
         let used = (self.buckets.get(&key).map_or(0.0, |bucket| bucket.used_at(now)) + amount).max(0.0);
         self.buckets.insert(key, Bucket { used, at: now, per_second });
         let until_full = Duration::try_from_secs_f64(used / per_second).unwrap_or(Duration::MAX);

@@ -29,6 +29,7 @@
 // The futures that start and stop a broker are nested too deeply for the default.
 #![recursion_limit = "256"]
 
+mod budgets;
 mod cluster;
 pub mod config;
 mod coordinator;

@@ -25,10 +25,11 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// The number of different lines that one statement may log in an interval.
 const SUBJECTS_MAX: usize = 20;
 /// The fields that say what a line is about. The others, such as offsets, differ between repeats.
-const SUBJECT_FIELDS: [&str; 15] = [
+const SUBJECT_FIELDS: [&str; 16] = [
     "message",
     "node_id",
     "leader",
+    "budget",
     "peer",
     "user",
     "principal",

@@ -123,6 +123,9 @@ pub enum Rejection {
     /// The records belong to a transaction of a fenced producer: stop.
     #[error("the producer was fenced by a newer one")]
     ProducerFenced,
+    /// The request would add more state than its user may keep on this node: delete some, or raise the budget.
+    #[error("the user has used up its share of `headwater.state.memory.bytes`")]
+    OverBudget,
 }
 
 impl Rejection {
@@ -134,6 +137,7 @@ impl Rejection {
             Rejection::NotAvailable | Rejection::NotEnoughReplicas | Rejection::TimedOut => {
                 ErrorCode::CoordinatorNotAvailable
             }
+            Rejection::OverBudget => ErrorCode::PolicyViolation,
             Rejection::TooLarge => ErrorCode::UnknownServerError,
             Rejection::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         }
@@ -290,4 +294,14 @@ pub trait Shard: Send + Sized + 'static {
 
     /// Returns the number of live keys, used to decide when to rewrite the log.
     fn live_records(&self) -> usize;
+
+    /// Returns the memory of each coordinated item in bytes, as an estimate. The sizes of a repeated name add up.
+    fn sizes(&self) -> Vec<(Name, usize)>;
+
+    /// Returns the item that `request` may create or enlarge, and by how many bytes at most. The runtime rejects the
+    /// request with [`Rejection::OverBudget`] if its user has no room for them.
+    fn growth<'a>(&self, request: &'a Self::Request) -> Option<(&'a Name, usize)>;
+
+    /// Returns the bytes that `request` and its records take until they are committed, if these can be many.
+    fn request_bytes(request: &Self::Request) -> usize;
 }

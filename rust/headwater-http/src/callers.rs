@@ -17,12 +17,13 @@ use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
 use headwater_registry::{Cache, Registry};
+use headwater_security::budget::Budget;
 use tokio::time::{Instant, sleep};
 
+use crate::budgets;
 use crate::error::{Error, Result, Warnings, only};
 use crate::lag::Timestamps;
 use crate::records::produce::Writer;
-use crate::request::Slots;
 use crate::{App, Backend, Login};
 
 /// How long a call to the cluster may take, including retries.
@@ -30,7 +31,6 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a part that an answer can do without, so that one failed node does not hold up a page.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);
 const CALLERS_MAX: usize = 256;
-const LOGINS_MAX: usize = 16;
 /// How long the clients of an idle caller are kept. Longer than the usual scrape intervals of Prometheus.
 const IDLE_MAX: Duration = Duration::from_secs(75);
 /// After this time, credentials are checked again. In Apache Kafka, connections survive a change of the password.
@@ -81,7 +81,7 @@ pub(crate) struct Callers {
     pub(crate) backend: Backend,
     env: Env,
     login: Login,
-    logins: Slots,
+    logins: Budget,
     schemas: Arc<Cache>,
     state: Mutex<State>,
 }
@@ -104,8 +104,7 @@ struct Entry {
 
 impl Callers {
     pub(crate) fn new(app: &App, backend: Backend) -> Arc<Self> {
-        let (env, login, logins) =
-            (app.env.clone(), app.config.login.clone(), Slots::new(LOGINS_MAX, "logins"));
+        let (env, login, logins) = (app.env.clone(), app.config.login.clone(), app.budgets.logins.clone());
         Arc::new(Self { backend, env, login, logins, schemas: Arc::default(), state: Mutex::default() })
     }
 
@@ -114,7 +113,7 @@ impl Callers {
         if let Some(caller) = self.verified(&credentials) {
             return Ok(caller);
         }
-        let _slot = self.logins.take().await?;
+        let _slot = budgets::take(&self.logins, credentials.user().unwrap_or_default(), 1).await?;
         if let Some(caller) = self.verified(&credentials) {
             return Ok(caller);
         }

@@ -1,6 +1,6 @@
 //! Accepts connections, and limits their number and how long they may stall.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
@@ -13,8 +13,10 @@ use std::time::Duration;
 use axum::response::IntoResponse;
 use futures_util::future::OptionFuture;
 use headwater_env::net::{TcpListener, TcpStream};
+use headwater_env::sync::Mutex;
 use headwater_env::{Env, descriptors};
 use headwater_security::{Certificates, Chain, ListenerSettings, SettingsError};
+use headwater_security::budget::user_at;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -43,9 +45,19 @@ pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     /// The user that its certificate names.
     pub(crate) certificate_user: OnceLock<String>,
-    /// Whether it has passed the login. If not, it makes room for a new connection when there are too many.
+    /// Whether it has passed the login.
     pub(crate) is_accepted: AtomicBool,
+    /// The user of its last request; at first its address.
+    pub(crate) user: Mutex<Arc<str>>,
+    /// Whether a request runs, or the last response was a stream.
+    pub(crate) is_busy: AtomicBool,
     evicted: CancellationToken,
+}
+
+impl Peer {
+    pub(crate) fn user(&self) -> Arc<str> {
+        Arc::clone(&self.user.lock())
+    }
 }
 
 /// Serves `listener` until the server stops.
@@ -58,17 +70,27 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             sleep(ACCEPT_RETRY).await;
             continue;
         };
-        if descriptors::is_for_nodes(&*stream) || !make_room(&mut open) {
-            tracing::warn!(open = open.len(), "rejected an HTTP connection, because too many are open");
+        if descriptors::is_for_nodes(&*stream) {
+            tracing::warn!("rejected an HTTP connection, because too many files are open; raise `ulimit -n`");
             continue;
         }
+        make_room(&mut open);
         let tls = match &mut certificate {
             Some(certificate) => Some(certificate.current(&app).await),
             None => None,
         };
-        let (certificate_user, is_accepted, evicted) = Default::default();
+        let (certificate_user, is_accepted, is_busy, evicted) = Default::default();
         let address = address.ip().to_canonical();
-        let peer = Arc::new(Peer { app: Arc::clone(&app), address, certificate_user, is_accepted, evicted });
+        let user = Mutex::new(user_at(address).into());
+        let peer = Arc::new(Peer {
+            user,
+            app: Arc::clone(&app),
+            address,
+            certificate_user,
+            is_accepted,
+            is_busy,
+            evicted,
+        });
         open.push_back(Arc::downgrade(&peer));
         app.spawn("http-connection", async move {
             let stopped = async {
@@ -88,17 +110,26 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
     }
 }
 
-/// Returns whether another connection fits, if necessary in place of the oldest one without a login.
-fn make_room(open: &mut VecDeque<Weak<Peer>>) -> bool {
+/// If there are too many connections, closes the oldest one of the user who has the most, if possible an idle one.
+/// Rejecting the new connection instead would let one user make health checks fail.
+fn make_room(open: &mut VecDeque<Weak<Peer>>) {
     open.retain(|peer| peer.strong_count() > 0);
     if open.len() < CONNECTIONS_MAX.min(descriptors::for_logins()) {
-        return true;
+        return;
     }
-    let is_unknown =
-        |peer: &Weak<Peer>| peer.upgrade().is_none_or(|peer| !peer.is_accepted.load(Ordering::Relaxed));
-    let oldest = open.iter().position(is_unknown).and_then(|index| open.remove(index));
-    oldest.iter().filter_map(Weak::upgrade).for_each(|peer| peer.evicted.cancel());
-    oldest.is_some()
+    // Connections without a login count as one user, because they can come from any number of addresses.
+    let with_user = |peer: Arc<Peer>| (peer.is_accepted.load(Ordering::Relaxed).then(|| peer.user()), peer);
+    let peers: Vec<_> = open.iter().filter_map(Weak::upgrade).map(with_user).collect();
+    let mut counts = HashMap::new();
+    peers.iter().for_each(|(user, _)| *counts.entry(user).or_insert(0) += 1);
+    let newest_first = peers.iter().rev();
+    if let Some((_, peer)) =
+        newest_first.max_by_key(|(user, peer)| (counts[user], !peer.is_busy.load(Ordering::Relaxed)))
+    {
+        tracing::warn!(user = &*peer.user(), "closing an HTTP connection, because too many are open");
+        peer.evicted.cancel();
+        open.retain(|other| other.as_ptr() != Arc::as_ptr(peer));
+    }
 }
 
 async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<Certificates>>) -> io::Result<()> {

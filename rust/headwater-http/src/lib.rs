@@ -17,6 +17,7 @@
 
 mod admin;
 mod audit;
+mod budgets;
 mod callers;
 mod connection;
 mod console;
@@ -43,10 +44,10 @@ use headwater_security::{Audit, Certificates, ListenerSettings, SettingsError};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::budgets::Budgets;
 use crate::callers::Callers;
 use crate::connection::Certificate;
 use crate::login::Tokens;
-use crate::request::Limits;
 
 /// How long running requests may continue after a stop.
 const STOP_WAIT: Duration = Duration::from_secs(2);
@@ -138,7 +139,7 @@ struct App {
     callers: OnceLock<Arc<Callers>>,
     tokens: Tokens,
     audit: Audit,
-    limits: Limits,
+    budgets: Budgets,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -166,14 +167,14 @@ impl Server {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
         let url = format!("{}://{address}", if certificate.is_some() { "https" } else { "http" });
-        let (callers, limits, stop, tasks) = Default::default();
+        let (callers, budgets, stop, tasks) = Default::default();
         let app = Arc::new(App {
             env: env.clone(),
             config,
             callers,
             tokens: Tokens::new(env),
             audit: Audit::default(),
-            limits,
+            budgets,
             stop,
             tasks,
         });

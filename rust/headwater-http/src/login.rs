@@ -15,9 +15,9 @@ use headwater_client::Bootstrap;
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use serde_json::{Value, json};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::budgets::{self, Lease};
 use crate::callers::{Caller, Callers, Credentials};
 use crate::error::{Error, Result};
 use crate::request::{header, peer};
@@ -158,7 +158,25 @@ fn authorization(headers: &HeaderMap) -> Option<Credentials> {
 /// Extracts the caller of a request, and rejects the request without a valid login.
 pub(crate) struct Call {
     pub(crate) app: Arc<App>,
+    /// Whose budgets the request uses.
+    pub(crate) user: Arc<str>,
     caller: Arc<Caller>,
+}
+
+impl Call {
+    /// Reserves the memory of a page, a tail or a download.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Result<Lease> {
+        budgets::take(&self.app.budgets.reads, &self.user, bytes).await
+    }
+
+    /// Waits until the user has read enough of its earlier responses.
+    async fn room(&self) -> Result<()> {
+        let responses = &self.app.budgets.responses;
+        if responses.used() > 0 {
+            drop(budgets::take(responses, &self.user, 1).await?);
+        }
+        Ok(())
+    }
 }
 
 impl Deref for Call {
@@ -177,14 +195,18 @@ impl FromRequestParts<()> for Call {
         let credentials = peer.app.credentials(&parts.headers)?;
         let caller = peer.app.callers()?.get(credentials).await?;
         peer.is_accepted.store(true, Ordering::Relaxed);
-        Ok(Self { app: Arc::clone(&peer.app), caller })
+        let user = budgets::user_of(&caller.credentials, peer.address);
+        *peer.user.lock() = Arc::clone(&user);
+        let call = Self { app: Arc::clone(&peer.app), user, caller };
+        call.room().await?;
+        Ok(call)
     }
 }
 
 /// A [`Call`] that counts against the limit of administrative requests.
 pub(crate) struct AdminCall {
     call: Call,
-    _slot: OwnedSemaphorePermit,
+    _slot: Lease,
 }
 
 impl Deref for AdminCall {
@@ -200,7 +222,10 @@ impl FromRequestParts<()> for AdminCall {
 
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Self> {
         let call = Call::from_request_parts(parts, &()).await?;
-        Ok(Self { _slot: call.app.limits.admin.take().await?, call })
+        let _slot = budgets::take(&call.app.budgets.calls, &call.user, 1).await?;
+        // The calls before it in the queue have added their responses.
+        call.room().await?;
+        Ok(Self { _slot, call })
     }
 }
 

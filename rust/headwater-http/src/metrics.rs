@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use headwater_client::{ClusterMetadata, ErrorCode};
 use headwater_record::TopicPartition;
 
+use crate::budgets;
 use crate::callers::{Credentials, address};
 use crate::connection::Peer;
 use crate::error::{Error, Result, Warnings};
@@ -66,7 +67,8 @@ pub(crate) async fn scrape(mut parts: Parts) -> Result<Response> {
     if let Some(node) = &node {
         authorize(&peer, call.as_ref(), &**node).await?;
     }
-    let _slot = peer.app.limits.scrapes.take().await?;
+    let _slot = budgets::take(&peer.app.budgets.scrapes, &peer.user(), 1).await?;
+    drop(budgets::take(&peer.app.budgets.responses, &peer.user(), 1).await?);
     let mut scrape = Scrape { node: node.as_ref().map(|node| node.id()), ..Scrape::default() };
     let of_node =
         peer.app.env.blocking(move || node.map_or_else(|| "# EOF\n".to_owned(), |node| node.metrics()));
@@ -75,7 +77,8 @@ pub(crate) async fn scrape(mut parts: Parts) -> Result<Response> {
         let too_slow = |_| Err(Error::not_ready("the cluster has not answered in time"));
         scrape.warnings.known("offsets and lag", outcome.unwrap_or_else(too_slow));
     }
-    Ok(([(CONTENT_TYPE, MEDIA_TYPE)], scrape.finish() + &of_node.await).into_response())
+    Ok(([(CONTENT_TYPE, MEDIA_TYPE)], scrape.finish() + &peer.app.budgets.metrics() + &of_node.await)
+        .into_response())
 }
 
 fn cluster_timeout(parts: &Parts) -> Duration {

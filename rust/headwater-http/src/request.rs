@@ -1,4 +1,4 @@
-//! Reads the headers and the body of a request, and limits what all requests use together.
+//! Reads the headers and the body of a request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,65 +8,15 @@ use axum::http::{Extensions, HeaderMap, StatusCode};
 use futures_util::StreamExt;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
 
+use crate::budgets::{FREE_BYTES, Lease};
 use crate::connection::Peer;
 use crate::error::{Error, Result};
 
 pub(crate) const RECORDS_BODY_BYTES_MAX: usize = 8 << 20;
 pub(crate) const OTHER_BODY_BYTES_MAX: usize = 2 << 20;
-const ALL_BODIES_BYTES_MAX: usize = 64 << 20;
-/// This much of each body does not count, so that large uploads cannot block small ones.
-const FREE_BODY_BYTES: usize = 64 << 10;
-const DECODERS_MAX: usize = 4;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a request waits for one of the [`Slots`].
-const SLOT_WAIT: Duration = Duration::from_secs(10);
-
-/// The limits of one server.
-pub(crate) struct Limits {
-    body_bytes: Arc<Semaphore>,
-    pub(crate) decoders: Arc<Semaphore>,
-    pub(crate) pages: Slots,
-    pub(crate) tails: Slots,
-    pub(crate) downloads: Slots,
-    pub(crate) scrapes: Slots,
-    /// Requests that only describe or change the cluster.
-    pub(crate) admin: Slots,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            body_bytes: Arc::new(Semaphore::new(ALL_BODIES_BYTES_MAX)),
-            decoders: Arc::new(Semaphore::new(DECODERS_MAX)),
-            pages: Slots::new(16, "reads"),
-            tails: Slots::new(64, "tails"),
-            downloads: Slots::new(8, "downloads"),
-            scrapes: Slots::new(4, "scrapes"),
-            admin: Slots::new(64, "administrative requests"),
-        }
-    }
-}
-
-/// A limit of the requests of one kind that run at the same time.
-pub(crate) struct Slots {
-    free: Arc<Semaphore>,
-    count: usize,
-    kind: &'static str,
-}
-
-impl Slots {
-    pub(crate) fn new(count: usize, kind: &'static str) -> Self {
-        Self { free: Arc::new(Semaphore::new(count)), count, kind }
-    }
-
-    pub(crate) async fn take(&self) -> Result<OwnedSemaphorePermit> {
-        let slot = timeout(SLOT_WAIT, Arc::clone(&self.free).acquire_owned()).await.ok().and_then(Result::ok);
-        slot.ok_or_else(|| Error::busy(format!("the server already runs {} {}", self.count, self.kind)))
-    }
-}
 
 pub(crate) fn peer(extensions: &Extensions) -> &Arc<Peer> {
     extensions.get().expect("`routes::respond` adds the peer")
@@ -88,20 +38,21 @@ pub(crate) fn read_duration(name: &str, text: Option<String>, max: Duration) -> 
     }
 }
 
-/// A complete body. It counts against the server's memory for bodies until it is dropped.
+/// A complete body. It counts against its user's budget for bodies until it is dropped.
 pub(crate) struct Body {
     bytes: Vec<u8>,
     /// The `Content-Type` without parameters, in lower case.
     pub(crate) media_type: String,
-    _memory: Option<OwnedSemaphorePermit>,
+    _memory: Option<Lease>,
 }
 
 impl Body {
     pub(crate) async fn read(request: Request, bytes_max: usize) -> Result<Self> {
         let (parts, body) = request.into_parts();
-        let app = &peer(&parts.extensions).app;
+        let peer = peer(&parts.extensions);
+        let app = &peer.app;
         let (mut chunks, deadline) = (body.into_data_stream(), app.env.now() + BODY_TIMEOUT);
-        let (mut bytes, mut memory) = (Vec::new(), None::<OwnedSemaphorePermit>);
+        let (mut bytes, mut memory) = (Vec::new(), None::<Lease>);
         let too_slow = |_| {
             Error::new(
                 StatusCode::REQUEST_TIMEOUT,
@@ -113,17 +64,19 @@ impl Body {
         while let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(too_slow)? {
             let chunk = chunk.map_err(Error::invalid)?;
             let size = bytes.len() + chunk.len();
-            let counted = if size > FREE_BODY_BYTES { chunk.len() as u32 } else { 0 };
-            let error = match Arc::clone(&app.limits.body_bytes).try_acquire_many_owned(counted) {
+            let mut counted = Ok(());
+            if size > FREE_BYTES {
+                let lease = memory.get_or_insert_with(|| app.budgets.bodies.share(&peer.user()).charge(0));
+                counted = lease.grow(chunk.len());
+            }
+            let error = match counted {
                 _ if size > bytes_max => {
                     let message = format!("the body has more than {bytes_max} bytes");
                     Error::new(StatusCode::PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE", message)
                         .hint("send smaller requests")
                 }
-                Err(_) => Error::busy("the server is receiving too many large requests"),
-                Ok(mut permit) => {
-                    memory.take().into_iter().for_each(|earlier| permit.merge(earlier));
-                    memory = Some(permit);
+                Err(error) => error.into(),
+                Ok(()) => {
                     bytes.extend_from_slice(&chunk);
                     continue;
                 }

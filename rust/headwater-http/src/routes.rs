@@ -1,9 +1,10 @@
 //! The table of all paths, and what happens before and after each handler.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
-use axum::body::to_bytes;
+use axum::body::{HttpBody, to_bytes};
 use axum::http::header::{self, HeaderName, HeaderValue};
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -13,6 +14,7 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
 use crate::admin::{access, cluster, configs, groups, topics};
+use crate::budgets;
 use crate::connection::Peer;
 use crate::error::{Error, Result};
 use crate::login::TOKEN_HEADER;
@@ -95,7 +97,13 @@ pub(crate) async fn respond(peer: Arc<Peer>, mut request: Request<Incoming>) -> 
     let asks_for_password = matches!(peer.app.config.login, Login::User(_))
         && !request.headers().contains_key("x-requested-with");
     request.extensions_mut().insert(Arc::clone(&peer));
+    peer.is_busy.store(true, Ordering::Relaxed);
     let mut response = route(&peer, request).await.into_response();
+    peer.is_busy.store(response.body().size_hint().exact().is_none(), Ordering::Relaxed);
+    // Without a login, the only large responses are the files of the console, which take no memory.
+    if peer.is_accepted.load(Ordering::Relaxed) || peer.certificate_user.get().is_some() {
+        response = budgets::charge_unsent(response, || peer.app.budgets.responses.share(&peer.user())).await;
+    }
     let advice = match response.status() {
         StatusCode::UNAUTHORIZED if asks_for_password => {
             Some((header::WWW_AUTHENTICATE, r#"Basic realm="Headwater", charset="UTF-8""#))

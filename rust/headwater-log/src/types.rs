@@ -56,6 +56,8 @@ pub struct Appended {
     pub log_start: i64,
     /// Whether the batch was already in the log. Nothing was written then, and the offsets are the original ones.
     pub duplicate: bool,
+    /// Whether the leader did not know the batch's producer before.
+    pub is_new_producer: bool,
 }
 
 /// The upper bound of the records that a reader can see.

@@ -3,6 +3,8 @@
 use std::iter::FusedIterator;
 
 use crate::header::{ATTRIBUTES_AT, BATCH_OVERHEAD, BatchError, BatchHeader};
+use crate::record::record_timestamp;
+use crate::scan::{ScanError, scan_compressed};
 use crate::{Compression, DecompressBuffer, RecordIter};
 
 /// One complete batch. Its size has been checked, but not its CRC.
@@ -75,6 +77,33 @@ impl<'a> BatchView<'a> {
             codec => buffer.decompress(codec, self.encoded_records(), limit)?,
         };
         RecordIter::new(&self.header, bytes)
+    }
+
+    /// Returns the create time and the offset of the first record that reaches both `timestamp` and `offset`. Reads the
+    /// records as a stream, so they are never in memory at once.
+    ///
+    /// # Errors
+    /// If the records are invalid, or exceed `limit` bytes.
+    pub fn first_reaching(
+        &self,
+        timestamp: i64,
+        offset: i64,
+        limit: usize,
+    ) -> Result<Option<(i64, i64)>, BatchError> {
+        let BatchHeader { base_timestamp, base_offset, record_count, .. } = self.header;
+        let count = u32::try_from(record_count).map_err(|_| BatchError::RecordCount { record_count })?;
+        let mut first = None;
+        let scanned =
+            scan_compressed(self.header.compression()?, self.encoded_records(), limit, count, |_, record| {
+                let time = record_timestamp(None, base_timestamp, record.timestamp_delta);
+                let at = base_offset.wrapping_add(record.offset_delta.into());
+                first = first.or((time >= timestamp && at >= offset).then_some((time, at)));
+            });
+        match scanned {
+            Ok(()) => Ok(first),
+            Err(ScanError::Record { index, defect }) => Err(BatchError::Record { index, defect }),
+            Err(ScanError::Decompress(error)) => Err(error.into()),
+        }
     }
 }
 

@@ -46,7 +46,8 @@ pub fn recompress(
     let failed = |reason: String| BuildError::Compress(CompressError { codec, reason });
     let mut batch = vec![0; BATCH_OVERHEAD];
     match header.compression()? {
-        Compression::None => {
+        // The tables of zstd grow with its input, unless that is a stream.
+        Compression::None if codec != Compression::Zstd || view.encoded_records().len() <= 1 << 20 => {
             compress_into(codec, level, view.encoded_records(), &mut batch).map_err(BuildError::from)?;
         }
         source => {

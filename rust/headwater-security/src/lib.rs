@@ -19,6 +19,7 @@
 
 mod audit;
 mod authority;
+pub mod budget;
 mod files;
 #[cfg(fuzzing)]
 pub mod fuzzing;

@@ -295,12 +295,8 @@ impl Key {
             Kind::Long => value.parse::<i64>().ok().map(|number| number.to_string()),
             Kind::Double => value.parse::<f64>().ok().filter(|n| n.is_finite()).map(|_| value.to_owned()),
             Kind::List => {
-                let mut words: Vec<&str> = Vec::new();
-                for word in elements(value) {
-                    if !words.contains(&word) {
-                        words.push(word);
-                    }
-                }
+                let mut seen = std::collections::HashSet::new();
+                let words: Vec<&str> = elements(value).filter(|word| seen.insert(*word)).collect();
                 Some(words.join(","))
             }
             Kind::String | Kind::Class | Kind::Password => Some(value.to_owned()),

@@ -165,6 +165,10 @@ pub(crate) fn check_topic_configs(values: &Values, changed: &BTreeSet<String>) -
     // Deleting an unknown setting has no effect. MirrorMaker does this with settings of other versions.
     for (name, value) in changed.iter().filter_map(|name| values.get_key_value(name)) {
         let key = topic_key(name).ok_or_else(|| unknown(name))?;
+        // Appending could otherwise grow a list that the controller reads again with each change.
+        if value.len() > 1 << 20 {
+            return Err(format!("the value of `{name}` is longer than 1 MiB"));
+        }
         key.check(value).map_err(|error| error.to_string())?;
     }
     check_lags(values)

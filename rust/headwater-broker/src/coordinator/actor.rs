@@ -37,6 +37,7 @@ use super::log::{CoordinatorLog, LogFailure, LogGone};
 use super::marker::Marker;
 use super::rewrite::{PIECE_BYTES, Rewrite};
 use super::runtime::RuntimeSettings;
+use crate::budgets::{Budget, Lease, Ledger, Share};
 use crate::metrics::{CoordinatorMetrics, GaugeShare};
 
 /// Requests handled before the open batch is appended.
@@ -52,13 +53,24 @@ const WRITES_IN_FLIGHT_MAX: usize = 4_096;
 /// Requests that may wait inside the shard (joins, syncs); more are rejected.
 const REQUESTS_WAITING_MAX: usize = 65_536;
 
+/// How long after an event the state is measured for its budget.
+const RECOUNT_DELAY: Duration = Duration::from_secs(1);
+
+/// The user of a request.
+pub(super) struct Payer {
+    /// Pays for what the request adds.
+    pub(super) state: Share,
+    /// The request and its records, which stay in memory even if the client disconnects.
+    pub(super) _memory: Lease,
+}
+
 /// The channel for the reply to a request.
 pub(super) type ReplyTo<S> = oneshot::Sender<Result<<S as Shard>::Reply, Rejection>>;
 
 /// A message to the task.
 pub(super) enum Message<S: Shard> {
     /// A request for the shard.
-    Request(S::Request, ReplyTo<S>),
+    Request(S::Request, ReplyTo<S>, Option<Payer>),
     /// A marker that ends a transaction in this log.
     Marker(Marker, oneshot::Sender<Result<(), Rejection>>),
 }
@@ -106,7 +118,10 @@ pub(super) struct Actor<S: Shard, L> {
     links: Links<S>,
     /// Ends the effects of this shard. The next one repeats those that are not finished.
     effects_stop: CancellationToken,
-    waiting: BTreeMap<ReplyToken, ReplyTo<S>>,
+    waiting: BTreeMap<ReplyToken, (ReplyTo<S>, Option<Payer>)>,
+    ledger: Ledger,
+    /// `None` while the ledger is up to date.
+    recount_at: Option<Instant>,
     next_token: u64,
     batch: OpenBatch<S>,
     /// Appended writes, oldest first, with ascending `end`.
@@ -130,6 +145,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
         settings: RuntimeSettings,
         metrics: &CoordinatorMetrics,
         links: Links<S>,
+        state: &Budget,
     ) -> Self {
         let mut clock = Clock::new(env.clone());
         let now_ms = clock.read().now_ms;
@@ -144,6 +160,8 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
             links,
             waiting: BTreeMap::new(),
             next_token: 0,
+            ledger: Ledger::new(state),
+            recount_at: None,
             batch: OpenBatch::new(),
             in_flight: VecDeque::new(),
             failed: VecDeque::new(),
@@ -162,6 +180,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
         // The log may end with records that are not committed yet. Reads see them once they are.
         self.in_flight.push_back(Write::up_to(self.log.end()));
         self.decide(S::loaded);
+        self.ledger.recount(self.shard.sizes());
         self.finish_turn();
         while !self.is_broken {
             let event = self.next_event().await;
@@ -208,7 +227,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
             self.env.now() + Duration::from_millis(delay_ms).clamp(TIMER_WAIT_MIN, TIMER_WAIT_MAX)
         });
         let late = self.in_flight.iter().find_map(|write| write.deadline);
-        timer.into_iter().chain(late).min()
+        timer.into_iter().chain(late).chain(self.recount_at).min()
     }
 
     /// Runs the timers that are due, and appends everything that was decided in this turn.
@@ -223,6 +242,10 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
         self.start_rewrite_if_due();
         self.live.set(self.shard.live());
         self.pending_appends.set(self.in_flight.len());
+        let now = self.env.now();
+        if self.recount_at.take_if(|at| *at <= now).is_none() || self.ledger.recount(self.shard.sizes()) {
+            self.recount_at.get_or_insert(now + RECOUNT_DELAY);
+        }
     }
 
     /// Lets the shard make a decision at the current time, and applies it.
@@ -250,21 +273,36 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
 
     fn handle(&mut self, message: Message<S>) {
         match message {
-            Message::Request(request, reply) => self.handle_request(request, reply),
+            Message::Request(request, reply, payer) => self.handle_request(request, reply, payer),
             Message::Marker(marker, reply) => self.append_marker(marker, reply),
         }
     }
 
-    fn handle_request(&mut self, request: S::Request, reply: ReplyTo<S>) {
+    fn handle_request(&mut self, request: S::Request, reply: ReplyTo<S>, payer: Option<Payer>) {
         if self.waiting.len() >= REQUESTS_WAITING_MAX {
             // The client may have disconnected.
             let _ = reply.send(Err(Rejection::NotAvailable));
             return;
         }
+        if let Some((name, bytes)) = self.shard.growth(&request)
+            && self.ledger.pay(name, payer.as_ref().map(|payer| &payer.state), bytes).is_err()
+        {
+            let _ = reply.send(Err(Rejection::OverBudget));
+            return;
+        }
         let token = ReplyToken(self.next_token);
         self.next_token += 1;
-        self.waiting.insert(token, reply);
-        self.decide(|shard, now_ms| shard.handle(now_ms, token, request));
+        self.waiting.insert(token, (reply, None));
+        let mut has_records = false;
+        self.decide(|shard, now_ms| {
+            let decision = shard.handle(now_ms, token, request);
+            has_records = !decision.records.is_empty();
+            decision
+        });
+        // A member that waits for others is state. If it also counted as a request, it could keep them from joining.
+        if has_records && let Some((_, kept)) = self.waiting.get_mut(&token) {
+            *kept = payer;
+        }
     }
 
     /// Writes a transaction marker to this log.
@@ -284,7 +322,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
     }
 
     fn answer(&mut self, token: ReplyToken, outcome: Result<S::Reply, Rejection>) {
-        if let Some(reply) = self.waiting.remove(&token) {
+        if let Some((reply, _)) = self.waiting.remove(&token) {
             // The client may have disconnected.
             let _ = reply.send(outcome);
         }

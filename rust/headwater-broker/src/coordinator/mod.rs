@@ -45,6 +45,7 @@ use topic::StateTopic;
 pub(crate) use topic::{OFFSETS, TRANSACTIONS};
 pub(crate) use transactions::{TransactionCoordinator, failure as transaction_failure};
 
+use crate::budgets::{Budget, User};
 use crate::cluster::Cluster;
 use crate::cluster::isolation::SessionExpiry;
 use crate::cluster::producer_ids::ProducerIds;
@@ -67,6 +68,8 @@ pub(crate) struct CoordinatorContext {
     pub(crate) session_expiry: Arc<SessionExpiry>,
     /// Only the transaction coordinator uses it.
     pub(crate) producer_ids: Arc<ProducerIds>,
+    /// The budget for the state of all coordinators.
+    pub(crate) state: Budget,
 }
 
 /// All coordinators of one kind on this broker.
@@ -85,13 +88,25 @@ impl<S: Shard> Coordinator<S> {
         topic: &'static StateTopic,
         empty: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
-        let runtime = CoordinatorRuntime::new(context.tasks.clone(), settings, metrics.clone());
+        let runtime =
+            CoordinatorRuntime::new(context.tasks.clone(), settings, metrics.clone(), context.state.clone());
         Coordinator { context: context.clone(), runtime, topic, empty: Arc::new(empty) }
     }
 
-    /// Sends a request to the coordinator of `name`; see [`CoordinatorRuntime::request`].
+    /// Sends a request that adds no state to the coordinator of `name`.
     pub(crate) async fn request(
         &self,
+        name: &str,
+        request: S::Request,
+        order: &Order,
+    ) -> Result<S::Reply, Rejection> {
+        self.request_for(None, name, request, order).await
+    }
+
+    /// Sends a request to the coordinator of `name`; see [`CoordinatorRuntime::request_for`].
+    pub(crate) async fn request_for(
+        &self,
+        user: Option<&User>,
         name: &str,
         request: S::Request,
         order: &Order,
@@ -108,7 +123,7 @@ impl<S: Shard> Coordinator<S> {
         if !self.context.session_expiry.still_leads(self.topic.name, partition) {
             return Err(Rejection::NotCoordinator);
         }
-        self.runtime.request(partition, request, order).await
+        self.runtime.request_for(user, partition, request, order).await
     }
 
     /// Whether this broker may still create its replica of `partition`. An isolated broker runs no coordinators.

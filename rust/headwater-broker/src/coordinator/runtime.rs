@@ -27,10 +27,11 @@ use headwater_record::Uuid;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::actor::{Actor, Exit, Links, Message};
+use super::actor::{Actor, Exit, Links, Message, Payer};
 use super::load;
 use super::log::CoordinatorLog;
 use super::marker::Marker;
+use crate::budgets::{Budget, User};
 use crate::metrics::CoordinatorMetrics;
 use crate::request::context::Order;
 use crate::tasks::Tasks;
@@ -94,11 +95,17 @@ pub(crate) struct CoordinatorRuntime<S: Shard> {
     /// Replaced as a whole, and only by the task that follows leadership.
     loaded: ArcSwap<BTreeMap<i32, Arc<Loaded<S>>>>,
     loads: Arc<Semaphore>,
+    state: Budget,
 }
 
 impl<S: Shard> CoordinatorRuntime<S> {
     /// Creates a runtime without partitions. Its tasks end when the broker stops.
-    pub(crate) fn new(tasks: Arc<Tasks>, settings: RuntimeSettings, metrics: CoordinatorMetrics) -> Self {
+    pub(crate) fn new(
+        tasks: Arc<Tasks>,
+        settings: RuntimeSettings,
+        metrics: CoordinatorMetrics,
+        state: Budget,
+    ) -> Self {
         CoordinatorRuntime {
             tasks,
             settings: Arc::new(settings),
@@ -106,6 +113,7 @@ impl<S: Shard> CoordinatorRuntime<S> {
             changes: watch::Sender::new(()),
             loaded: ArcSwap::default(),
             loads: Arc::new(Semaphore::new(LOADS_AT_ONCE)),
+            state,
         }
     }
 
@@ -133,7 +141,8 @@ impl<S: Shard> CoordinatorRuntime<S> {
         let (env, settings, metrics) =
             (self.tasks.env().clone(), self.settings.clone(), self.metrics.clone());
         let loads = self.loads.clone();
-        let task = PartitionTask { env, partition, log, settings, metrics, loads, phase };
+        let task =
+            PartitionTask { env, partition, log, settings, metrics, loads, phase, state: self.state.clone() };
         let links = Links { messages: queue, run_effect: Box::new(run_effect), stop: stop.clone() };
         let task = task.run(empty, links);
         // Register the partition first: an effect of the new task may send a request back to it at once.
@@ -164,18 +173,33 @@ impl<S: Shard> CoordinatorRuntime<S> {
         self.loaded.load().iter().map(|(partition, loaded)| (*partition, loaded.term)).collect()
     }
 
-    /// Sends a request to the coordinator of `partition` and waits for the reply. The first poll puts the request
-    /// into the queue, so requests of a connection keep their order. If the queue is full, the connection's next
-    /// request is held back until this one is queued.
+    /// Sends a request without a user.
     pub(crate) async fn request(
         &self,
         partition: i32,
         request: S::Request,
         order: &Order,
     ) -> Result<S::Reply, Rejection> {
+        self.request_for(None, partition, request, order).await
+    }
+
+    /// Sends a request to the coordinator of `partition` and waits for the reply. The first poll puts the request
+    /// into the queue, so requests of a connection keep their order. If the queue is full, the connection's next
+    /// request is held back until this one is queued. `user` pays for the state that it adds.
+    pub(crate) async fn request_for(
+        &self,
+        user: Option<&User>,
+        partition: i32,
+        request: S::Request,
+        order: &Order,
+    ) -> Result<S::Reply, Rejection> {
         let loaded = self.loaded(partition)?;
         let (reply, answer) = oneshot::channel();
-        match loaded.messages.try_send(Message::Request(request, reply)) {
+        let payer = user.map(|user| Payer {
+            state: user.state.clone(),
+            _memory: user.responses.charge(S::request_bytes(&request)),
+        });
+        match loaded.messages.try_send(Message::Request(request, reply, payer)) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(message)) => {
                 let _hold = order.hold();
@@ -215,7 +239,7 @@ impl<S: Shard> CoordinatorRuntime<S> {
             self.loaded.load().iter().map(|(partition, loaded)| (*partition, loaded.clone())).collect();
         for (partition, loaded) in all {
             let (reply, _) = oneshot::channel();
-            let message = Message::Request(request(), reply);
+            let message = Message::Request(request(), reply, None);
             let phase = *loaded.phase.borrow();
             if phase == Phase::Active {
                 // The coordinator may have stopped.
@@ -273,6 +297,7 @@ struct PartitionTask<L> {
     settings: Arc<RuntimeSettings>,
     metrics: CoordinatorMetrics,
     loads: Arc<Semaphore>,
+    state: Budget,
     phase: watch::Sender<Phase>,
 }
 
@@ -287,7 +312,7 @@ impl<L: CoordinatorLog> PartitionTask<L> {
             tracing::debug!(self.partition, records = shard.live_records(), "coordinator loaded");
             self.phase.send_replace(Phase::Active);
             let (env, log) = (self.env.clone(), self.log.clone());
-            match Actor::new(env, shard, log, *self.settings, &self.metrics, links).run().await {
+            match Actor::new(env, shard, log, *self.settings, &self.metrics, links, &self.state).run().await {
                 Exit::Unloaded => break,
                 Exit::Broken(returned) => links = returned,
             }

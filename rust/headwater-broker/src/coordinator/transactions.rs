@@ -12,6 +12,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
 use super::{Coordinator, CoordinatorContext, RuntimeSettings, TRANSACTIONS};
+use crate::budgets::User;
 use crate::metrics::CoordinatorMetrics;
 use crate::peers::{Kind, Purpose, TransactionCheck, decode, encode};
 use crate::request::context::Order;
@@ -47,6 +48,7 @@ impl TransactionCoordinator {
     /// on.
     pub(crate) async fn change(
         &self,
+        user: Option<&User>,
         id: &Name,
         change: Change,
         order: &Order,
@@ -54,7 +56,7 @@ impl TransactionCoordinator {
         let mut fresh_id = None;
         loop {
             let request = ChangeRequest { id: id.clone(), change: change.clone(), fresh_id };
-            match self.request(id, TransactionRequest::Change(request), order).await {
+            match self.request_for(user, id, TransactionRequest::Change(request), order).await {
                 Ok(TransactionReply::Changed(Err(TransactionError::NeedsProducerId)))
                     if fresh_id.is_none() =>
                 {
@@ -110,7 +112,7 @@ impl TransactionCoordinator {
                 partitions: partitions.into_iter().collect(),
                 version: TransactionVersion::V2,
             };
-            return self.change(&id, add, &order).await.map(drop);
+            return self.change(None, &id, add, &order).await.map(drop);
         }
         for partition in partitions {
             let request = VerifyRequest { id: id.clone(), producer, partition };

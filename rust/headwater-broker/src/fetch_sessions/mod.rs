@@ -22,6 +22,7 @@ use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::fetch::FetchRequest;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
+use headwater_security::budget::is_fair;
 use tokio::time::Instant;
 
 use crate::partition::PendingPartitions;
@@ -29,9 +30,9 @@ use crate::partition::PendingPartitions;
 /// A session that was unused for this long can be replaced by a new one.
 const STALE_AFTER_MS: i64 = 120_000;
 
-/// The limit on partitions across all sessions. Each uses about 300 bytes. Clients without a session still work, but
-/// send all their partitions with each request.
-const PARTITIONS_MAX: usize = 500_000;
+/// The limit on partitions across all sessions of consumers. Each uses about 300 bytes. Clients without a
+/// session still work, but send all their partitions with each request.
+const PARTITIONS_MAX: usize = 200_000;
 
 /// The maximum length of a topic name. Sessions do not store longer names, with which any client could fill the memory.
 const NAME_BYTES_MAX: usize = 249;
@@ -253,7 +254,8 @@ impl FetchSessions {
         let Some(entry) = entries.get_mut(&session_id) else { return Ok(()) };
         let grows = size > entry.size;
         entry.size = size;
-        if grows && partitions(&entries) > self.partitions_max {
+        let owner = (grows && !entry.is_follower).then(|| entry.owner.clone());
+        if owner.is_some_and(|owner| !self.has_room(&entries, &owner, 0)) {
             entries.remove(&session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -298,13 +300,16 @@ impl FetchSessions {
         }
         let (size, is_follower) = (answers.len(), session.follower.is_some());
         let mut entries = self.lock();
-        if partitions(&entries) + size > self.partitions_max {
+        if !is_follower && !self.has_room(&entries, &owner, size) {
             entries.retain(|_, entry| now_ms.saturating_sub(entry.used_ms) <= STALE_AFTER_MS);
         }
-        if partitions(&entries) + size > self.partitions_max {
+        if !is_follower && !self.has_room(&entries, &owner, size) {
             return None;
         }
-        if entries.len() >= self.slots_max && !make_room(&mut entries, size, is_follower, now_ms) {
+        if entries.len() >= self.slots_max
+            && !make_room(&mut entries, size, is_follower, now_ms)
+            && !evict_for(&mut entries, &owner)
+        {
             return None;
         }
         let mut id = new_id();
@@ -321,14 +326,29 @@ impl FetchSessions {
         Some(id)
     }
 
+    /// Returns whether the consumers of `owner` may have `more` partitions, by the rule of all budgets.
+    fn has_room(&self, entries: &HashMap<i32, Entry>, owner: &str, more: usize) -> bool {
+        let (mut held, mut used) = (more, more);
+        for entry in entries.values().filter(|entry| !entry.is_follower) {
+            used += entry.size;
+            held += if entry.owner == owner { entry.size } else { 0 };
+        }
+        is_fair(held, used, self.partitions_max)
+    }
+
     fn lock(&self) -> MutexGuard<'_, HashMap<i32, Entry>> {
         self.entries.lock()
     }
 }
 
-/// Returns the number of partitions of all sessions.
-fn partitions(entries: &HashMap<i32, Entry>) -> usize {
-    entries.values().map(|entry| entry.size).sum()
+/// Evicts the least recently used session of the user who has the most, if `owner` has far fewer.
+fn evict_for(entries: &mut HashMap<i32, Entry>, owner: &str) -> bool {
+    let consumers = || entries.iter().filter(|(_, entry)| !entry.is_follower);
+    let mut counts = BTreeMap::from([(owner, 0)]);
+    consumers().for_each(|(_, entry)| *counts.entry(&entry.owner).or_default() += 1);
+    let others = consumers().filter(|(_, entry)| counts[&*entry.owner] > 2 * counts[owner] + 1);
+    let victim = others.map(|(id, entry)| (counts[&*entry.owner], -entry.used_ms, *id)).max();
+    victim.is_some_and(|(.., id)| entries.remove(&id).is_some())
 }
 
 /// Evicts a session to make room for a new one with `size` partitions: one that is unused, or an old one that is

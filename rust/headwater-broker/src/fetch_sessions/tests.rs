@@ -204,7 +204,8 @@ fn closing_a_session_removes_it() {
 
 #[test]
 fn the_partitions_of_all_sessions_are_limited() {
-    let sessions = FetchSessions { partitions_max: 4, ..FetchSessions::new(10) };
+    // One user gets four of the six.
+    let sessions = FetchSessions { partitions_max: 6, ..FetchSessions::new(10) };
     let [one, two] = [&[("a", 0)][..], &[("a", 0), ("a", 1)]];
     let four = [("a", 0), ("a", 1), ("a", 2), ("a", 3)];
     let start = |partitions, now_ms| run(&sessions, &request(0, 0, partitions), IDLE, now_ms).unwrap().0;
@@ -218,4 +219,13 @@ fn the_partitions_of_all_sessions_are_limited() {
     assert_eq!(sessions.count(), 1);
     assert_ne!(start(two, STALE_AFTER_MS + 1), 0, "the large session was not used");
     assert_eq!(sessions.count(), 1);
+}
+
+#[test]
+fn one_user_cannot_occupy_all_sessions() {
+    let (sessions, full) = (FetchSessions::new(4), request(0, 0, &[("a", 0)]));
+    while run(&sessions, &full, IDLE, 0).unwrap().0 != 0 {}
+    let (kind, requested) = sessions.begin(&full, false, ("User:bob", None), 0).unwrap();
+    assert_eq!(sessions.finish(kind, &[(requested[0].clone(), IDLE)], 0, || 7).0, 7);
+    assert_eq!(run(&sessions, &full, IDLE, 0).unwrap().0, 0);
 }

@@ -13,6 +13,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::incremental_alter_configs::{Rejection, apply, config_resource};
+use crate::budgets::TopicLedger;
 use crate::partition::LocalPartitions;
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
@@ -23,10 +24,11 @@ pub(crate) async fn handle(
     request: AlterConfigsRequest,
     controller: &Controller,
     partitions: &LocalPartitions,
+    topic_ledger: &TopicLedger,
 ) -> HandlerResult {
     let changes =
         request.resources.iter().map(|resource| change(&call.context, controller, resource)).collect();
-    let outcomes = apply(controller, partitions, changes, request.validate_only).await;
+    let outcomes = apply(&call, topic_ledger, controller, partitions, changes, request.validate_only).await;
     let responses = request
         .resources
         .iter()

@@ -8,6 +8,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
+use crate::budgets::TopicLedger;
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
@@ -23,6 +24,7 @@ pub(crate) async fn handle(
     controller: &Controller,
     partitions: &LocalPartitions,
     quotas: &QuotaUsage,
+    topic_ledger: &TopicLedger,
 ) -> HandlerResult {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.clone()));
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
@@ -38,7 +40,16 @@ pub(crate) async fn handle(
                 ErrorCode::TopicAuthorizationFailed
             }
             Occurrence::Only if mutations.admit(added(&topic.name, topic.count)) => {
-                accepted.push(new_partitions(topic));
+                let count = added(&topic.name, topic.count);
+                if !request.validate_only
+                    && let Err(error) =
+                        topic_ledger.pay(call.user(), &topic.name, TopicLedger::partitions_bytes(count))
+                {
+                    mutations.refund(count);
+                    results.push(result(topic.name, ErrorCode::PolicyViolation, Some(error.to_string())));
+                } else {
+                    accepted.push(new_partitions(topic));
+                }
                 continue;
             }
             Occurrence::Only => ErrorCode::ThrottlingQuotaExceeded,

@@ -13,6 +13,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
+use crate::budgets::TopicLedger;
 use crate::config::{BrokerConfig, topic_keys};
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize_creation, is_allowed};
@@ -30,6 +31,7 @@ pub(crate) async fn handle(
     controller: &Controller,
     partitions: &LocalPartitions,
     quotas: &QuotaUsage,
+    topic_ledger: &TopicLedger,
 ) -> HandlerResult {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
@@ -38,9 +40,17 @@ pub(crate) async fn handle(
     for topic in &request.topics {
         match occurrences.next(&&topic.name) {
             Occurrence::Only if authorize_creation(&call.context, &topic.name) => {
-                match new_topic(config, topic) {
-                    new if mutations.admit(new.partition_count()) => accepted.push(new),
-                    _ => results.push(rejected(&topic.name, ErrorCode::ThrottlingQuotaExceeded, None)),
+                let new = new_topic(config, topic);
+                if !mutations.admit(new.partition_count()) {
+                    results.push(rejected(&topic.name, ErrorCode::ThrottlingQuotaExceeded, None));
+                } else if !request.validate_only
+                    && controller.image().topics.by_name(&new.name).is_none()
+                    && let Err(error) = topic_ledger.pay_topic(call.user(), &new)
+                {
+                    mutations.refund(new.partition_count());
+                    results.push(rejected(&topic.name, ErrorCode::PolicyViolation, Some(error.to_string())));
+                } else {
+                    accepted.push(new);
                 }
             }
             Occurrence::Only => {

@@ -12,6 +12,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
+use crate::budgets::TopicLedger;
 use crate::config::{broker_keys, topic_keys, without_effect};
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
@@ -26,9 +27,10 @@ pub(crate) async fn handle(
     request: IncrementalAlterConfigsRequest,
     controller: &Controller,
     partitions: &LocalPartitions,
+    topic_ledger: &TopicLedger,
 ) -> HandlerResult {
     let changes = request.resources.iter().map(|resource| change(&call.context, resource)).collect();
-    let outcomes = apply(controller, partitions, changes, request.validate_only).await;
+    let outcomes = apply(&call, topic_ledger, controller, partitions, changes, request.validate_only).await;
     let responses = request
         .resources
         .iter()
@@ -106,6 +108,8 @@ fn code(kind: ConfigResourceKind, error: &ConfigError) -> ErrorCode {
 /// Applies the changes and returns one outcome for each, in order. Changes to a duplicate resource are rejected,
 /// because their order would be ambiguous.
 pub(super) async fn apply(
+    call: &Call,
+    topic_ledger: &TopicLedger,
     controller: &Controller,
     partitions: &LocalPartitions,
     mut changes: Vec<Result<ConfigChange, Rejection>>,
@@ -116,6 +120,14 @@ pub(super) async fn apply(
         if change.as_ref().is_ok_and(|change| occurrences.next(&change.resource) != Occurrence::Only) {
             let message = "duplicate resource in the request";
             *change = Err((ErrorCode::InvalidRequest, message.to_owned()));
+        }
+        if let Ok(ConfigChange { resource, operations }) = change
+            && resource.kind == ConfigResourceKind::Topic
+        {
+            let bytes = operations.iter().flat_map(|operation| &operation.value).map(String::len).sum();
+            if let Err(error) = topic_ledger.pay(call.user(), &resource.name, bytes) {
+                *change = Err((ErrorCode::PolicyViolation, error.to_string()));
+            }
         }
     }
     let valid: Vec<ConfigChange> = changes.iter().filter_map(|change| change.clone().ok()).collect();

@@ -3,7 +3,9 @@
 //! Only returns offsets that are visible at the isolation level of the request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use headwater_env::Env;
 use headwater_log::{Isolation, TimestampOffset};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::list_offsets::{
@@ -20,7 +22,9 @@ use crate::partition::{LocalPartitions, Partition};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::server::compute_pool::ComputePool;
+
+/// After this time, a request that searches many partitions lets other users take a turn.
+const TURN: Duration = Duration::from_millis(20);
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -52,21 +56,62 @@ fn known_since(timestamp: i64) -> i16 {
 pub(crate) async fn handle(
     call: Call,
     request: ListOffsetsRequest,
+    env: &Env,
     partitions: &Arc<LocalPartitions>,
     session_expiry: &Arc<SessionExpiry>,
-    compute_pool: &ComputePool,
 ) -> HandlerResult {
-    let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
-    if !requested.any(|partition| reads_records(partition.timestamp)) {
-        return call.reply(&respond(&call, partitions, session_expiry, request));
-    }
-    let (partitions, session_expiry) = (partitions.clone(), session_expiry.clone());
-    let find = move || {
-        let response = respond(&call, &partitions, &session_expiry, request);
-        (call, response)
+    let isolation = match request.isolation_level {
+        1 => Isolation::LastStable,
+        _ => Isolation::HighWatermark,
     };
-    let (call, response) = compute_pool.run(find).await;
-    call.reply(&response)
+    let (response, left) = plan(&call, request);
+    let is_search = left.iter().any(|(.., requested)| reads_records(requested.timestamp));
+    let (partitions, session_expiry) = (partitions.clone(), session_expiry.clone());
+    let mut lookups = Lookups { call, partitions, session_expiry, isolation, response, left };
+    if is_search {
+        // One search at a time, so that a client that leaves has no others in the queue.
+        let (order, expansions) = (lookups.call.order.clone(), lookups.call.user().expansions.clone());
+        let _hold = order.hold();
+        while !lookups.left.is_empty() {
+            let clock = env.clone();
+            let search = move || {
+                let until = clock.now() + TURN;
+                while lookups.answer_one() && clock.now() < until {}
+                lookups
+            };
+            lookups = expansions.run(env, search).await;
+        }
+    }
+    while lookups.answer_one() {}
+    lookups.call.reply(&lookups.response)
+}
+
+/// A requested partition, after the indexes of its topic and of its answer in the response.
+type Lookup = (usize, usize, ListOffsetsPartition);
+
+/// A response and the lookups that it still lacks.
+struct Lookups {
+    call: Call,
+    partitions: Arc<LocalPartitions>,
+    session_expiry: Arc<SessionExpiry>,
+    isolation: Isolation,
+    response: ListOffsetsResponse,
+    left: Vec<Lookup>,
+}
+
+impl Lookups {
+    /// Answers one partition. Returns false if none is left.
+    fn answer_one(&mut self) -> bool {
+        let Some((topic, index, requested)) = self.left.pop() else { return false };
+        let (context, topic) = (&self.call.context, &mut self.response.topics[topic]);
+        let found =
+            look_up(context, &self.partitions, &self.session_expiry, &topic.name, &requested, self.isolation);
+        let found = found.map_err(|code| {
+            error_codes::for_reader(code, &self.partitions, &topic.name, requested.partition_index)
+        });
+        topic.partitions[index] = answer(context, &requested, found);
+        true
+    }
 }
 
 /// Returns whether records have to be read and decompressed to find the offset of a timestamp.
@@ -74,16 +119,9 @@ fn reads_records(timestamp: i64) -> bool {
     timestamp >= 0 || timestamp == MAX_TIMESTAMP
 }
 
-fn respond(
-    call: &Call,
-    partitions: &LocalPartitions,
-    session_expiry: &SessionExpiry,
-    request: ListOffsetsRequest,
-) -> ListOffsetsResponse {
-    let isolation = match request.isolation_level {
-        1 => Isolation::LastStable,
-        _ => Isolation::HighWatermark,
-    };
+/// Returns a response with a place for each answer, and the lookups that fill them, last first.
+fn plan(call: &Call, request: ListOffsetsRequest) -> (ListOffsetsResponse, Vec<Lookup>) {
+    let mut left = Vec::new();
     let all = |topic: &ListOffsetsTopic| {
         let name = topic.name.clone();
         topic
@@ -99,12 +137,8 @@ fn respond(
         for requested in &topic.partitions {
             match occurrences.next(&(topic.name.clone(), requested.partition_index)) {
                 Occurrence::Only => {
-                    let found =
-                        look_up(&call.context, partitions, session_expiry, &topic.name, requested, isolation);
-                    let index = requested.partition_index;
-                    let found =
-                        found.map_err(|code| error_codes::for_reader(code, partitions, &topic.name, index));
-                    answers.push(answer(&call.context, requested, found));
+                    left.push((topics.len(), answers.len(), requested.clone()));
+                    answers.push(ListOffsetsPartitionResponse::default());
                 }
                 Occurrence::First => answers.push(ListOffsetsPartitionResponse {
                     partition_index: requested.partition_index,
@@ -116,7 +150,8 @@ fn respond(
         }
         topics.push(ListOffsetsTopicResponse { name: topic.name, partitions: answers });
     }
-    ListOffsetsResponse { throttle_time_ms: call.throttle_ms(), topics }
+    left.reverse();
+    (ListOffsetsResponse { throttle_time_ms: call.throttle_ms(), topics }, left)
 }
 
 fn answer(

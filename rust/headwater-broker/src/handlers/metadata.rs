@@ -16,6 +16,7 @@ use headwater_record::Uuid;
 
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, controller_id, is_internal};
+use crate::budgets::TopicLedger;
 use crate::cluster::Cluster;
 use crate::cluster::departures::Departures;
 use crate::cluster::failed_brokers::FailedBrokers;
@@ -39,6 +40,7 @@ pub(crate) struct Parts<'a> {
     pub(super) failed_brokers: &'a FailedBrokers,
     pub(super) departures: &'a Departures,
     pub(super) quotas: &'a QuotaUsage,
+    pub(super) topic_ledger: &'a TopicLedger,
 }
 
 /// Handles a Metadata request.
@@ -104,7 +106,7 @@ pub(crate) async fn handle(call: Call, mut request: MetadataRequest, parts: &Par
 /// invalid or forbidden. After other failures the topic is missing from the metadata, which the response reports.
 async fn create_missing<'a>(
     call: &Call,
-    Parts { config, cluster, partitions, quotas, .. }: &Parts<'_>,
+    Parts { config, cluster, partitions, quotas, topic_ledger, .. }: &Parts<'_>,
     requested: &'a [MetadataRequestTopic],
     create: bool,
 ) -> BTreeMap<&'a str, ErrorCode> {
@@ -125,12 +127,19 @@ async fn create_missing<'a>(
         } else if create && mutations.admit(config.count("num.partitions")) {
             let replication_factor =
                 i16::try_from(config.int("default.replication.factor")).unwrap_or(i16::MAX);
-            new_topics.push((name, NewTopic::new(name, config.int("num.partitions"), replication_factor)));
+            let topic = NewTopic::new(name, config.int("num.partitions"), replication_factor);
+            if topic_ledger.pay_topic(call.user(), &topic).is_ok() {
+                new_topics.push((name, topic));
+            } else {
+                mutations.refund(topic.partition_count());
+                rejected.insert(name, ErrorCode::PolicyViolation);
+            }
         }
     }
     if new_topics.is_empty() {
         return rejected;
     }
+    let _turn = call.user().changes.take(1).await;
     let (names, new_topics): (Vec<_>, _) = new_topics.into_iter().unzip();
     for (name, outcome) in names.into_iter().zip(cluster.controller.create_topics(new_topics, false).await) {
         let Err(error) = outcome else { continue };

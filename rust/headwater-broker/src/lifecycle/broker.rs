@@ -50,6 +50,7 @@ use headwater_record::Uuid;
 use headwater_registry::Service;
 use headwater_security::Certificates;
 
+use crate::budgets::TopicLedger;
 use crate::cluster::addresses::{self, Bound};
 use crate::config::{
     BrokerConfig, Listener, PLAINTEXT, broker_keys, warn_of_rejected_settings, without_effect,
@@ -400,6 +401,7 @@ fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recove
         "watch-recovery",
         recovery.while_running(tasks.clone(), server.session_expiry.clone()),
     );
+    tasks.spawn("measure-topics", TopicLedger::keep_counting(server.clone()));
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
     tasks.spawn_until_stop("note-departures", server.departures.clone().run());
     if node.config.has_secured_listener() {

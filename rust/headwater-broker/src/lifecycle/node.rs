@@ -8,6 +8,7 @@
 //! * `LocalPartitions` has the data directory, looks up partitions, and knows how far they reflect the metadata.
 //! * `SessionExpiry` knows whether this broker is cut off, and `FailedBrokers` which others have probably failed.
 //! * `Security` has TLS and SASL of each listener, the node's own credentials, and the super users.
+//! * `Budgets` shares memory and processor time between users.
 //! * `QuotaUsage` counts how much of their quotas the clients of this node have used.
 //! * `Entrance` counts and authenticates connections, and holds requests that arrive during the start.
 //! * `Startup` records what the start is waiting for.
@@ -26,6 +27,8 @@ use headwater_record::Uuid;
 use headwater_registry::Service;
 use headwater_security::Audit;
 
+use crate::budgets::limits::Limits;
+use crate::budgets::{Budgets, TopicLedger};
 use crate::cluster::Cluster;
 use crate::cluster::departures::Departures;
 use crate::cluster::failed_brokers::FailedBrokers;
@@ -44,8 +47,6 @@ use crate::reconcile::{ReconcileContext, RoleChanges};
 use crate::replication::{Replication, ReplicationContext, Throttle};
 use crate::security::SecuredListener;
 use crate::server::Server;
-use crate::server::compute_pool::ComputePool;
-use crate::server::limits::Limits;
 use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
 use crate::startup::Startup;
@@ -64,6 +65,7 @@ pub(crate) struct Node {
     pub(crate) listeners: Vec<Arc<SecuredListener>>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) session_expiry: Arc<SessionExpiry>,
+    pub(crate) budgets: Arc<Budgets>,
     limits: Limits,
     quotas: Arc<QuotaUsage>,
     failed_brokers: Arc<FailedBrokers>,
@@ -117,6 +119,7 @@ impl Node {
             metrics: entrance.metrics.clone(),
             listeners: entrance.security.listeners.clone(),
             audit: entrance.security.audit.clone(),
+            budgets: entrance.budgets.clone(),
             limits: entrance.limits.clone(),
             quotas: entrance.quotas.clone(),
             startup: entrance.startup.clone(),
@@ -140,6 +143,7 @@ impl Node {
             partitions: self.partitions.clone(),
             session_expiry: self.session_expiry.clone(),
             producer_ids: producer_ids.clone(),
+            state: self.budgets.state.clone(),
         });
         let groups = GroupCoordinator::of_groups(&context, &self.metrics.group_coordinator);
         let transactions =
@@ -169,7 +173,7 @@ impl Node {
             ),
             quotas: self.quotas.clone(),
             limits: self.limits.clone(),
-            compute_pool: ComputePool::new(self.env.clone()),
+            topic_ledger: TopicLedger::new(&self.budgets.state),
             local_name,
             registry,
             tcp_clients: TcpClients::new(self.tasks.stop.clone()),

@@ -24,7 +24,7 @@ impl BrokerHandle {
         for add in [topics, led_partitions, replicas, transactions, quorum, latencies, resources] {
             add(self.node(), &mut out);
         }
-        out.finish(&self.metrics().encode())
+        self.node().budgets.metrics() + &out.finish(&self.metrics().encode())
     }
 
     /// Returns why clients should not be sent to this node, or `None` if it is ready. Takes at most half a second.

@@ -51,7 +51,6 @@ pub struct Metrics {
     pub(crate) bytes_out: Counter,
     pub(crate) sendfile_bytes: Counter,
     pub(crate) direct_read_bytes: Counter,
-    pub(crate) request_memory_waits: Counter,
     pub(crate) connection_limit_waits: Counter,
     pub(crate) produced_bytes: Counter,
     pub(crate) produced_records: Counter,
@@ -87,7 +86,6 @@ impl Metrics {
             bytes_out: Counter::default(),
             sendfile_bytes: Counter::default(),
             direct_read_bytes: Counter::default(),
-            request_memory_waits: Counter::default(),
             connection_limit_waits: Counter::default(),
             produced_bytes: Counter::default(),
             produced_records: Counter::default(),
@@ -132,11 +130,6 @@ impl Metrics {
                 "direct_read_bytes",
                 "Bytes of segment files that clients on this machine read directly",
                 &metrics.direct_read_bytes,
-            ),
-            (
-                "request_memory_waits",
-                "Requests that waited for memory before they were read",
-                &metrics.request_memory_waits,
             ),
             (
                 "connection_limit_waits",

@@ -1,7 +1,7 @@
 //! The steps between accepting a connection and serving its first request.
 //!
 //! ```text
-//!   room for a client? ─► TLS ─► login ─► wait for the start ─► first request ─┬► a node: its own memory, no limits
+//!   room for a client? ─► TLS ─► login ─► wait for the start ─► first request ─┬► a node: its own budgets
 //!         │ no            └─ limited in number, bytes and time ─┘              └► a client, if there is room
 //!         └► closed, except on the listener between nodes
 //! ```
@@ -21,6 +21,7 @@ use super::counts::{Client, Newcomer, Newcomers};
 use super::entrance::{Admission, Entrance};
 use super::revocation::revoked;
 use super::{ConnectionError, Transport, connection, dispatch, login};
+use crate::budgets::{Lease, Usage};
 use crate::request::context::{ConnectionContext, PeerAddress};
 use crate::server::Server;
 
@@ -37,6 +38,8 @@ pub(super) struct Arrival {
     has_last_descriptor: bool,
     /// `None` if there is no room for a client, and for a node.
     client: Option<Client>,
+    /// The connection in its user's budget.
+    lease: Option<Lease>,
     delay: Duration,
     newcomers: Option<Arc<Newcomers>>,
     /// `None` once the connection has shown that it may stay.
@@ -59,6 +62,7 @@ impl Arrival {
             context: Arc::new(context),
             has_last_descriptor,
             client: None,
+            lease: None,
             delay: Duration::ZERO,
             newcomers: newcomers.cloned(),
             newcomer: None,
@@ -126,14 +130,24 @@ impl Arrival {
         let Some(mut transport) = login::authenticate(&entrance, &context, open).await? else {
             return Ok(None);
         };
-        self.newcomer.take_if(|_| self.client.is_some());
+        let mut user = entrance.budgets.user(&context.user_name());
+        transport.set_limits(&entrance.limits.with_memory(user.requests.clone()));
+        self.lease = match context.peer {
+            // The broker's own process needs no descriptor.
+            PeerAddress::Memory => Some(user.connections.charge(0)),
+            PeerAddress::Tcp(_) | PeerAddress::Local => user.connections.try_take(1),
+        };
+        if self.lease.is_none() && !context.may_act_as_node(&entrance.access()) {
+            return Err(user.connections.reject().into());
+        }
+        let has_room = self.client.is_some() && self.lease.is_some();
+        self.newcomer.take_if(|_| has_room);
         let Some(Admission { server, mut first }) = entrance.admit(&context, &mut transport).await? else {
             return Ok(None);
         };
         let stop = stop_token(&server, context.peer);
         if first.is_none() {
-            let timeout =
-                if self.client.is_some() { entrance.limits.idle_max } else { Some(FIRST_REQUEST_TIMEOUT) };
+            let timeout = if has_room { entrance.limits.idle_max } else { Some(FIRST_REQUEST_TIMEOUT) };
             first = tokio::select! { biased;
                 () = stop.cancelled() => None,
                 () = revoked(&server, &context, transport.client_chain()) => None,
@@ -143,12 +157,15 @@ impl Arrival {
         }
         let is_peer = first.as_ref().is_some_and(|first| dispatch::has_key(&first.bytes, ApiKey::Peer));
         if is_peer && context.may_act_as_node(&entrance.access()) {
-            self.client = None;
-            transport.set_limits(&entrance.node_limits);
+            (self.client, self.lease, user) = (None, None, entrance.node_budgets.user("nodes"));
+            transport.set_limits(&entrance.limits.with_memory(user.requests.clone()));
+        } else if self.lease.is_none() {
+            return Err(user.connections.reject().into());
         } else if self.client.is_none() {
             self.count_as_client(DELAY_MAX)?;
             self.wait_for_rate().await;
         }
+        context.usage.get_or_init(|| Usage::new(user));
         Ok(first.is_some().then_some((Admission { server, first }, transport, stop)))
     }
 

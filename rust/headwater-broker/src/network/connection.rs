@@ -11,6 +11,7 @@
 //! client that does not read, without pausing a request or delaying a stop.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -21,7 +22,9 @@ use tokio_util::sync::CancellationToken;
 use super::requests::Requests;
 use super::revocation::revoked;
 use super::{ConnectionError, Frame, Transport};
+use crate::budgets::{Turns, Usage};
 use crate::request::context::ConnectionContext;
+use crate::request::reply::Chunk;
 use crate::server::Server;
 
 /// Serves a connection until it ends. Pending requests are then dropped.
@@ -47,31 +50,50 @@ pub(super) async fn run(
         Ok(()) => Poll::Pending,
         Err(error) => Poll::Ready(error),
     });
-    // Poll the handlers before `exchange`. It then sees every change that they cause, so they need not wake it.
-    tokio::select! { biased;
+    let turns = Turns::new(&server.env, &context.usage().user);
+    let work = pin!(async {
+        // Poll the handlers before `exchange`. It then sees every change that they cause, so they need not wake it.
+        tokio::select! {
+            biased;
+            error = handlers => Err(error),
+            outcome = exchange(server, context.usage(), &turns, &requests, transport, first) => outcome,
+        }
+    });
+    tokio::select! {
+        biased;
         () = stop => Ok(()),
         () = revoked => Ok(()),
-        error = handlers => Err(error),
-        outcome = exchange(server, &requests, transport, first) => outcome,
+        outcome = turns.run(work) => outcome,
     }
 }
 
 /// Reads requests and writes replies until the client disconnects or is idle for too long.
-async fn exchange(
+async fn exchange<T: Transport>(
     server: &Server,
+    usage: &Usage,
+    turns: &Turns<'_>,
     requests: &Mutex<Requests>,
-    mut transport: impl Transport,
+    mut transport: T,
     mut received: Option<Frame>,
 ) -> Result<(), ConnectionError> {
     loop {
         let start = |task: &mut Context<'_>| {
-            Poll::Ready(start_received(&mut requests.lock(), received.take(), &mut transport, task))
+            Poll::Ready(start_received(&mut requests.lock(), received.take(), &mut transport, turns, task))
         };
         poll_fn(start).await?;
         let status = requests.lock().status();
         if status.has_replies {
             let replies = requests.lock().take_replies();
+            let chunks = || replies.iter().flatten();
+            let bytes: usize = chunks().map(Chunk::bytes_in_memory).sum();
+            let buffers = (2 * chunks().map(Chunk::length).sum::<usize>()).min(T::SEND_BUFFER_BYTES);
+            usage.add(buffers)?;
             transport.send(replies).await?;
+            usage.remove(bytes + buffers);
+            continue;
+        }
+        if turns.is_over() {
+            tokio::task::yield_now().await;
             continue;
         }
         if !status.has_room {
@@ -97,12 +119,14 @@ fn start_received(
     requests: &mut Requests,
     first: Option<Frame>,
     transport: &mut impl Transport,
+    turns: &Turns<'_>,
     task: &mut Context<'_>,
 ) -> Result<(), ConnectionError> {
     if let Some(frame) = first {
         requests.start(frame, task)?;
     }
     while requests.status().can_start
+        && !turns.is_over()
         && let Some(frame) = transport.buffered()?
     {
         requests.start(frame, task)?;

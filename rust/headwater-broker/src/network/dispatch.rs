@@ -14,6 +14,7 @@ use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
+use crate::budgets::{Lease, OverBudget, Share, Usage, User};
 use crate::handlers;
 use crate::request::call::Call;
 use crate::request::context::{ConnectionContext, Order, PeerAddress, RequestContext};
@@ -24,6 +25,10 @@ use crate::server::Server;
 /// The memory for the decoded lists of a request, enough for 100,000 topics or partitions. Handlers and responses need
 /// a multiple of this, even if the client may do nothing.
 const LISTS_BYTES_MAX: usize = 8 << 20;
+
+/// What a decoded request and its handler are assumed to keep for each byte of the frame, and at most.
+const KEPT_PER_BYTE: usize = 32;
+const KEPT_BYTES_MAX: usize = 4 * LISTS_BYTES_MAX;
 
 /// The reply to a request, or the error that closes the connection.
 pub(super) type Outcome = Result<Reply, ConnectionError>;
@@ -36,7 +41,12 @@ pub(super) fn begin(
     order: Order,
 ) -> Pin<Box<dyn Future<Output = Outcome> + Send>> {
     let (server, connection) = (server.clone(), connection.clone());
-    Box::pin(guard(handle(server, connection, frame, order)))
+    Box::pin(guard(async move {
+        let reply = handle(server, &connection, frame, order).await?;
+        // Counts until the connection has sent it.
+        connection.usage().add(reply.bytes_in_memory())?;
+        Ok(reply)
+    }))
 }
 
 /// Converts a panic into an error that closes the connection. Shared state stays consistent, because locks are held for
@@ -52,7 +62,7 @@ async fn guard<T>(
 
 async fn handle(
     server: Arc<Server>,
-    connection: Arc<ConnectionContext>,
+    connection: &Arc<ConnectionContext>,
     frame: Frame,
     order: Order,
 ) -> Result<Reply, HandlerError> {
@@ -65,18 +75,29 @@ async fn handle(
     if is_from_monitor(&frame.bytes) {
         connection.set_monitor();
     }
-    if !is_always_served(&connection, api_key) {
-        check_serving(&server, &connection)?;
+    if !is_always_served(connection, api_key) {
+        check_serving(&server, connection)?;
     }
     if handlers::is_rejected_produce(api_key, version) {
-        let (call, reader) = open(&server, connection, &[], frame, order)?;
+        let (call, reader) = open(&server, connection.clone(), &[], frame, order)?;
         return handlers::reject_produce(&call, reader);
     }
     let row = handlers::row(api_key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
     if !(row.min..=row.max).contains(&version) {
         return handlers::unsupported_version(api_key, &frame.bytes);
     }
-    let (call, reader) = open(&server, connection, row.needs, frame, order)?;
+    let usage = connection.usage();
+    let turns = turns_for(api_key, &usage.user);
+    let is_urgent = matches!(api_key, ApiKey::Produce | ApiKey::Heartbeat | ApiKey::ApiVersions);
+    let _turn = match turns.is_none() && usage.has_room(is_urgent) {
+        true => None,
+        false => Box::pin(admit(usage, turns, &order)).await?,
+    };
+    let (mut call, reader) = open(&server, connection.clone(), row.needs, frame, order)?;
+    // Produce and Fetch count their partitions instead.
+    if !matches!(api_key, ApiKey::Produce | ApiKey::Fetch) {
+        call.keep((reader.remaining() * KEPT_PER_BYTE).min(KEPT_BYTES_MAX))?;
+    }
     let started = server.env.now();
     let run = |call| (row.handle)(server.clone(), call, reader);
     let outcome = match call.context.quota(QuotaKind::Requests).is_none() || is_exempt(&call.context) {
@@ -85,6 +106,28 @@ async fn handle(
     };
     server.metrics.request_latencies(api_key).record(server.env.now() - started);
     outcome
+}
+
+/// Returns the budget that limits how many such requests run at a time, if a small one can cause much work for a task
+/// that all users share.
+fn turns_for(api_key: ApiKey, user: &User) -> Option<&Share> {
+    use ApiKey::*;
+    match api_key {
+        OffsetFetch | DescribeGroups | ListGroups | DescribeTransactions | ListTransactions
+        | DescribeLogDirs => Some(&user.lookups),
+        CreateTopics | CreatePartitions | DeleteTopics | AlterConfigs | IncrementalAlterConfigs => {
+            Some(&user.changes)
+        }
+        _ => None,
+    }
+}
+
+/// Waits until the user's budgets allow a request to start. Later requests of the connection wait behind it.
+async fn admit(usage: &Usage, turns: Option<&Share>, order: &Order) -> Result<Option<Lease>, OverBudget> {
+    let _hold = order.hold();
+    usage.room().await?;
+    let Some(turns) = turns else { return Ok(None) };
+    Ok(Some(turns.take(1).await))
 }
 
 /// Returns whether a request does not count against `request_percentage`: it is part of a login, or comes from a node.

@@ -28,6 +28,8 @@ use tokio::time::Instant;
 
 use super::counts::Clients;
 use super::{ConnectionError, Frame, Transport, dispatch};
+use crate::budgets::limits::Limits;
+use crate::budgets::{Budget, Budgets};
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
 use crate::peers::{Hello, Kind, decode, denial, encode};
@@ -36,7 +38,6 @@ use crate::request::context::ConnectionContext;
 use crate::request::reply::{HandlerError, Reply};
 use crate::security::{Security, users};
 use crate::server::Server;
-use crate::server::limits::Limits;
 use crate::server::quotas::QuotaUsage;
 use crate::startup::Startup;
 use crate::tasks::Tasks;
@@ -46,16 +47,20 @@ const HOLD_AFTER_START: Duration = Duration::from_secs(30);
 /// How long later requests are held. The start may then take much longer, and the client may know other brokers.
 const HOLD_MIN: Duration = Duration::from_secs(5);
 
+/// The memory for the requests of all connections that have not logged in yet, in bytes.
+const LOGIN_MEMORY_BYTES: usize = 16 << 20;
+
 /// What the listeners need from the moment that they are bound, when the other parts of the node do not exist yet.
 pub(crate) struct Entrance {
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) startup: Arc<Startup>,
     pub(crate) security: Security,
-    /// The limits of clients.
+    /// The limits of a connection whose user is not known yet.
     pub(crate) limits: Limits,
-    /// The same limits with separate memory, which clients cannot use up.
-    pub(super) node_limits: Limits,
-    pub(super) login_limits: Limits,
+    pub(crate) budgets: Arc<Budgets>,
+    /// Separate budgets, which clients cannot use up.
+    pub(super) node_budgets: Budgets,
+    login_memory: Budget,
     pub(super) login_timeout: Duration,
     pub(super) newcomers_max: usize,
     pub(super) clients: Arc<Clients>,
@@ -80,15 +85,17 @@ pub(super) struct Admission {
 impl Entrance {
     /// Creates the entrance of a node that begins to start.
     pub(crate) fn new(env: Env, config: &BrokerConfig, security: Security) -> Self {
+        let login_memory = Budget::new("logins", LOGIN_MEMORY_BYTES, "try again later");
         Entrance {
             began: env.now(),
             quotas: Arc::new(QuotaUsage::new(env.clone(), config)),
             tasks: Arc::new(Tasks::new(env)),
             startup: Arc::new(Startup::new("the addresses of the listeners to resolve".to_owned())),
             security,
-            limits: Limits::new(config),
-            node_limits: Limits::new(config),
-            login_limits: Limits::for_logins(config),
+            limits: Limits::new(config, login_memory.share("")),
+            budgets: Arc::new(Budgets::of_clients(config)),
+            node_budgets: Budgets::of_nodes(config),
+            login_memory,
             login_timeout: config.duration("headwater.login.timeout.ms"),
             newcomers_max: config.count("headwater.login.connections.max").min(descriptors::for_logins()),
             clients: Arc::default(),
@@ -136,6 +143,12 @@ impl Entrance {
         let server = self.server();
         let config = server.as_ref().map_or(&self.config, |server| &server.config);
         config.connections_max_from(self.image().as_deref(), address)
+    }
+
+    /// Returns the limits of a connection before its login.
+    pub(super) fn login_limits(&self, connection: &ConnectionContext) -> Limits {
+        let request_bytes_max = self.config.count("sasl.server.max.receive.size");
+        Limits { request_bytes_max, memory: self.login_memory.share(&connection.user_name()), ..self.limits }
     }
 
     /// Returns what a new transport needs.

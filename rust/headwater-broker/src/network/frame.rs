@@ -7,7 +7,7 @@ use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use headwater_protocol::FrameError;
 
-use crate::request::memory::TINY_BYTES_MAX;
+use crate::budgets::limits::TINY_BYTES_MAX;
 
 /// The size of the length prefix, in bytes.
 const PREFIX: usize = 4;

@@ -179,6 +179,10 @@ fn log_connection_error(metrics: &Metrics, peer: PeerAddress, error: &Connection
         ConnectionError::Handler(HandlerError::NotRunning | HandlerError::Isolated) => {
             tracing::debug!(%peer, %error, "connection closed")
         }
+        // The budget has logged it.
+        ConnectionError::OverBudget(_) | ConnectionError::Handler(HandlerError::OverBudget(_)) => {
+            metrics.connections_rejected.inc();
+        }
         ConnectionError::NoRoom(reason) => {
             metrics.connections_rejected.inc();
             tracing::warn!(%peer, "closing a connection, because {reason}");

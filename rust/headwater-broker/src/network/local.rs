@@ -20,9 +20,9 @@ use tokio::io::AsyncWriteExt;
 
 use super::stream::{Inbound, write_bytes};
 use super::{ConnectionError, Frame, Transport};
+use crate::budgets::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::reply::{Chunk, FileRange, length_prefix};
-use crate::server::limits::Limits;
 
 /// Smaller ranges are written, because passing a descriptor is not faster.
 const DIRECT_READ_BYTES_MIN: usize = 32 * 1024;
@@ -177,14 +177,13 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::config::BrokerConfig;
 
     async fn connected(test: &str) -> (LocalTransport, LocalStream) {
         let name = format!("headwater-test-{}-{test}", std::process::id());
         let listener = listen_local(&name).unwrap();
         let far = connect_local(&name).unwrap();
         let near = listener.accept().await.unwrap();
-        let limits = Limits::new(&BrokerConfig::new("/nowhere"));
+        let limits = Limits::for_tests();
         (LocalTransport::new(Env::real(), near, limits, Metrics::new()), far)
     }
 

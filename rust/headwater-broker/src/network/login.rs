@@ -31,12 +31,11 @@ pub(super) async fn authenticate<T: Transport>(
     let authenticating = async {
         let (mut transport, mut user) = open.await.inspect_err(|error| log_rejection(context, error))?;
         if let Some(session) = &context.session {
-            transport.set_limits(&entrance.login_limits);
+            transport.set_limits(&entrance.login_limits(context));
             user = log_in(entrance, context, session, &mut transport).await?;
             if user.is_none() {
                 return Ok(None);
             }
-            transport.set_limits(&entrance.limits);
         }
         let authorizer = &entrance.security.authorizer;
         context.identity.get_or_init(|| match context.peer {

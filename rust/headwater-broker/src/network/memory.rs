@@ -6,9 +6,9 @@ use headwater_env::net::{MemoryConnection, MemoryReceiver, MemorySender};
 use headwater_protocol::FrameError;
 
 use super::{ConnectionError, Frame, Transport};
+use crate::budgets::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::reply::Chunk;
-use crate::server::limits::Limits;
 
 /// A connection of a client in the same process.
 pub(super) struct MemoryTransport {
@@ -41,7 +41,7 @@ impl Transport for MemoryTransport {
 
     fn buffered(&mut self) -> Result<Option<Frame>, ConnectionError> {
         let Some(bytes) = self.waiting.take() else { return Ok(None) };
-        match self.limits.memory.try_reserve(bytes.len()) {
+        match self.limits.try_reserve(bytes.len()) {
             Some(memory) => Ok(Some(Frame { bytes, memory })),
             None => {
                 self.waiting = Some(bytes);
@@ -61,7 +61,7 @@ impl Transport for MemoryTransport {
             self.waiting = Some(join(chunks, length));
         }
         let length = self.waiting.as_ref().map_or(0, Bytes::len);
-        let memory = self.limits.memory.reserve(length).await?;
+        let memory = self.limits.reserve(length).await;
         Ok(self.waiting.take().map(|bytes| Frame { bytes, memory }))
     }
 

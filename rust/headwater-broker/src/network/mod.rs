@@ -35,16 +35,16 @@ pub(crate) use disconnect::disconnect_clients;
 pub(crate) use entrance::Entrance;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 
-use crate::request::memory::Reservation;
+use crate::budgets::Lease;
+use crate::budgets::limits::Limits;
 use crate::request::reply::Chunk;
-use crate::server::limits::Limits;
 
 /// A received request, with the memory that is reserved for it.
 pub(crate) struct Frame {
     /// Header and body.
     pub(crate) bytes: Bytes,
     /// Released when the request is answered, or earlier by its handler.
-    pub(crate) memory: Reservation,
+    pub(crate) memory: Lease,
 }
 
 /// An error that closes a connection.
@@ -62,6 +62,9 @@ pub(crate) enum ConnectionError {
     /// A limit on connections is reached.
     #[error("{0}")]
     NoRoom(&'static str),
+    /// The user has too many connections, or too many unread responses.
+    #[error("{0}")]
+    OverBudget(#[from] crate::budgets::OverBudget),
     /// One side has rejected the other.
     #[error("the TLS handshake failed: {0}")]
     Handshake(io::Error),
@@ -78,6 +81,9 @@ pub(crate) enum ConnectionError {
 
 /// Reads frames from a connection and writes replies to it.
 pub(crate) trait Transport: Send {
+    /// The size of the buffers that [`send`](Self::send) fills while it waits for the client.
+    const SEND_BUFFER_BYTES: usize = 0;
+
     /// Returns the certificates with which the client has authenticated.
     fn client_chain(&self) -> Option<headwater_security::Chain> {
         None

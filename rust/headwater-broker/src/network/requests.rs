@@ -112,7 +112,7 @@ impl Requests {
         match handler.as_mut().poll(task) {
             Poll::Ready(outcome) if self.pending.is_empty() => self.queue_reply(outcome)?,
             Poll::Ready(outcome) => {
-                let bytes = size + outcome.as_ref().map_or(0, bytes_in_memory);
+                let bytes = size + outcome.as_ref().map_or(0, Reply::bytes_in_memory);
                 self.bytes_in_flight += bytes;
                 self.pending.push_back(Either::Left(ready(Answered { outcome, bytes })));
             }
@@ -157,17 +157,8 @@ impl Requests {
         if let Ok(throttle_ms @ 1..) = u64::try_from(reply.throttle_ms) {
             self.muted_until = Some(self.server.env.now() + Duration::from_millis(throttle_ms));
         }
-        self.outbox_bytes += bytes_in_memory(&reply);
+        self.outbox_bytes += reply.bytes_in_memory();
         self.outbox.extend(reply.chunks);
         Ok(())
     }
-}
-
-/// Returns the memory that a reply uses. File ranges use none.
-fn bytes_in_memory(reply: &Reply) -> usize {
-    let in_memory = |chunk: &Chunk| match chunk {
-        Chunk::Bytes(bytes) => bytes.len(),
-        Chunk::File(_) => 0,
-    };
-    reply.chunks.iter().flatten().map(in_memory).sum()
 }

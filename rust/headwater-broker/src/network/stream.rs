@@ -13,10 +13,10 @@ use tokio::time::Sleep;
 
 use super::frame::FrameBuffer;
 use super::{ConnectionError, Frame};
+use crate::budgets::Lease;
+use crate::budgets::limits::Limits;
 use crate::metrics::Metrics;
-use crate::request::memory::Reservation;
 use crate::request::reply::FileRange;
-use crate::server::limits::Limits;
 
 /// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
@@ -30,7 +30,7 @@ const ARRIVAL_IN_SHORTAGE_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Inbound {
     buffer: FrameBuffer,
     /// The memory that is reserved for the current frame.
-    admitted: Option<Reservation>,
+    admitted: Option<Lease>,
     /// Ends when the current frame has taken [`ARRIVAL_IN_SHORTAGE_MAX`]. `None` before the first wait for its bytes.
     arrival: Option<Pin<Box<Sleep>>>,
     limits: Limits,
@@ -53,7 +53,7 @@ impl Inbound {
     pub(super) fn buffered(&mut self) -> Result<Option<Frame>, ConnectionError> {
         let Some(length) = self.buffer.announced()? else { return Ok(None) };
         if self.admitted.is_none() {
-            self.admitted = self.limits.memory.try_reserve(length);
+            self.admitted = self.limits.try_reserve(length);
         }
         self.whole()
     }
@@ -119,11 +119,7 @@ impl Inbound {
     async fn reserve_memory(&mut self) -> Result<(), ConnectionError> {
         let Some(length) = self.buffer.announced()? else { return Ok(()) };
         if self.admitted.is_none() {
-            self.admitted = self.limits.memory.try_reserve(length);
-        }
-        if self.admitted.is_none() {
-            self.metrics.request_memory_waits.inc();
-            self.admitted = Some(self.limits.memory.reserve(length).await?);
+            self.admitted = Some(self.limits.reserve(length).await);
         }
         Ok(())
     }
@@ -178,7 +174,6 @@ mod tests {
     use tokio::io::DuplexStream;
 
     use super::*;
-    use crate::config::BrokerConfig;
 
     const LARGE: usize = 100 << 20;
 
@@ -203,7 +198,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_stalls_in_a_request_is_disconnected() {
-        let limits = Limits::new(&BrokerConfig::new("/nowhere"));
+        let limits = Limits::for_tests();
         let (client, server) = tokio::io::duplex(1024);
         tokio::select! {
             () = fails_as_too_slow(inbound(&limits), server) => {}
@@ -213,7 +208,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_requests_lose_their_memory_only_if_others_need_it() {
-        let limits = Limits::new(&BrokerConfig::new("/nowhere"));
+        let limits = Limits::for_tests();
         let slow = join_all((0..4).map(|_| async {
             let (client, server) = tokio::io::duplex(1024);
             let trickling = trickle(client, PAUSE_IN_FRAME_MAX / 2);
@@ -222,7 +217,7 @@ mod tests {
         let mut slow = pin!(slow);
         let waited = tokio::time::timeout(PAUSE_IN_FRAME_MAX * 10, &mut slow).await;
         assert!(waited.is_err(), "slow requests are fine while there is memory");
-        let (reserved, _) = tokio::join!(limits.memory.reserve(LARGE), slow);
-        drop(reserved.unwrap());
+        let (reserved, _) = tokio::join!(limits.reserve(LARGE), slow);
+        drop(reserved);
     }
 }

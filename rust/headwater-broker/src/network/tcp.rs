@@ -9,9 +9,9 @@ use headwater_env::net::{SENDFILE_BYTES_MAX, TcpStream, sendfile};
 
 use super::stream::{Inbound, warm_page_cache, write_bytes};
 use super::{ConnectionError, Frame, Transport};
+use crate::budgets::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::reply::{Chunk, FileRange, length_prefix};
-use crate::server::limits::Limits;
 
 /// A TCP connection.
 pub(super) struct TcpTransport {

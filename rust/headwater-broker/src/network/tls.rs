@@ -9,9 +9,9 @@ use tokio::io::AsyncWriteExt;
 
 use super::stream::{Inbound, warm_page_cache};
 use super::{ConnectionError, Frame, Transport};
+use crate::budgets::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::reply::{Chunk, FileRange, length_prefix};
-use crate::server::limits::Limits;
 
 /// How many bytes are encrypted at once: whole TLS records, which stay in the processor's cache.
 const BUFFER_BYTES: usize = 96 << 10;
@@ -96,6 +96,9 @@ impl TlsTransport {
 }
 
 impl Transport for TlsTransport {
+    // The bytes before and after their encryption.
+    const SEND_BUFFER_BYTES: usize = 2 * BUFFER_BYTES;
+
     fn client_chain(&self) -> Option<Chain> {
         Chain::of_client(&self.stream)
     }

@@ -8,9 +8,12 @@ use std::time::Duration;
 use headwater_controller::BrokerImage;
 use headwater_protocol::Message;
 
+use crate::budgets::{Lease, OverBudget, User};
 use crate::request::context::{Order, RequestContext};
-use crate::request::memory::Reservation;
 use crate::request::reply::{HandlerError, Reply};
+
+/// The memory of a running handler without its request.
+const HANDLER_BYTES: usize = 2048;
 
 /// The state of one request. It contains no socket: handlers behave the same over TCP and in memory.
 pub(crate) struct Call {
@@ -19,15 +22,23 @@ pub(crate) struct Call {
     /// Decides when the connection's next request may start.
     pub(crate) order: Order,
     /// The memory that is reserved for the request.
-    pub(crate) memory: Option<Reservation>,
+    memory: Option<Lease>,
+    /// What the handler keeps besides, in bytes.
+    kept: usize,
     /// How long the client must wait, because it has exceeded a quota.
     throttle: Duration,
 }
 
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.context.connection.usage().remove(self.kept);
+    }
+}
+
 impl Call {
     /// Creates the state of one request.
-    pub(crate) fn new(context: RequestContext, order: Order, memory: Reservation) -> Self {
-        Call { context, order, memory: Some(memory), throttle: Duration::ZERO }
+    pub(crate) fn new(context: RequestContext, order: Order, memory: Lease) -> Self {
+        Call { context, order, memory: Some(memory), kept: 0, throttle: Duration::ZERO }
     }
 
     /// Returns the API version of the request.
@@ -38,6 +49,23 @@ impl Call {
     /// Releases the memory of the request. For handlers that may wait for long and no longer need the request.
     pub(crate) fn release_memory(&mut self) {
         self.memory = None;
+    }
+
+    /// Returns the user whose budgets the request uses.
+    pub(crate) fn user(&self) -> &User {
+        &self.context.connection.usage().user
+    }
+
+    /// Declares how many bytes the handler keeps from now on, besides the frame of its request.
+    pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), OverBudget> {
+        let (usage, bytes) =
+            (self.context.connection.usage(), HANDLER_BYTES + self.context.client_id().len() + bytes);
+        match bytes.checked_sub(self.kept) {
+            Some(more) => usage.add(more)?,
+            None => usage.remove(self.kept - bytes),
+        }
+        self.kept = bytes;
+        Ok(())
     }
 
     /// Raises the throttle time to at least `time`.

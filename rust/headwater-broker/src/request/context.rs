@@ -13,6 +13,9 @@ use headwater_record::Uuid;
 use headwater_security::{Audit, Certificates};
 
 use crate::security::Security;
+use headwater_security::budget::user_at;
+
+use crate::budgets::Usage;
 use crate::security::identity::Identity;
 use crate::security::session::Session;
 
@@ -52,6 +55,8 @@ impl fmt::Display for PeerAddress {
 pub(crate) struct ConnectionContext {
     /// Who the client is, once it has authenticated.
     pub(crate) identity: OnceLock<Identity>,
+    /// Whose budgets it uses, once its first request has shown whether it comes from a node.
+    pub(crate) usage: OnceLock<Usage>,
     /// The operations on topics that the client has requested and that were allowed.
     pub(crate) grants: Mutex<Grants>,
     /// `None` if the listener has no SASL.
@@ -87,6 +92,7 @@ impl ConnectionContext {
     pub(crate) fn new(security: &Security, listener: Arc<str>, peer: PeerAddress) -> Self {
         ConnectionContext {
             identity: OnceLock::new(),
+            usage: OnceLock::new(),
             grants: Mutex::default(),
             session: None,
             tls: None,
@@ -107,6 +113,19 @@ impl ConnectionContext {
     /// Returns the principal of the client; empty before it has authenticated.
     pub(crate) fn principal(&self) -> &str {
         self.identity.get().map_or("", |identity| &identity.principal)
+    }
+
+    /// Returns the name under which the client shares budgets: its principal, or without a login its address.
+    pub(crate) fn user_name(&self) -> String {
+        match self.principal() {
+            "" | "User:ANONYMOUS" => self.peer.ip().map_or_else(|| self.peer.to_string(), user_at),
+            principal => principal.to_owned(),
+        }
+    }
+
+    /// Returns the user of the connection, and what the connection holds.
+    pub(crate) fn usage(&self) -> &Usage {
+        self.usage.get().expect("set before the first request starts")
     }
 
     /// Makes the connection close as soon as its responses are sent, if a login has failed.

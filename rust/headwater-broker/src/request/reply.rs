@@ -36,6 +36,11 @@ pub(crate) struct FileRange {
 }
 
 impl Chunk {
+    /// Returns the memory that it uses. The bytes of a file range stay on disk.
+    pub(crate) fn bytes_in_memory(&self) -> usize {
+        size_of::<Self>() + if let Chunk::Bytes(bytes) = self { bytes.len() } else { 0 }
+    }
+
     /// Returns the length in bytes.
     pub(crate) fn length(&self) -> usize {
         match self {
@@ -89,6 +94,9 @@ pub(crate) enum HandlerError {
     /// The protocol has no error response for this case, so Kafka disconnects too.
     #[error("{0}")]
     Disconnect(&'static str),
+    /// The requests and responses of the user take too much memory.
+    #[error("{0}")]
+    OverBudget(#[from] crate::budgets::OverBudget),
     /// The sender should try another node, or this one later.
     #[error("the broker is starting or stopping")]
     NotRunning,
@@ -101,6 +109,11 @@ pub(crate) enum HandlerError {
 pub(crate) type HandlerResult = Result<Reply, HandlerError>;
 
 impl Reply {
+    /// Returns the memory that it uses.
+    pub(crate) fn bytes_in_memory(&self) -> usize {
+        self.chunks.iter().flatten().map(Chunk::bytes_in_memory).sum()
+    }
+
     /// Returns the reply to a request that expects no response.
     pub(crate) fn none(throttle_ms: i32) -> Reply {
         Reply { chunks: None, throttle_ms }

@@ -1,7 +1,5 @@
 //! The state that all connections share. Handlers do not see it: `handlers/table.rs` passes them single parts.
 
-pub(crate) mod compute_pool;
-pub(crate) mod limits;
 pub(crate) mod quotas;
 pub(crate) mod tcp_clients;
 
@@ -10,6 +8,8 @@ use std::sync::atomic::AtomicBool;
 
 use headwater_env::Env;
 
+use crate::budgets::TopicLedger;
+use crate::budgets::limits::Limits;
 use crate::cluster::Cluster;
 use crate::cluster::departures::Departures;
 use crate::cluster::failed_brokers::FailedBrokers;
@@ -21,8 +21,6 @@ use crate::fetch_sessions::FetchSessions;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::replication::Throttle;
-use crate::server::compute_pool::ComputePool;
-use crate::server::limits::Limits;
 use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
 use crate::startup::Startup;
@@ -52,7 +50,7 @@ pub(crate) struct Server {
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) limits: Limits,
     pub(crate) quotas: Arc<QuotaUsage>,
-    pub(crate) compute_pool: ComputePool,
+    pub(crate) topic_ledger: TopicLedger,
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,
     pub(crate) tcp_clients: TcpClients,

@@ -225,12 +225,12 @@ fn target(
     }
     let start = values.get(key).cloned().or_else(|| policy.default_value(kind, key)).unwrap_or_default();
     let mut elements: Vec<&str> = split(&start).collect();
-    for element in split(value) {
-        match operation.kind {
-            ConfigOperationKind::Append if !elements.contains(&element) => elements.push(element),
-            ConfigOperationKind::Subtract => elements.retain(|other| *other != element),
-            _ => {}
-        }
+    if operation.kind == ConfigOperationKind::Append {
+        let mut known: BTreeSet<&str> = elements.iter().copied().collect();
+        elements.extend(split(value).filter(|element| known.insert(element)));
+    } else {
+        let removed: BTreeSet<&str> = split(value).collect();
+        elements.retain(|element| !removed.contains(element));
     }
     Ok(Some(elements.join(",")))
 }

@@ -1,5 +1,7 @@
 //! DescribeGroups, ListGroups and DeleteGroups.
 
+use std::collections::{HashMap, HashSet};
+
 use bytes::Bytes;
 
 use super::GroupShard;
@@ -36,10 +38,14 @@ impl GroupShard {
         if !passes(&request.types, CLASSIC_GROUP_TYPE) {
             return GroupReply::List(Vec::new());
         }
+        // The filter can be long, so check it once for each state.
+        let mut states = HashMap::new();
         let listed = self
             .groups
             .values()
-            .filter(|group| passes(&request.states, group.state().name()))
+            .filter(|group| {
+                *states.entry(group.state().name()).or_insert_with_key(|state| passes(&request.states, state))
+            })
             .map(|group| ListedGroup {
                 group_id: group.id.clone(),
                 protocol_type: group.protocol_type.clone().unwrap_or_default(),
@@ -52,10 +58,12 @@ impl GroupShard {
     pub(super) fn delete_groups(&self, token: ReplyToken, group_ids: Vec<Name>) -> Decision<Self> {
         let mut written = Vec::new();
         let mut results = Vec::with_capacity(group_ids.len());
+        let mut deleted = HashSet::new();
         for group_id in group_ids {
             let result = match self.groups.get(&group_id) {
                 None => Err(GroupError::GroupIdNotFound),
                 Some(group) if group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
+                Some(_) if !deleted.insert(group_id.clone()) => Ok(()),
                 Some(_) => {
                     self.forget_group(&group_id, &mut written);
                     Ok(())

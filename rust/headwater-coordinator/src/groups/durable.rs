@@ -303,6 +303,14 @@ impl DurableState {
         records::decode_group(&self.groups.get(group)?.value).ok()
     }
 
+    pub(crate) fn group_record_bytes(&self, group: &str) -> usize {
+        self.groups.get(group).map_or(0, |stored| stored.value.len())
+    }
+
+    pub(crate) fn pending_offsets(&self) -> impl Iterator<Item = (&OffsetKey, &CommittedOffset)> {
+        self.pending.values().flatten()
+    }
+
     pub(crate) fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }

@@ -425,6 +425,10 @@ impl Group {
         }
     }
 
+    pub(crate) fn subscribed_topics(&self) -> impl Iterator<Item = &Name> {
+        self.subscribed.iter().flatten()
+    }
+
     pub(crate) fn knows_subscription(&self) -> bool {
         self.subscribed.is_some()
     }

@@ -26,6 +26,7 @@ mod message;
 mod offsets;
 mod rebalance;
 mod records;
+mod sizes;
 mod snapshot;
 mod state;
 mod subscription;
@@ -401,6 +402,18 @@ impl Shard for GroupShard {
 
     fn live_records(&self) -> usize {
         self.durable.live_records()
+    }
+
+    fn sizes(&self) -> Vec<(Name, usize)> {
+        self.group_sizes()
+    }
+
+    fn growth<'a>(&self, request: &'a GroupRequest) -> Option<(&'a Name, usize)> {
+        self.group_growth(request)
+    }
+
+    fn request_bytes(request: &GroupRequest) -> usize {
+        sizes::request_bytes(request)
     }
 }
 

@@ -1,6 +1,6 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use headwater_protocol::Str;
 use headwater_protocol::records::offset_commit::OffsetCommitValue;
@@ -203,6 +203,7 @@ impl GroupShard {
         }
         let mut written = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
+        let mut deleted = HashSet::new();
         for (topic, partitions) in request.topics {
             let error = group.is_subscribed_to(&topic).then_some(GroupError::GroupSubscribedToTopic);
             if error.is_none() {
@@ -212,7 +213,8 @@ impl GroupShard {
                 };
                 let tombstone =
                     |partition: &i32| records::offset_tombstone(&request.group_id, &topic, *partition);
-                written.extend(partitions.iter().filter(known).filter_map(tombstone));
+                let is_first = |partition: &&i32| deleted.insert((topic.clone(), **partition));
+                written.extend(partitions.iter().filter(known).filter(is_first).filter_map(tombstone));
             }
             let partitions = partitions.into_iter().map(|partition| (partition, error)).collect();
             results.push(TopicResults { topic, partitions });

@@ -35,6 +35,7 @@ use std::convert::Infallible;
 pub use config::TransactionConfig;
 use durable::DurableState;
 pub use error::TransactionError;
+use headwater_record::TopicPartition;
 pub use message::*;
 use records::ID_BYTES_MAX;
 pub use state::TransactionState;
@@ -52,6 +53,16 @@ const ENDING_WAIT_MS: i64 = 1_000;
 const RETRY_PAUSE_MS: i64 = 1_000;
 /// The maximum number of transactional ids expired at once, so that other requests are not delayed.
 const EXPIRED_AT_ONCE: usize = 1_000;
+
+/// Estimates the memory of a transactional id with its timer.
+fn id_bytes(id: &str) -> usize {
+    1024 + 4 * id.len()
+}
+
+/// Estimates the memory of the partitions in a transaction.
+fn partitions_bytes<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> usize {
+    partitions.map(|partition| 64 + partition.topic.len()).sum()
+}
 
 /// The timers of a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -416,5 +427,33 @@ impl Shard for TransactionShard {
 
     fn live_records(&self) -> usize {
         self.durable.len()
+    }
+
+    fn sizes(&self) -> Vec<(Name, usize)> {
+        self.durable
+            .iter()
+            .map(|(id, one)| (id.clone(), id_bytes(id) + partitions_bytes(one.partitions.iter())))
+            .collect()
+    }
+
+    fn growth<'a>(&self, request: &'a TransactionRequest) -> Option<(&'a Name, usize)> {
+        let TransactionRequest::Change(ChangeRequest { id, change, fresh_id }) = request else { return None };
+        match (change, self.durable.get(id)) {
+            (Change::Init { .. }, None) if fresh_id.is_some() => Some((id, id_bytes(id))),
+            (Change::AddPartitions { partitions, .. }, Some(current)) => {
+                Some((id, partitions_bytes(partitions.difference(&current.partitions))))
+            }
+            _ => None,
+        }
+    }
+
+    fn request_bytes(request: &TransactionRequest) -> usize {
+        match request {
+            TransactionRequest::Change(ChangeRequest {
+                change: Change::AddPartitions { partitions, .. },
+                ..
+            }) => partitions_bytes(partitions.iter()),
+            _ => 0,
+        }
     }
 }

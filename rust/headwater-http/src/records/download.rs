@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 
 use super::consumer_config;
 use super::range::Partitions;
+use crate::budgets::DOWNLOAD_BYTES;
 use crate::error::{Error, Result};
 use crate::login::Call;
 
@@ -101,7 +102,7 @@ pub(crate) async fn download(
     }
     let mut table = parameters.table(&call)?;
     call.topic(&topic).await?;
-    let slot = call.app.limits.downloads.take().await?;
+    let slot = call.reserve(DOWNLOAD_BYTES).await?;
     let (env, (sender, pieces)) = (call.app.env.clone(), mpsc::channel(1));
     let (own_env, client, deadline) = (env.clone(), sender.clone(), env.now() + DURATION_MAX);
     let plan = ScanPlan {

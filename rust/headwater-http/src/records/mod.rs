@@ -8,7 +8,6 @@ pub(crate) mod range;
 pub(crate) mod tail;
 
 use std::io;
-use std::sync::Arc;
 
 use axum::http::StatusCode;
 use decoders::{Decoded, Decoders};
@@ -137,9 +136,8 @@ impl io::Write for Limited {
 }
 
 /// Decodes records on a blocking thread. Few run at a time, because one batch can expand to [`DECODED_BYTES_MAX`].
-async fn decode<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> T {
-    let turn = Arc::clone(&app.limits.decoders).acquire_owned().await;
-    app.env.blocking(move || (work(), turn).0).await
+async fn decode<T: Send + 'static>(app: &App, user: &str, work: impl FnOnce() -> T + Send + 'static) -> T {
+    app.budgets.decoders.share(user).run(&app.env, work).await
 }
 
 /// Returns the settings of a consumer that serves one request.

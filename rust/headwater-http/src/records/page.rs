@@ -22,10 +22,10 @@ use headwater_client::{ClientError, FetchedPartition, IsolationLevel, RecordCurs
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::range::{Partitions, Selection};
 use super::{Decoders, Search, SearchIn, decode};
+use crate::budgets::{Lease, PAGE_BYTES};
 use crate::error::{Error, Result, Warnings};
 use crate::login::Call;
 use crate::request::JsonBody;
@@ -77,7 +77,7 @@ struct Answer {
 /// A response that keeps its slot until it is sent, so that slow readers cannot pile up pages in memory.
 struct Unsent {
     json: Vec<u8>,
-    _slot: OwnedSemaphorePermit,
+    _slot: Lease,
 }
 
 impl AsRef<[u8]> for Unsent {
@@ -116,7 +116,7 @@ pub(crate) async fn read(
     if !(1..=RECORDS_MAX).contains(&limit) {
         return Err(Error::invalid(format!("`limit` must be from 1 to {RECORDS_MAX}")));
     }
-    let slot = call.app.limits.pages.take().await?;
+    let slot = call.reserve(PAGE_BYTES).await?;
     let search = Search::new(search.as_deref(), search_in, Decoders::new(&call, decode, bad_rows)?)?;
     let start = match (start, group) {
         (Some(_), Some(_)) => return Err(Error::invalid("`start` and `group` cannot both be set")),
@@ -157,10 +157,10 @@ async fn committed(call: &Call, group: &str, topic: &str) -> Result<ScanBound> {
 /// because decoding continues after the caller has disconnected.
 async fn fill(
     call: &Call,
-    (mut page, mut slot): (Page, OwnedSemaphorePermit),
+    (mut page, mut slot): (Page, Lease),
     selection: &mut Selection,
     isolation_level: IsolationLevel,
-) -> Result<(Page, OwnedSemaphorePermit)> {
+) -> Result<(Page, Lease)> {
     let env = &call.app.env;
     let deadline = env.now() + READING_MAX;
     loop {
@@ -195,7 +195,7 @@ async fn fill(
             let is_late = || own_env.now() >= deadline;
             responses.into_iter().try_for_each(|fetched| page.add(fetched, &is_late)).map(|()| (page, slot))
         };
-        (page, slot) = decode(&call.app, add).await?;
+        (page, slot) = decode(&call.app, &call.user, add).await?;
     }
 }
 

@@ -169,6 +169,9 @@ pub(crate) async fn write(
     records: &[JsonRecord<'_>],
     allow_auto_creation: bool,
 ) -> Result<Written> {
+    // Do not wait, because the records are in memory already.
+    let mut counted = call.app.budgets.records.share(&call.user).charge(0);
+    counted.grow(records.len())?;
     let unknown = |count| {
         records.iter().filter_map(|record| record.partition).find(|index| !(0..count).contains(index))
     };

@@ -16,11 +16,11 @@ use headwater_arrow::{BadRows, ScanBound};
 use headwater_client::{Consumer, ConsumerConfig, ErrorCode, FetchedPartition, IsolationLevel, PollLimits};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::range::{Partitions, Selection};
 use super::{Decoders, Search, SearchIn, consumer_config, decode};
+use crate::budgets::{Lease, TAIL_BYTES};
 use crate::error::{Error, Result};
 use crate::login::Call;
 use crate::request::{header, read_duration};
@@ -63,7 +63,7 @@ struct Tail {
     records_left: u64,
     check_at: Instant,
     ends_at: Instant,
-    _slot: OwnedSemaphorePermit,
+    _slot: Lease,
 }
 
 pub(crate) async fn follow(
@@ -101,7 +101,7 @@ impl Tail {
         } = parameters;
         let start = start.unwrap_or(ScanBound::LATEST);
         let duration = read_duration("duration", duration, DURATION_MAX)?.unwrap_or(DURATION_MAX);
-        let _slot = call.app.limits.tails.take().await?;
+        let _slot = call.reserve(TAIL_BYTES).await?;
         let search = Search::new(search.as_deref(), search_in, Decoders::new(&call, decode, bad_rows)?)?;
         let selection =
             Selection::find(&call, topic, partitions.as_ref(), (&start, &ScanBound::LATEST), isolation_level)
@@ -190,7 +190,7 @@ impl Tail {
 
     /// Returns the next events, and the tail unless they are the last.
     async fn next_piece(mut self: Box<Self>) -> (String, Option<Box<Self>>) {
-        let app = Arc::clone(&self.call.app);
+        let (app, user) = (Arc::clone(&self.call.app), Arc::clone(&self.call.user));
         let (env, stop, mut piece) = (&app.env, &app.stop, String::new());
         while piece.is_empty() {
             if self.records_left == 0 || env.now() >= self.ends_at || stop.is_cancelled() {
@@ -199,7 +199,7 @@ impl Tail {
             let mut outcome = stop.run_until_cancelled(self.poll(&mut piece)).await.unwrap_or(Ok(()));
             if outcome.is_ok() && !self.polled.is_empty() {
                 (outcome, self, piece) =
-                    decode(&app, move || (self.write_records(&mut piece), self, piece)).await;
+                    decode(&app, &user, move || (self.write_records(&mut piece), self, piece)).await;
             }
             if let Err(error) = outcome {
                 return (piece + &self.event("failure", &json!(error)), None);

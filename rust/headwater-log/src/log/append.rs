@@ -94,6 +94,7 @@ impl Log {
                 log_append_time,
                 log_start,
                 duplicate,
+                is_new_producer: false,
             });
         }
         let last_offset = first_offset + summary.records - 1;
@@ -114,7 +115,9 @@ impl Log {
         let active = Arc::clone(&state.active);
         self.index(&active, bytes, config);
         let mut indexes = active.indexes_mut();
+        let known = state.producers.count();
         state.producers.commit(&mut state.draft, |entry| indexes.aborted.push(entry));
+        let is_new_producer = state.producers.count() > known;
         drop(indexes);
         // Publish last: once readers see the new log end, the bytes and their index entries must be in place.
         self.publish_append(state, bytes.len() as u64, last_offset + 1);
@@ -127,6 +130,7 @@ impl Log {
             log_append_time,
             log_start,
             duplicate: false,
+            is_new_producer,
         })
     }
 
@@ -210,6 +214,7 @@ impl Log {
             log_append_time: None,
             log_start: published.log_start,
             duplicate: false,
+            is_new_producer: false,
         })
     }
 

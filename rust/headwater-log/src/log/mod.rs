@@ -421,6 +421,24 @@ impl Log {
         self.0.state().producers.views().collect()
     }
 
+    /// Returns the number of producer ids in memory.
+    pub fn producer_count(&self) -> usize {
+        self.0.state().producers.count()
+    }
+
+    /// Returns whether the log remembers a batch or a marker of this producer.
+    pub fn has_producer(&self, producer_id: i64) -> bool {
+        self.0.state().producers.contains(producer_id)
+    }
+
+    /// Forgets the producers without an open transaction that have been idle for `idle_ms`. Returns their number.
+    pub fn expire_producers(&self, now_ms: i64, idle_ms: i64) -> usize {
+        let producers = &mut self.0.state().producers;
+        let before = producers.count();
+        producers.remove_expired(now_ms, idle_ms);
+        before - producers.count()
+    }
+
     /// Returns when the oldest open transaction arrived, or when the log was opened or truncated if that is later. The
     /// timestamps of its records are not used, because producers choose them.
     pub fn transaction_open_since_ms(&self) -> Option<i64> {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use headwater_record::{BatchView, DecompressBuffer, TimestampType};
+use headwater_record::{BatchView, TimestampType};
 
 use super::{Inner, Log};
 use crate::context::read_failed;
@@ -131,17 +131,7 @@ fn first_record(
             reason: error.to_string(),
         })
     };
-    let mut buffer = DecompressBuffer::new();
     let view = BatchView::new(&bytes).map_err(damaged)?;
-    for record in view.records(&mut buffer, BATCH_SIZE_MAX).map_err(damaged)? {
-        let record = record.map_err(damaged)?;
-        if record.timestamp >= timestamp && record.offset >= offset {
-            return Ok(Some(TimestampOffset {
-                timestamp: record.timestamp,
-                offset: record.offset,
-                leader_epoch,
-            }));
-        }
-    }
-    Ok(None)
+    let first = view.first_reaching(timestamp, offset, BATCH_SIZE_MAX).map_err(damaged)?;
+    Ok(first.map(|(timestamp, offset)| TimestampOffset { timestamp, offset, leader_epoch }))
 }

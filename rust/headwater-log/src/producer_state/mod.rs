@@ -325,6 +325,15 @@ impl Producers {
         entry.is_some_and(|entry| entry.transaction_start.is_some() && entry.epoch == producer_epoch)
     }
 
+    /// Returns the number of producers, including those that wait for their first transaction.
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len() + self.awaited.len()
+    }
+
+    pub(crate) fn contains(&self, producer_id: i64) -> bool {
+        self.entries.contains_key(&producer_id)
+    }
+
     /// Returns the producers for listings.
     pub(crate) fn views(&self) -> impl Iterator<Item = ProducerView> {
         self.entries.values().map(|entry| ProducerView {

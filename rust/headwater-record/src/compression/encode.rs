@@ -89,6 +89,13 @@ pub(crate) fn compress_stream(
         }
         Compression::Zstd => {
             let mut encoder = zstd::stream::write::Encoder::new(target, level.unwrap_or(ZSTD_LEVEL))?;
+            if level > Some(8) {
+                // Without knowing the size of its input, the highest level would take 700 MB.
+                use zstd::zstd_safe::CParameter::{ChainLog, HashLog, WindowLog};
+                for limit in [WindowLog(22), HashLog(20), ChainLog(21)] {
+                    encoder.set_parameter(limit)?;
+                }
+            }
             io::copy(source, &mut encoder)?;
             encoder.finish().map(drop)
         }

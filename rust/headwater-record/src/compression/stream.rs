@@ -3,13 +3,16 @@
 use std::cell::RefCell;
 use std::io::{self, Read};
 
-use zstd::stream::raw::{Decoder, InBuffer, Operation, OutBuffer};
+use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
 use super::{DecompressError, snappy};
 use crate::Compression;
 
+/// A thread does not keep a larger context. A frame of a few bytes can ask for a window of 128 MiB.
+const KEPT_CONTEXT_BYTES_MAX: usize = 10 << 20;
+
 thread_local! {
-    static ZSTD: RefCell<Option<Decoder<'static>>> = const { RefCell::new(None) };
+    static ZSTD: RefCell<Option<DCtx<'static>>> = const { RefCell::new(None) };
 }
 
 /// Calls `work` with a reader for the decompressed `source`.
@@ -31,16 +34,24 @@ pub(crate) fn with_stream<T>(
         Compression::Zstd => ZSTD.with_borrow_mut(|slot| {
             let decoder = match slot {
                 Some(decoder) => decoder,
-                None => slot.insert(Decoder::new().map_err(invalid)?),
+                None => {
+                    slot.insert(DCtx::try_create().ok_or_else(|| invalid(io::ErrorKind::OutOfMemory.into()))?)
+                }
             };
-            decoder.reinit().map_err(invalid)?;
-            work(&mut ZstdReader { decoder, source, in_frame: false })
+            decoder.reset(ResetDirective::SessionOnly).map_err(zstd_error).map_err(invalid)?;
+            let outcome = work(&mut ZstdReader { decoder, source, in_frame: false });
+            slot.take_if(|decoder| decoder.sizeof() > KEPT_CONTEXT_BYTES_MAX);
+            outcome
         }),
     }
 }
 
+fn zstd_error(code: usize) -> io::Error {
+    io::Error::other(get_error_name(code))
+}
+
 struct ZstdReader<'a> {
-    decoder: &'a mut Decoder<'static>,
+    decoder: &'a mut DCtx<'static>,
     source: &'a [u8],
     in_frame: bool,
 }
@@ -53,7 +64,7 @@ impl Read for ZstdReader<'_> {
             }
             let mut input = InBuffer::around(self.source);
             let mut output = OutBuffer::around(&mut *target);
-            let hint = self.decoder.run(&mut input, &mut output)?;
+            let hint = self.decoder.decompress_stream(&mut output, &mut input).map_err(zstd_error)?;
             let (consumed, written) = (input.pos(), output.pos());
             self.source = &self.source[consumed..];
             // A hint of zero means the end of a frame. Another frame may follow.

@@ -34,7 +34,12 @@ fn runtime<S: Shard>(env: Env) -> CoordinatorRuntime<S> {
         log_records_min: 50_000,
     };
     let metrics = CoordinatorMetrics::default();
-    CoordinatorRuntime::new(Arc::new(Tasks::new(env)), settings, metrics)
+    CoordinatorRuntime::new(
+        Arc::new(Tasks::new(env)),
+        settings,
+        metrics,
+        crate::budgets::Budget::new("state", 1 << 30, ""),
+    )
 }
 
 fn shard() -> GroupShard {

@@ -61,6 +61,14 @@ const COPIED_BYTES_MAX: u64 = 64 << 10;
 /// How many files one response keeps open while descriptors are scarce. The next fetch returns the other partitions.
 const SCARCE_FILES_MAX: usize = 32;
 
+/// The memory that a waiting request keeps, and what each partition adds.
+const WAITING_BYTES: usize = 5 << 10;
+const PARTITION_BYTES: usize = 384;
+
+/// The longest wait. A connection with many waiting requests is not read, so only their end shows that its client has
+/// left.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
 /// The outcome of reading one partition.
 struct PartitionRead {
     requested: PartitionFetch,
@@ -167,7 +175,8 @@ pub(crate) async fn handle(mut call: Call, request: FetchRequest, parts: &Parts<
         location: if follower.is_some() { Location::Unknown } else { Location::of(&request, parts.config) },
         follower,
     };
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
+    call.keep(WAITING_BYTES + requested.len() * PARTITION_BYTES + request.rack_id.len())?;
     drop(request);
     call.release_memory();
     let found = match &params.follower {

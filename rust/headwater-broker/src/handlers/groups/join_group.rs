@@ -41,11 +41,13 @@ pub(crate) async fn handle(
     let join = to_join_request(&call, env, &request);
     drop(request);
     call.release_memory();
+    call.keep(join.group_id.len())?;
     let group_id = join.group_id.clone();
-    let reply = match groups.request(&group_id, GroupRequest::Join(join), &call.order).await {
-        Ok(GroupReply::Join(reply)) => reply,
-        other => JoinReply::error(Name::default(), failure(other)),
-    };
+    let reply =
+        match groups.request_for(Some(call.user()), &group_id, GroupRequest::Join(join), &call.order).await {
+            Ok(GroupReply::Join(reply)) => reply,
+            other => JoinReply::error(Name::default(), failure(other)),
+        };
     call.reply(&JoinGroupResponse {
         throttle_time_ms: call.throttle_ms(),
         error_code: code(reply.error),

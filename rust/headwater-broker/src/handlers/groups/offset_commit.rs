@@ -117,7 +117,7 @@ async fn commit(
         transaction,
         topics,
     });
-    match groups.request(&request.group_id, to_coordinator, &call.order).await {
+    match groups.request_for(Some(call.user()), &request.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::CommitOffsets(result)) => result.map_err(|error| error.code()),
         other => Err(failure(other).code()),
     }

@@ -32,7 +32,11 @@ pub(crate) async fn handle(
         let sync = to_sync_request(&request);
         drop(request);
         call.release_memory();
-        match groups.request(&sync.group_id.clone(), GroupRequest::Sync(sync), &call.order).await {
+        call.keep(sync.group_id.len())?;
+        match groups
+            .request_for(Some(call.user()), &sync.group_id.clone(), GroupRequest::Sync(sync), &call.order)
+            .await
+        {
             Ok(GroupReply::Sync(reply)) => reply,
             // The rebalance was lost with the earlier coordinator, so the member has to join again. The Java client
             // does not expect COORDINATOR_LOAD_IN_PROGRESS here.

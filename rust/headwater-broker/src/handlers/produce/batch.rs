@@ -1,6 +1,9 @@
 //! Checks a batch before it is appended.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
+use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_record::{
     BatchHeader, BatchView, Compression, ProduceError, ProduceRules, RecompressError, ValidBatch, recompress,
@@ -9,11 +12,15 @@ use headwater_record::{
 
 use super::response::Rejection;
 use crate::config::{TopicCompression, TopicSettings};
+use crate::request::call::Call;
 
 /// Compressed batches larger than this are checked on the blocking pool.
 const INLINE_COMPRESSED_BYTES_MAX: usize = 64 * 1024;
 /// Batches that decompress to more than this are also checked on the blocking pool. That size is not known in advance.
 const INLINE_DECOMPRESSED_BYTES_MAX: usize = 1024 * 1024;
+
+/// Batches that decompress to more than this use the budget for expansions, because their codec may keep that much.
+const USUAL_DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 /// The first version that supports zstd.
 const ZSTD_SINCE: i16 = 7;
@@ -27,7 +34,17 @@ pub(super) fn validate_quickly(
     if is_heavy(records, settings) {
         return None;
     }
-    let decompressed_size_max = settings.rules.decompressed_size_max.min(INLINE_DECOMPRESSED_BYTES_MAX);
+    validate_up_to(INLINE_DECOMPRESSED_BYTES_MAX, records, settings, now_ms)
+}
+
+/// Validates a batch. Returns `None` if it decompresses to more than `bytes_max`.
+fn validate_up_to(
+    bytes_max: usize,
+    records: &[u8],
+    settings: &TopicSettings,
+    now_ms: i64,
+) -> Option<Result<ValidBatch, ProduceError>> {
+    let decompressed_size_max = settings.rules.decompressed_size_max.min(bytes_max);
     let rules = ProduceRules { decompressed_size_max, ..settings.rules };
     let valid = validate_for_produce(records, &rules, now_ms);
     let is_unfinished = valid.as_ref().is_err_and(ProduceError::is_decompressed_too_large);
@@ -45,13 +62,31 @@ fn other_codec(codec: Compression, settings: &TopicSettings) -> Option<TopicComp
     settings.compression.filter(|configured| configured.codec != codec)
 }
 
-/// Validates and converts a batch.
-pub(super) fn check(
+/// Validates and converts a batch on the blocking pool, in the turn of its user.
+pub(super) async fn check_in_turn(
+    env: &Env,
+    call: &Call,
     records: Bytes,
-    settings: &TopicSettings,
-    version: i16,
+    settings: Arc<TopicSettings>,
     now_ms: i64,
 ) -> Result<BytesMut, Rejection> {
+    let version = call.version();
+    let usual = move || match validate_up_to(USUAL_DECOMPRESSED_BYTES_MAX, &records, &settings, now_ms) {
+        Some(valid) => {
+            Ok(valid.map_err(Rejection::from).and_then(|valid| convert(records, &valid, &settings, version)))
+        }
+        None => Err((records, settings)),
+    };
+    match call.user().compute.run(env, usual).await {
+        Ok(checked) => checked,
+        Err((records, settings)) => {
+            call.user().expansions.run(env, move || check(records, &settings, version, now_ms)).await
+        }
+    }
+}
+
+/// Validates and converts a batch.
+fn check(records: Bytes, settings: &TopicSettings, version: i16, now_ms: i64) -> Result<BytesMut, Rejection> {
     let valid = validate_for_produce(&records, &settings.rules, now_ms)?;
     convert(records, &valid, settings, version)
 }

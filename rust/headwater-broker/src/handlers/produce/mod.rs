@@ -35,6 +35,7 @@ use tokio::time::Instant;
 
 use super::transactions::may_write;
 use super::{HandlerResult, is_internal};
+use crate::budgets::TopicLedger;
 use crate::cluster::Cluster;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::error_codes;
@@ -44,7 +45,6 @@ use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::{Order, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
-use crate::server::compute_pool::ComputePool;
 use crate::server::quotas::QuotaUsage;
 
 /// Wait for all in-sync replicas.
@@ -56,6 +56,8 @@ const ACKS_NONE: i16 = 0;
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How many batches of a request are checked before other tasks can run.
 const BATCHES_PER_TURN: usize = 16;
+/// The memory that a request keeps for each partition until it is answered.
+const PARTITION_BYTES: usize = 256;
 /// From this version on topics are given by id.
 const TOPIC_IDS_SINCE: i16 = 13;
 
@@ -88,7 +90,7 @@ pub(crate) struct Parts<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) partitions: &'a LocalPartitions,
     pub(super) transactions: &'a TransactionCoordinator,
-    pub(super) compute_pool: &'a ComputePool,
+    pub(super) topic_ledger: &'a TopicLedger,
     pub(super) quotas: &'a QuotaUsage,
     pub(super) metrics: &'a Metrics,
     pub(super) registry: Option<&'a Service>,
@@ -104,6 +106,10 @@ pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Part
     let deadline = parts.env.now() + timeout;
     let bytes: usize = batches(&request).map(Bytes::len).sum();
     call.throttle(parts.quotas.charge(call.context.quota(QuotaKind::Produce), bytes as f64));
+    let kept = |topic: &TopicProduceData| topic.name.len() + topic.partition_data.len() * PARTITION_BYTES;
+    let mut kept = request.topic_data.iter().map(kept).sum::<usize>()
+        + request.transactional_id.as_deref().map_or(0, str::len);
+    call.keep(kept)?;
     let valid = check_request(&call.context, &request);
     // Names are copied out of the request's buffer, so that its records can be modified in place.
     let transactional_id = request.transactional_id.map(|id| id.detach());
@@ -129,6 +135,10 @@ pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Part
             }
             Err(rejection) => Err(rejection),
         };
+        if let Err(rejection) = &outcome {
+            kept += rejection.bytes_in_memory();
+            call.keep(kept)?;
+        }
         written.push((target, outcome));
     }
     call.release_memory();
@@ -266,9 +276,11 @@ async fn append(
         Some(valid) => batch::convert(records, &valid?, &settings, version)?,
         None => {
             let _hold = call.order.hold();
-            parts.compute_pool.run(move || batch::check(records, &settings, version, now_ms)).await?
+            Box::pin(batch::check_in_turn(parts.env, call, records, settings, now_ms)).await?
         }
     };
+    TopicLedger::check_producer(call.user(), &partition, &batch)
+        .map_err(|error| Rejection::new(ErrorCode::PolicyViolation, error.to_string()))?;
     let producer = transaction::producer_of(&batch);
     let mut origin = match producer {
         Some(_) => Origin::ClientInTransaction(confirmed.transpose()?),
@@ -280,6 +292,10 @@ async fn append(
             // This is the first batch, or the transaction has ended since it was confirmed. In the second case the
             // coordinator rejects the batch or counts it towards the next transaction.
             (Err(WriteError::Append(AppendError::UnconfirmedTransaction { .. })), Some(producer)) => {
+                if !partition.log().has_producer(producer.id) {
+                    // The log now waits for this producer, whether it is confirmed or not.
+                    parts.topic_ledger.charge_producer(call.user(), &partition);
+                }
                 // Hold back the connection's next request: it must not overtake this batch.
                 let _hold = call.order.hold();
                 let id = params.transactional_id.as_deref().unwrap_or_default();
@@ -289,6 +305,9 @@ async fn append(
             (outcome, _) => break outcome?,
         }
     };
+    if appended.is_new_producer {
+        parts.topic_ledger.charge_producer(call.user(), &partition);
+    }
     if !appended.duplicate {
         let (records, bytes) = (appended.last_offset.abs_diff(appended.first_offset) + 1, batch.len() as u64);
         parts.metrics.produced_records.inc_by(records);

@@ -41,6 +41,11 @@ impl Rejection {
     pub(super) fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Rejection {
         Rejection { code, message: message.into(), records: Vec::new() }
     }
+
+    /// Estimates the memory of its messages.
+    pub(super) fn bytes_in_memory(&self) -> usize {
+        self.message.len() + self.records.len() * 200
+    }
 }
 
 impl From<ErrorCode> for Rejection {

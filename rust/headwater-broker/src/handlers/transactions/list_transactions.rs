@@ -7,11 +7,12 @@ use headwater_coordinator::Rejection;
 use headwater_coordinator::transactions::{
     ListRequest, ListedTransaction, TransactionReply, TransactionRequest, TransactionState as State,
 };
+use headwater_env::Env;
 use headwater_protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 use headwater_protocol::{ErrorCode, Str};
-use regex::Regex;
+use regex::RegexBuilder;
 
 use super::text;
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
@@ -19,10 +20,15 @@ use crate::handlers::HandlerResult;
 use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
 
+/// The limits of a pattern, as text and compiled.
+const PATTERN_BYTES_MAX: usize = 32 << 10;
+const COMPILED_BYTES_MAX: usize = 2 << 20;
+
 /// Handles a ListTransactions request.
 pub(crate) async fn handle(
     call: Call,
     request: ListTransactionsRequest,
+    env: &Env,
     transactions: &TransactionCoordinator,
 ) -> HandlerResult {
     let is_filtered = !request.state_filters.is_empty();
@@ -45,26 +51,36 @@ pub(crate) async fn handle(
         producer_ids: request.producer_id_filters.into_iter().collect(),
         open_for_ms: Some(request.duration_filter).filter(|duration| *duration >= 0),
     };
-    let listed = list(&call, transactions, to_coordinator, request.transactional_id_pattern.as_deref()).await;
+    let mut listed = list(&call, transactions, to_coordinator).await;
+    if let Some(pattern) = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty()) {
+        listed = call.user().expansions.run(env, move || matching(listed?, &pattern)).await;
+    }
     call.reply(&match listed {
         Ok(transaction_states) => ListTransactionsResponse { transaction_states, ..nothing },
         Err(code) => ListTransactionsResponse { error_code: code.code(), ..nothing },
     })
 }
 
+/// Returns the transactions whose whole id matches. Blocking.
+fn matching(mut listed: Vec<TransactionState>, pattern: &str) -> Result<Vec<TransactionState>, ErrorCode> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(ErrorCode::InvalidRegularExpression);
+    }
+    let pattern = RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_BYTES_MAX).build();
+    let pattern = pattern.map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    listed.retain(|one| pattern.is_match(&one.transactional_id));
+    Ok(listed)
+}
+
 async fn list(
     call: &Call,
     transactions: &TransactionCoordinator,
     to_coordinator: ListRequest,
-    pattern: Option<&str>,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
     if transactions.is_loading() {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
-    // The pattern must match the whole id.
-    let pattern =
-        pattern.filter(|pattern| !pattern.is_empty()).map(|pattern| Regex::new(&format!("^(?:{pattern})$")));
-    let pattern = pattern.transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
+
     let to_coordinator = Arc::new(to_coordinator);
     let replies = transactions.active().into_iter().map(|partition| {
         transactions.request_partition(
@@ -74,8 +90,7 @@ async fn list(
         )
     });
     let is_visible = |listed: &ListedTransaction| {
-        pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.id))
-            && is_allowed(&call.context, Operation::Describe, Resource::TransactionalId(&listed.id))
+        is_allowed(&call.context, Operation::Describe, Resource::TransactionalId(&listed.id))
     };
     let mut states = Vec::new();
     for outcome in futures_util::future::join_all(replies).await {

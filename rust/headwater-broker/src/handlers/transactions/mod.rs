@@ -37,7 +37,7 @@ async fn change(
     if transactional_id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let changed = transactions.change(&name(transactional_id), change, &call.order).await;
+    let changed = transactions.change(Some(call.user()), &name(transactional_id), change, &call.order).await;
     changed.map_err(|code| match code {
         ErrorCode::ProducerFenced if call.version() < fenced_from => ErrorCode::InvalidProducerEpoch,
         code => code,

@@ -1,16 +1,16 @@
-//! Limits on requests in flight, per connection and in total.
+//! The limits of one connection, and the memory into which it receives requests.
 
 use std::io;
 use std::time::Duration;
 
+use super::{Lease, Share};
 use crate::config::BrokerConfig;
-use crate::request::memory::RequestMemory;
 
-/// The memory for the requests of all connections that have not logged in yet, in bytes.
-const LOGIN_MEMORY_BYTES: usize = 16 << 20;
+/// A request of at most this many bytes fits into the buffer of its connection, and needs no other memory.
+pub(crate) const TINY_BYTES_MAX: usize = 8 * 1024;
 
 /// The network limits from the broker's configuration.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Limits {
     /// `socket.request.max.bytes`: a larger frame closes the connection before anything is allocated.
     pub(crate) request_bytes_max: usize,
@@ -23,32 +23,45 @@ pub(crate) struct Limits {
     pub(crate) idle_max: Option<Duration>,
     /// `max.connections`.
     pub(crate) connections_max: usize,
-    /// `queued.max.request.bytes` or `headwater.request.memory.bytes`.
-    pub(crate) memory: RequestMemory,
+    /// The user's share of the memory for requests.
+    pub(crate) memory: Share,
 }
 
 impl Limits {
     /// Reads the limits from `config`.
-    pub(crate) fn new(config: &BrokerConfig) -> Limits {
-        let queued = config.long("queued.max.request.bytes");
-        let memory_bytes = match usize::try_from(queued) {
-            Ok(bytes) if bytes > 0 => bytes,
-            _ => config.count("headwater.request.memory.bytes"),
-        };
+    pub(crate) fn new(config: &BrokerConfig, memory: Share) -> Limits {
         Limits {
             request_bytes_max: config.count("socket.request.max.bytes"),
             connection_requests_max: config.count("headwater.connection.requests.max"),
             connection_bytes_max: config.count("headwater.connection.bytes.max"),
             idle_max: u64::try_from(config.long("connections.max.idle.ms")).ok().map(Duration::from_millis),
             connections_max: config.count("max.connections"),
-            memory: RequestMemory::new(memory_bytes),
+            memory,
         }
     }
 
-    /// Returns the limits before the login.
-    pub(crate) fn for_logins(config: &BrokerConfig) -> Limits {
-        let request_bytes_max = config.count("sasl.server.max.receive.size");
-        Limits { request_bytes_max, memory: RequestMemory::new(LOGIN_MEMORY_BYTES), ..Limits::new(config) }
+    /// Returns the same limits with the memory of another user.
+    pub(crate) fn with_memory(&self, memory: Share) -> Limits {
+        Limits { memory, ..*self }
+    }
+
+    /// Reserves memory for a request of `length` bytes, if there is enough.
+    pub(crate) fn try_reserve(&self, length: usize) -> Option<Lease> {
+        if length <= TINY_BYTES_MAX { Some(self.memory.charge(0)) } else { self.memory.try_take(length) }
+    }
+
+    /// Waits for the memory for a request of `length` bytes.
+    pub(crate) async fn reserve(&self, length: usize) -> Lease {
+        if length <= TINY_BYTES_MAX { self.memory.charge(0) } else { self.memory.take(length).await }
+    }
+
+    /// Returns the default limits.
+    #[cfg(test)]
+    pub(crate) fn for_tests() -> Limits {
+        Limits::new(
+            &BrokerConfig::new("/nowhere"),
+            super::Budget::new("requests", 640 << 20, "").share("user"),
+        )
     }
 
     /// Waits for one write to a client. Fails if the client has read nothing for `connections.max.idle.ms`: it may be

@@ -1,0 +1,111 @@
+//! Charges the memory of topics to the budget for state: their partitions, their configs and their producer ids.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_controller::{ConfigResourceKind, MetadataImage, NewTopic, PARTITIONS_PER_REQUEST_MAX};
+use headwater_env::sync::Mutex;
+use headwater_record::BatchHeader;
+
+use super::{Budget, Ledger, OverBudget, User};
+use crate::partition::{Partition, PartitionTable};
+use crate::server::Server;
+
+const TOPIC_BYTES: usize = 2048;
+/// A partition in the metadata, which all nodes have.
+const PARTITION_BYTES: usize = 512;
+const REPLICA_BYTES: usize = 4096;
+/// One producer id in one partition.
+const PRODUCER_BYTES: usize = 400;
+const COUNT_INTERVAL: Duration = Duration::from_secs(5);
+/// Programs that create many producers would use up their share long before `producer.id.expiration.ms`. So while half
+/// of the budget is used, the ids of a crowded topic expire after this time. Producers retry for 2 to 5 minutes.
+const CROWDED_EXPIRATION_MS: i64 = 15 * 60 * 1000;
+/// A topic is crowded if its producer ids take more than the budget divided by this.
+const CROWDED_DIVISOR: usize = 64;
+
+/// Who pays for the topics on this node.
+pub(crate) struct TopicLedger {
+    budget: Budget,
+    ledger: Mutex<Ledger>,
+}
+
+impl TopicLedger {
+    pub(crate) fn new(budget: &Budget) -> Self {
+        TopicLedger { budget: budget.clone(), ledger: Mutex::new(Ledger::new(budget)) }
+    }
+
+    /// Pays for bytes that are about to be added to a topic.
+    pub(crate) fn pay(&self, user: &User, topic: &str, bytes: usize) -> Result<(), OverBudget> {
+        self.ledger.lock().pay(topic, Some(&user.state), bytes + TOPIC_BYTES + topic.len())
+    }
+
+    /// Pays for a topic that is about to be created.
+    pub(crate) fn pay_topic(&self, user: &User, topic: &NewTopic) -> Result<(), OverBudget> {
+        let configs: usize = topic.configs.iter().flat_map(|(_, value)| value).map(String::len).sum();
+        self.pay(user, &topic.name, configs + Self::partitions_bytes(topic.partition_count()))
+    }
+
+    /// Returns the memory of new partitions; 0 if the controller will reject that many.
+    pub(crate) fn partitions_bytes(count: usize) -> usize {
+        if count > PARTITIONS_PER_REQUEST_MAX { 0 } else { count * (PARTITION_BYTES + REPLICA_BYTES) }
+    }
+
+    /// Rejects the batch of a new producer if its user has no room. Takes no lock while there is room.
+    pub(crate) fn check_producer(user: &User, partition: &Partition, batch: &[u8]) -> Result<(), OverBudget> {
+        let is_new = |header: BatchHeader| {
+            header.has_producer_id() && !partition.log().has_producer(header.producer_id)
+        };
+        match !user.state.has_room(PRODUCER_BYTES) && BatchHeader::parse(batch).is_ok_and(is_new) {
+            true => Err(user.state.reject()),
+            false => Ok(()),
+        }
+    }
+
+    /// Charges a producer id that a partition has added.
+    pub(crate) fn charge_producer(&self, user: &User, partition: &Partition) {
+        self.ledger.lock().add(&partition.id().topic, user.state.charge(PRODUCER_BYTES));
+    }
+
+    /// Measures the topics regularly, until the broker stops.
+    pub(crate) async fn keep_counting(server: Arc<Server>) {
+        loop {
+            let own = server.clone();
+            let count = move || {
+                own.topic_ledger.recount(
+                    &own.cluster.controller.image(),
+                    &own.partitions.table_owned(),
+                    own.env.wall_ms(),
+                );
+            };
+            server.env.blocking(count).await;
+            if server.tasks.stop.run_until_cancelled(tokio::time::sleep(COUNT_INTERVAL)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    fn recount(&self, image: &MetadataImage, table: &PartitionTable, now_ms: i64) {
+        let (capacity, mut sizes) = (self.budget.capacity(), Vec::new());
+        for topic in image.topics.iter() {
+            let replicas = || table.topic_by_id(topic.id).into_iter().flat_map(|topic| topic.online());
+            let producers: usize = replicas().map(|replica| replica.log().producer_count()).sum();
+            if producers * PRODUCER_BYTES > capacity / CROWDED_DIVISOR && self.budget.used() > capacity / 2 {
+                let expired: usize =
+                    replicas().map(|one| one.log().expire_producers(now_ms, CROWDED_EXPIRATION_MS)).sum();
+                if expired > 0 {
+                    tracing::warn!(
+                        topic = &*topic.name,
+                        expired,
+                        "idle producer ids expire early; reuse producers, or raise `headwater.state.memory.bytes`"
+                    );
+                }
+            }
+            let configs = image.configs.of(ConfigResourceKind::Topic, &topic.name);
+            let configs: usize = configs.iter().flat_map(|set| set.values()).map(String::len).sum();
+            let partitions = topic.partitions.len() * PARTITION_BYTES + replicas().count() * REPLICA_BYTES;
+            sizes.push((topic.name.clone(), TOPIC_BYTES + configs + partitions + producers * PRODUCER_BYTES));
+        }
+        self.ledger.lock().recount(sizes);
+    }
+}

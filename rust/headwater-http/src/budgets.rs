@@ -1,0 +1,127 @@
+//! The budgets of the HTTP port, which its users share by [the same rule](headwater_security::budget) as at a broker.
+//!
+//! They are separate from the broker's, because a request waits for the broker while it holds them. A request waits for
+//! `decoders` last, and `responses` only depend on clients. Health checks use none of them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody, to_bytes};
+use axum::response::Response;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use bytes::Bytes;
+pub(crate) use headwater_security::budget::Lease;
+use headwater_security::budget::{self, Budget, OverBudget, Share};
+use serde::Deserialize;
+
+use crate::callers::Credentials;
+use crate::error::{Error, Result};
+
+/// What one read of each kind reserves: the records that it has fetched, its schemas, and its output.
+pub(crate) const PAGE_BYTES: usize = 32 << 20;
+pub(crate) const TAIL_BYTES: usize = 16 << 20;
+pub(crate) const DOWNLOAD_BYTES: usize = 112 << 20;
+/// A smaller body or response does not count, so that large ones cannot block it.
+pub(crate) const FREE_BYTES: usize = 16 << 10;
+/// How long a request waits for a budget.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The budgets of one server.
+pub(crate) struct Budgets {
+    /// Bytes of request bodies. Parsing them takes several times as much.
+    pub(crate) bodies: Budget,
+    /// Records that are being written.
+    pub(crate) records: Budget,
+    /// Bytes of complete responses that are not sent yet.
+    pub(crate) responses: Budget,
+    /// Bytes of pages, tails and downloads.
+    pub(crate) reads: Budget,
+    /// Threads that decompress, decode and search records.
+    pub(crate) decoders: Budget,
+    /// Requests that describe or change the cluster or the registry.
+    pub(crate) calls: Budget,
+    pub(crate) scrapes: Budget,
+    /// Checks of credentials, by the name that they claim.
+    pub(crate) logins: Budget,
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        let fewer = "try again later, with fewer requests at a time";
+        Self {
+            bodies: Budget::new("bodies", 48 << 20, fewer),
+            records: Budget::new("records", 600_000, fewer),
+            responses: Budget::for_responses(64 << 20, "read the responses to earlier requests"),
+            reads: Budget::new("reads", 512 << 20, "close other tails and downloads, or try again later"),
+            decoders: Budget::new("decoders", 2, fewer),
+            calls: Budget::new("calls", 32, fewer),
+            scrapes: Budget::new("scrapes", 4, fewer),
+            logins: Budget::new("logins", 16, fewer),
+        }
+    }
+}
+
+impl Budgets {
+    /// Returns the metrics in the text format of Prometheus.
+    pub(crate) fn metrics(&self) -> String {
+        let Self { bodies, records, responses, reads, decoders, calls, scrapes, logins } = self;
+        budget::metrics(
+            "headwater_http_budget",
+            &[bodies, records, responses, reads, decoders, calls, scrapes, logins],
+        )
+    }
+}
+
+/// Waits for `amount` of a user's share, and fails with status 429 if that takes too long.
+pub(crate) async fn take(budget: &Budget, user: &str, amount: usize) -> Result<Lease> {
+    Ok(budget.share(user).take_within(amount, WAIT_MAX).await?)
+}
+
+impl From<OverBudget> for Error {
+    fn from(OverBudget { budget, remedy }: OverBudget) -> Self {
+        Self::busy(format!("you have used up your share of the server's budget `{budget}`")).hint(remedy)
+    }
+}
+
+/// Returns the user of credentials that the cluster has accepted; without a name, the address.
+pub(crate) fn user_of(credentials: &Credentials, address: IpAddr) -> Arc<str> {
+    let name = match credentials {
+        Credentials::Bearer(token) => subject(token),
+        _ => credentials.user().map(str::to_owned),
+    };
+    name.map_or_else(|| budget::user_at(address), |name| format!("User:{name}")).into()
+}
+
+/// Returns the subject of an OAuth token, so that more tokens do not get a user more shares.
+fn subject(token: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Claims {
+        sub: String,
+    }
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    serde_json::from_slice::<Claims>(&claims).ok().map(|claims| claims.sub)
+}
+
+struct Unsent {
+    bytes: Bytes,
+    _lease: Lease,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Charges a complete response until it is sent, so that slow readers cannot pile up responses in memory.
+pub(crate) async fn charge_unsent(response: Response, share: impl FnOnce() -> Share) -> Response {
+    if response.body().size_hint().exact().is_none_or(|size| size <= FREE_BYTES as u64) {
+        return response;
+    }
+    let (parts, body) = response.into_parts();
+    // Cannot fail: the body is in memory.
+    let bytes = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let unsent = Unsent { _lease: share().charge(bytes.len()), bytes };
+    Response::from_parts(parts, Body::from(Bytes::from_owner(unsent)))
+}
