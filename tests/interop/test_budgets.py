@@ -91,14 +91,14 @@ def test_without_logins_each_address_is_a_user_and_sees_the_error(tmp_path: Path
 
 def test_one_user_cannot_occupy_the_connections_or_the_memory_of_either_port(tmp_path: Path) -> None:
     little = f"headwater.request.memory.bytes={MIB}"
-    with shared_node(tmp_path, little, run_with=open_files_limit(400)) as node, normal_user(node):
-        abuse.idle_http_connections(node, 60)
+    with shared_node(tmp_path, little, run_with=open_files_limit(800)) as node, normal_user(node):
+        abuse.idle_http_connections(node, 110)
         for _ in range(25):
             node.start_http("topics/mine/tail")
         node.wait_until_waiting("reads", "http_budget")
         node.send_raw(20, struct.pack(">i", 100_000))
         node.wait_until_waiting("requests")
-        for _ in range(400):
+        for _ in range(620):
             with suppress(ConnectionError):
                 node.connect()
         assert node.metric("budget_rejections_total", "connections") > 0

@@ -170,7 +170,7 @@ pub(super) async fn write_bytes(
 mod tests {
     use std::pin::pin;
 
-    use futures_util::future::join_all;
+    use futures_util::future::select_all;
     use tokio::io::DuplexStream;
 
     use super::*;
@@ -209,15 +209,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_requests_lose_their_memory_only_if_others_need_it() {
         let limits = Limits::for_tests();
-        let slow = join_all((0..4).map(|_| async {
-            let (client, server) = tokio::io::duplex(1024);
-            let trickling = trickle(client, PAUSE_IN_FRAME_MAX / 2);
-            tokio::join!(fails_as_too_slow(inbound(&limits), server), trickling);
+        let slow = select_all((0..4).map(|_| {
+            Box::pin(async {
+                let (client, server) = tokio::io::duplex(1024);
+                let trickling = trickle(client, PAUSE_IN_FRAME_MAX / 2);
+                tokio::join!(fails_as_too_slow(inbound(&limits), server), trickling);
+            })
         }));
         let mut slow = pin!(slow);
         let waited = tokio::time::timeout(PAUSE_IN_FRAME_MAX * 10, &mut slow).await;
         assert!(waited.is_err(), "slow requests are fine while there is memory");
         let (reserved, _) = tokio::join!(limits.reserve(LARGE), slow);
-        drop(reserved);
+        assert_eq!(reserved.amount(), LARGE);
     }
 }
