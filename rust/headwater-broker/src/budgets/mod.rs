@@ -5,6 +5,8 @@
 //!   rejects        the frame   room to start   a turn           a blocking thread         rejects
 //! ```
 //!
+//! `registry` is a turn like `lookups`. The registry reads and writes its topic as another user.
+//!
 //! A request waits for them only in this order, and never for `state`, so they cannot deadlock. A turn of `threads`
 //! lasts for one poll, which waits for nothing. Other nodes have their own budgets, and so have connections before their
 //! login. [`headwater_security::budget`] has the rule for sharing.
@@ -53,6 +55,7 @@ pub(crate) struct Budgets {
     pub(crate) state: Budget,
     lookups: Budget,
     changes: Budget,
+    registry: Budget,
     threads: Budget,
     compute: Budget,
     expansions: Budget,
@@ -73,6 +76,8 @@ pub(crate) struct User {
     pub(crate) lookups: Share,
     /// Running requests that change topics. They share the controller's queue with the heartbeats of nodes.
     pub(crate) changes: Share,
+    /// Running calls of the schema registry.
+    pub(crate) registry: Share,
     /// Worker threads; see [`Turns`].
     threads: Share,
     /// Blocking threads for work that needs little memory.
@@ -115,6 +120,7 @@ impl Budgets {
             ),
             lookups: Budget::new("lookups", 16, later),
             changes: Budget::new("changes", 16, later),
+            registry: Budget::new("registry", 3, later),
             threads: Budget::new("threads", threads, later),
             compute: Budget::new("compute", threads, later),
             expansions: Budget::new("expansions", 2, later),
@@ -146,6 +152,7 @@ impl Budgets {
             state: self.state.share(name),
             lookups: self.lookups.share(name),
             changes: self.changes.share(name),
+            registry: self.registry.share(name),
             threads: self.threads.share(name),
             compute: self.compute.share(name),
             expansions: self.expansions.share(name),
@@ -164,12 +171,24 @@ impl Budgets {
             state,
             lookups,
             changes,
+            registry,
             threads,
             compute,
             expansions,
             ..
         } = self;
-        let all = [connections, requests, responses, state, lookups, changes, threads, compute, expansions];
+        let all = [
+            connections,
+            requests,
+            responses,
+            state,
+            lookups,
+            changes,
+            registry,
+            threads,
+            compute,
+            expansions,
+        ];
         budget::metrics("headwater_budget", &all)
     }
 }

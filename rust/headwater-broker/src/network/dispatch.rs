@@ -113,6 +113,7 @@ async fn handle(
 fn turns_for(api_key: ApiKey, user: &User) -> Option<&Share> {
     use ApiKey::*;
     match api_key {
+        SchemaRegistry => Some(&user.registry),
         OffsetFetch | DescribeGroups | ListGroups | DescribeTransactions | ListTransactions
         | DescribeLogDirs => Some(&user.lookups),
         CreateTopics | CreatePartitions | DeleteTopics | AlterConfigs | IncrementalAlterConfigs => {

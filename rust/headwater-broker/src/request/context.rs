@@ -10,12 +10,11 @@ use headwater_access::{Access, Grants, Operation, Quota, QuotaKind, ResourceKind
 use headwater_env::sync::Mutex;
 use headwater_protocol::{ApiKey, Str};
 use headwater_record::Uuid;
+use headwater_security::budget::user_at;
 use headwater_security::{Audit, Certificates};
 
-use crate::security::Security;
-use headwater_security::budget::user_at;
-
 use crate::budgets::Usage;
+use crate::security::Security;
 use crate::security::identity::Identity;
 use crate::security::session::Session;
 
