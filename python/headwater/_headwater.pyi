@@ -87,7 +87,9 @@ _Isolation: TypeAlias = Literal["read_committed", "read_uncommitted"]
 class _ArrowSchema(Protocol):
     def __arrow_c_schema__(self) -> object: ...
 
-_Format: TypeAlias = Literal["json", "avro", "protobuf", "json-schema", "auto"]
+_Format: TypeAlias = Literal[
+    "json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double"
+]
 _Envelope: TypeAlias = Literal["connect", "debezium"]
 _Definition: TypeAlias = str | PathLike[str] | dict[str, Any]
 _Registry: TypeAlias = str | Mapping[str, Any]
@@ -1073,7 +1075,8 @@ def scan(
             field is renamed to `value_<name>` if its name equals (ignoring case) that of a record column or of another
             field. With `columns`, only the selected fields are decoded; `value` selects all fields. `a.b` selects a
             nested field. "avro", "protobuf" and "json-schema" decode each value with the schema that it names, and
-            "auto" accepts all four formats.
+            "auto" accepts all four formats. "string", "short", "int", "long", "float" and "double" read the bytes of
+            Kafka's serializers, such as `LongSerializer`, as one field.
         value_schema: the fields: a DDL string such as `"carrier string, delay long"`, a mapping of names to types
             (Arrow or Spark SQL names), or anything with `__arrow_c_schema__`, such as a `pyarrow.Schema`. None infers
             the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints it to

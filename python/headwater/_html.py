@@ -400,7 +400,7 @@ def lag(lag: _types.GroupLag) -> str:
     ]
     head = ["topic", "partition", "committed", "end", "lag", "read", "member"]
     note = "" if rows else "the group has no committed offsets and no assigned partitions"
-    behind = "unknown lag" if lag.total is None else f"{lag.total:,} behind"
+    behind = f"{'' if lag.exact else 'at least '}{lag.total:,} behind"
     return table(_title("Group", lag.group, f"{lag.state}, {behind}"), head, rows, note)
 
 

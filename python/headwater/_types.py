@@ -268,8 +268,8 @@ class GroupDescription(NamedTuple):
 class PartitionLag(NamedTuple):
     """The lag of a group in one partition.
 
-    `committed` is None without a committed offset, `end` is None if the topic was deleted, `lag` is None if either is
-    missing, and `member` is None while the partition is not assigned.
+    `committed` is None without a committed offset, `end` is None if the leader does not answer, `lag` is None if either
+    is missing (but 0 in an empty partition), and `member` is None while the partition is not assigned.
     """
 
     topic: str
@@ -281,25 +281,23 @@ class PartitionLag(NamedTuple):
 
 
 class GroupLag(list[PartitionLag]):
-    """The lag of a group: one row per partition with a committed offset or an assigned member, sorted."""
+    """The lag of a group: one row per partition with a committed offset or an assigned member, sorted.
 
-    def __init__(self, group: str, state: str, rows: Iterable[PartitionLag]) -> None:
+    Attributes:
+        total: the sum of the known lags, in offsets. Deleted topics do not count.
+        exact: False if the group is at least `total` behind, and perhaps more: a partition of its topics has records
+            but no committed offset, or its leader does not answer.
+    """
+
+    def __init__(self, group: str, state: str, rows: Iterable[PartitionLag], total: int, exact: bool) -> None:
         super().__init__(rows)
         self.group = group
         self.state = state
-
-    @property
-    def total(self) -> int | None:
-        """The total lag; None while the group has not committed an offset in a partition with records.
-
-        Does not include deleted topics.
-        """
-        if any(row.committed is None and row.end for row in self):
-            return None
-        return sum(row.lag or 0 for row in self)
+        self.total = total
+        self.exact = exact
 
     def __repr__(self) -> str:
-        return f"GroupLag({self.group!r}, {self.state!r}, total={self.total}, {list(self)!r})"
+        return f"GroupLag({self.group!r}, {self.state!r}, total={self.total}, exact={self.exact}, {list(self)!r})"
 
     def _repr_html_(self) -> str:
         from headwater import _html

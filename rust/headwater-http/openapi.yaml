@@ -6,6 +6,7 @@ info:
   description: >-
     Writes, reads and administers a Headwater or Apache Kafka cluster. Every call uses the permissions of its caller.
     Timestamps are milliseconds since 1970. A value that is unknown is `null`, and `warnings` says why.
+    A server with `--read-only` rejects every change with the status 403 and the code `READ_ONLY`.
 servers: [{url: .}]
 security: [{}, {password: []}, {oauth: []}, {token: []}, {link: []}]
 tags: [{name: Records}, {name: Topics}, {name: Groups}, {name: Cluster}, {name: Access}, {name: Sessions}, {name: REST Proxy v2}, {name: Schema registry}, {name: Monitoring}]
@@ -30,6 +31,8 @@ paths:
               required: [records]
               properties:
                 records: {type: array, minItems: 1, maxItems: 100000, items: {$ref: "#/components/schemas/NewRecord"}}
+                key_format: {enum: &formats [json, avro, protobuf, json-schema, auto, string, short, int, long, float, double, null], description: "Like `value_format`, with the subject `TOPIC-key`."}
+                value_format: {enum: *formats, description: "Encodes the values. A format with schemas, such as `auto`, takes JSON and uses the newest version of the subject `TOPIC-value`. If one does not fit, nothing is written."}
       responses:
         "200": {description: All records are stored., content: {application/json: {schema: {$ref: "#/components/schemas/Produced"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -49,7 +52,10 @@ paths:
         - {name: limit, in: query, description: The maximum number of records., schema: {type: integer, minimum: 1, maximum: 10000, default: 100}}
         - $ref: "#/components/parameters/search"
         - $ref: "#/components/parameters/search_in"
+        - $ref: "#/components/parameters/filter"
         - $ref: "#/components/parameters/decode"
+        - $ref: "#/components/parameters/key_format"
+        - $ref: "#/components/parameters/value_format"
         - $ref: "#/components/parameters/bad_rows"
         - $ref: "#/components/parameters/isolation_level"
       responses:
@@ -78,7 +84,10 @@ paths:
                 limit: {type: [integer, "null"], minimum: 1, maximum: 10000}
                 search: {type: [string, "null"], maxLength: 1000}
                 search_in: {enum: [all, key, value, headers]}
+                filter: {type: [string, "null"], maxLength: 1000}
                 decode: {type: boolean}
+                key_format: {enum: *formats}
+                value_format: {enum: *formats}
                 bad_rows: {enum: [fail, column, null]}
                 isolation_level: {enum: [read_committed, read_uncommitted]}
       responses:
@@ -101,7 +110,10 @@ paths:
         - {name: duration, in: query, description: "Ends after this time, at most `10m`. A number is seconds.", schema: {type: string, default: 10m}}
         - $ref: "#/components/parameters/search"
         - $ref: "#/components/parameters/search_in"
+        - $ref: "#/components/parameters/filter"
         - $ref: "#/components/parameters/decode"
+        - $ref: "#/components/parameters/key_format"
+        - $ref: "#/components/parameters/value_format"
         - $ref: "#/components/parameters/bad_rows"
         - $ref: "#/components/parameters/isolation_level"
       responses:
@@ -124,8 +136,8 @@ paths:
         - $ref: "#/components/parameters/start"
         - $ref: "#/components/parameters/end"
         - {name: columns, in: query, description: "Names of columns, separated by commas.", schema: {type: string}}
-        - {name: value_format, in: query, description: Decodes the values., schema: {enum: [json, avro, protobuf, json-schema, auto]}}
-        - {name: key_format, in: query, description: Decodes the keys., schema: {enum: [json, avro, protobuf, json-schema, auto]}}
+        - {name: value_format, in: query, description: Decodes the values., schema: {$ref: "#/components/schemas/Format"}}
+        - {name: key_format, in: query, description: Decodes the keys., schema: {$ref: "#/components/schemas/Format"}}
         - {name: envelope, in: query, description: Reads the row inside each value., schema: {enum: [connect, debezium]}}
         - {name: value_schema, in: query, description: "Turns the fields of JSON values into columns: `infer`, or a schema like `id BIGINT, name STRING`.", schema: {type: string}}
         - {name: encoding, in: query, description: "How CSV and JSON Lines show keys, values and headers. `utf8` fails at bytes that are not text.", schema: {enum: [utf8, base64], default: utf8}}
@@ -255,6 +267,16 @@ paths:
         description: New values by name. `null` restores the default.
         content: {application/json: {schema: {type: object, additionalProperties: {type: [string, number, boolean, "null"]}}}}
       responses: *done
+  /api/v1/cleanup-policies:
+    get:
+      tags: [Topics]
+      operationId: listCleanupPolicies
+      summary: Find out which topics are compacted
+      responses:
+        "200":
+          description: The `cleanup.policy` of each topic whose settings the caller may see.
+          content: {application/json: {schema: {type: object, required: [topics], properties: {topics: {type: object, additionalProperties: {type: string}}}}}}
+        default: {$ref: "#/components/responses/Error"}
 
   /api/v1/groups:
     get:
@@ -274,7 +296,7 @@ paths:
                   groups:
                     type: array
                     items:
-                      allOf: [$ref: "#/components/schemas/Lag"]
+                      allOf: [$ref: "#/components/schemas/TotalLag"]
                       required: [id, state, members, topics]
                       properties:
                         id: {type: string}
@@ -294,7 +316,7 @@ paths:
           content:
             application/json:
               schema:
-                allOf: [$ref: "#/components/schemas/Lag"]
+                allOf: [$ref: "#/components/schemas/TotalLag"]
                 required: [id, state, protocol, coordinator, members, offsets, warnings]
                 properties:
                   id: {type: string}
@@ -317,9 +339,10 @@ paths:
                     type: array
                     items:
                       allOf: [$ref: "#/components/schemas/Partition", $ref: "#/components/schemas/Lag"]
-                      required: [committed, end_offset, member]
+                      required: [committed, start_offset, end_offset, member]
                       properties:
                         committed: {type: [integer, "null"]}
+                        start_offset: {type: [integer, "null"]}
                         end_offset: {type: [integer, "null"]}
                         member: {type: [string, "null"]}
         default: {$ref: "#/components/responses/Error"}
@@ -423,6 +446,33 @@ paths:
     parameters: [{name: node, in: path, required: true, description: "A node id, or `default` for all nodes.", schema: {type: string, pattern: "^([0-9]+|default)$"}}]
     get: {tags: [Cluster], operationId: describeNodeConfigs, summary: List the settings of a node, responses: *configs}
     patch: {tags: [Cluster], operationId: alterNodeConfigs, summary: Change settings of a node, requestBody: *changes, responses: *done}
+  /api/v1/nodes/{node}/disks:
+    parameters: [{name: node, in: path, required: true, schema: {type: integer}, example: 1}]
+    get:
+      tags: [Cluster]
+      operationId: listDisks
+      summary: Get the disk space of a node
+      responses:
+        "200":
+          description: One entry for each data directory.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [disks]
+                properties:
+                  disks:
+                    type: array
+                    items:
+                      type: object
+                      required: [path, total_bytes, free_bytes, replica_bytes, error]
+                      properties:
+                        path: {type: string}
+                        total_bytes: {type: [integer, "null"]}
+                        free_bytes: {type: [integer, "null"]}
+                        replica_bytes: {type: [integer, "null"]}
+                        error: {type: [string, "null"], description: Why the directory is offline.}
+        default: {$ref: "#/components/responses/Error"}
   /api/v1/transactions:
     get:
       tags: [Cluster]
@@ -457,7 +507,7 @@ paths:
       operationId: doctor
       summary: Find problems and their remedies
       description: The same as `headwater doctor --json` on the machine of the HTTP server.
-      parameters: [{name: observe, in: query, description: "How long to watch groups for rebalances, at most `30s`. A number is seconds.", schema: {type: string, default: 5s}}]
+      parameters: [{name: observe, in: query, description: "How long to watch groups for rebalances and commits, at most `30s`. A number is seconds.", schema: {type: string, default: 5s}}]
       responses:
         "200":
           description: Causes come before their effects.
@@ -566,11 +616,12 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [user, version, bootstrap_servers, secured]
+                required: [user, version, bootstrap_servers, secured, read_only]
                 properties:
                   user: {type: [string, "null"], description: The name of a caller who has logged in with a password.}
                   version: {type: string}
                   bootstrap_servers: {type: [string, "null"], description: "`null` for an embedded broker without a port."}
+                  read_only: {type: boolean, description: Whether the server rejects changes.}
                   secured: {type: boolean, description: Whether Kafka clients need TLS or SASL.}
         default: {$ref: "#/components/responses/Error"}
     post:
@@ -938,8 +989,11 @@ components:
       description: "`earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition like `0:17,1:4`, the `next` of a page, a time like `2026-07-01T12:00:00Z`, or `@MILLISECONDS`."
       schema: {type: string}
     end: {name: end, in: query, description: "Like `start`, but exclusive.", schema: {type: string}}
-    search: {name: search, in: query, description: "Only records that contain this text, in upper or lower case.", schema: {type: string, maxLength: 1000}}
-    decode: {name: decode, in: query, description: "Adds `decoded` to records that have a schema, and searches it too.", schema: {type: boolean, default: false}}
+    search: {name: search, in: query, description: "Only records that contain this text, in upper or lower case. Escapes in JSON are resolved first.", schema: {type: string, maxLength: 1000}}
+    decode: {name: decode, in: query, description: "Adds `decoded` to records that have a schema, and searches that instead of their bytes.", schema: {type: boolean, default: false}}
+    filter: {name: filter, in: query, description: "Only records whose JSON meets these conditions, such as `customer.city = Oslo and price >= 10`.", schema: {type: string, maxLength: 1000}}
+    key_format: {name: key_format, in: query, description: "Decodes the keys in this format instead of `auto`. Implies `decode`.", schema: {$ref: "#/components/schemas/Format"}}
+    value_format: {name: value_format, in: query, description: "The same for the values.", schema: {$ref: "#/components/schemas/Format"}}
     search_in: {name: search_in, in: query, description: Where to search., schema: {enum: [all, key, value, headers], default: all}}
     bad_rows:
       name: bad_rows
@@ -981,6 +1035,7 @@ components:
         message: {type: string, description: What went wrong.}
         hint: {type: string, description: What to do.}
     Warnings: {type: array, items: {type: string}, description: Why parts of the answer are missing.}
+    Format: {type: string, enum: [json, avro, protobuf, json-schema, auto, string, short, int, long, float, double], description: "Numbers are big-endian, as the serializers of Kafka write them."}
     Header:
       type: object
       additionalProperties: false
@@ -1013,6 +1068,7 @@ components:
         key_base64: {type: string}
         value: *text
         value_base64: {type: string}
+        transaction: {enum: [open, aborted, unknown], description: "With `read_uncommitted`: the state of a transaction that is not known to be committed. Remove it to send the record again."}
         decoded: {type: object, description: "With `decode`: key and value as JSON text. Remove it to send the record again.", properties: {key: *text, value: *text, error: *text}}
         headers: {type: array, items: {$ref: "#/components/schemas/Header"}}
     Page:
@@ -1055,6 +1111,14 @@ components:
       properties:
         lag: {type: [integer, "null"], description: Offsets between the committed one and the end.}
         lag_seconds: {type: [number, "null"], description: The age of the first unread record. Needs `read` on the topic.}
+    TotalLag:
+      type: object
+      required: [lag, lag_exact, lag_seconds, lag_seconds_exact]
+      properties:
+        lag: {type: integer, description: The sum over the partitions whose lag is known.}
+        lag_exact: {type: boolean, description: "`false` means at least `lag`: a partition has records but no committed offset, or its leader does not answer."}
+        lag_seconds: {type: number, description: The largest known age of a first unread record.}
+        lag_seconds_exact: {type: boolean, description: "`false` means at least `lag_seconds`."}
     Offsets:
       type: object
       additionalProperties: false

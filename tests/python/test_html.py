@@ -185,7 +185,7 @@ def test_groups_members_and_lag(broker: headwater.Broker, topic: str) -> None:
     rows = cells(lag)
     assert rows[0] == ["topic", "partition", "committed", "end", "lag", "read", "member"]
     assert rows[1] == [topic, "0", "60", "100", "40", "", member]
-    assert rows[2] == [topic, "1", "-", "0", "-", "-", member]
+    assert rows[2] == [topic, "1", "-", "0", "0", "-", member]
     assert '<progress value="60" max="100"' in lag
 
 

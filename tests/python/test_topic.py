@@ -236,8 +236,8 @@ def test_lag(target: Target, filled: str) -> None:
         rows = admin.lag(group)
         assert {row.member for row in rows} == {consumer.member_id}
         assert [row.lag for row in rows] == [6, 0, None]
-        assert rows.total is None, "the group has committed nothing in partition 2"
-        assert "None" in repr(rows)
+        assert (rows.total, rows.exact) == (6, False), "the group has committed nothing in partition 2"
+        assert "exact=False" in repr(rows)
     with pytest.raises(headwater.BrokerError, match="list_groups"):
         admin.lag("missing")
 
@@ -253,8 +253,7 @@ def test_lag_with_a_deleted_topic(own_broker: headwater.Broker) -> None:
     admin.delete_topics("passing")
     rows = {row.topic: row for row in admin.lag("keeper")}
     assert rows["staying"].lag == 0
-    if "passing" in rows:
-        assert (rows["passing"].end, rows["passing"].lag) == (None, None)
+    assert "passing" not in rows
     admin.delete_topics("staying")
 
 

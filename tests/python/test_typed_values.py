@@ -507,7 +507,8 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
         ({"bad_rows": "column"}, '`bad_rows` needs `value_format="json"`'),
         (
             {"value_format": "xml"},
-            '`value_format` expects "json", "avro", "protobuf", "json-schema" or "auto", got "xml"',
+            '`value_format` expects "json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", '
+            '"long", "float" or "double", got "xml"',
         ),
         ({"value_format": "json", "bad_rows": "skip"}, '`bad_rows` expects "fail" or "column", got "skip"'),
         ({"value_format": "json", "sample": 0}, "sample expects a number of records ≥ 1"),

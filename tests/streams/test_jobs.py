@@ -68,7 +68,8 @@ def test_state_moves_between_instances(broker: Broker) -> None:
             add(broker, 10, "abcdef", "two")
             first.catch_up()
             assert result.state()["v"].to_list() == [11] * 6
-            assert Admin(broker).lag("job").total == 0
+            lag = Admin(broker).lag("job")
+            assert (lag.total, lag.exact) == (0, True)
             # An instance without a partition also returns.
             totals(broker, "two")[0].catch_up()
             with pytest.raises(MisuseError, match="is running"):

@@ -57,6 +57,6 @@ pub use table::{FieldSource, TableOptions};
 pub use times::{parse_duration, parse_time};
 pub use typed::{
     BadRows, Cell, Coverage, DdlError, DecodeLimit, DecodedRow, Decoding, Definition, Encoding, Envelope,
-    Format, InferError, Inferred, Part, RowDecoder, Schemas, SqlTypes, TextDecoder, ValueSchema,
-    ValueSchemaError, Warnings,
+    FieldFilter, Format, InferError, Inferred, Part, RowDecoder, Schemas, SqlTypes, TextDecoder, TextEncoder,
+    ValueSchema, ValueSchemaError, Warnings,
 };

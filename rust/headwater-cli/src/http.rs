@@ -13,6 +13,7 @@ use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::{self, TcpListener};
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
+use headwater_registry::Registry;
 use headwater_security::{Certificates, ListenerSettings, SecurityProtocol};
 
 use crate::failure::Failure;
@@ -34,9 +35,30 @@ pub struct HttpOptions {
     /// Host name in the URLs of this server, besides IP addresses, `localhost` and the names of the node; may be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = "HTTP")]
     pub http_host: Vec<String>,
+    /// Also serve everything below this path, for a reverse proxy that does not remove it
+    #[arg(long, value_name = "PATH", value_parser = prefix, help_heading = "HTTP")]
+    pub http_prefix: Option<String>,
     /// Serve other machines even without a login or TLS
     #[arg(long, help_heading = "HTTP")]
     pub http_insecure: bool,
+    /// Whether changes are rejected. Only `headwater console` has this option.
+    #[arg(skip)]
+    pub read_only: bool,
+    /// Another registry than that of the cluster. Only `headwater console` has this option.
+    #[arg(skip)]
+    pub registry: Option<Registry>,
+    /// Whether callers without a login need the token even if the cluster has no security.
+    #[arg(skip)]
+    pub needs_token: bool,
+}
+
+/// Returns the path with a slash before each segment.
+fn prefix(text: &str) -> Result<String, &'static str> {
+    let is_plain = |one: char| one.is_ascii_alphanumeric() || "-._~".contains(one);
+    let segments = text.split('/').filter(|segment| !segment.is_empty());
+    let checked =
+        segments.map(|one| (one.chars().all(is_plain) && !one.starts_with('.')).then(|| format!("/{one}")));
+    checked.collect::<Option<_>>().ok_or("expected a path like `/kafka`")
 }
 
 /// Why an HTTP server cannot start.
@@ -122,7 +144,7 @@ impl HttpOptions {
             Some(None) => {
                 return Err(invalid("a login needs `security.protocol` with SASL, and `sasl.mechanism`"));
             }
-            None if client.security.is_plaintext() => Login::Anonymous,
+            None if client.security.is_plaintext() && !self.needs_token => Login::Anonymous,
             None => Login::Token,
         };
         let tls = certificate.map(|file| {
@@ -130,7 +152,13 @@ impl HttpOptions {
             ListenerSettings::new("HTTP", SecurityProtocol::Ssl, values.into())
         });
         let server = self.start(env, login, tls, Vec::new()).await?;
-        server.attach(Backend { env: env.clone(), bootstrap, client, node: None });
+        server.attach(Backend {
+            env: env.clone(),
+            bootstrap,
+            client,
+            registry: self.registry.clone(),
+            node: None,
+        });
         Ok(server)
     }
 
@@ -158,7 +186,12 @@ impl HttpOptions {
         };
         let names = addresses.into_iter().map(|address| address.host).chain(self.http_host.clone());
         let hosts = names.filter(|name| !name.is_empty()).collect();
-        Ok(Server::start(env, socket, Config { login, tls, hosts, allow_insecure: self.http_insecure })?)
+        let (prefix, read_only) = (self.http_prefix.clone().unwrap_or_default(), self.read_only);
+        Ok(Server::start(
+            env,
+            socket,
+            Config { login, tls, hosts, allow_insecure: self.http_insecure, prefix, read_only },
+        )?)
     }
 }
 
@@ -234,6 +267,7 @@ impl NodeServer {
             env,
             bootstrap,
             client,
+            registry: None,
             node: Some(Arc::new(LocalNode(broker.clone(), certificates))),
         });
         self.server

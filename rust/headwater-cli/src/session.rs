@@ -35,6 +35,16 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Asks the user at the terminal. Returns `false` if there is none.
+    pub(crate) async fn confirm(&self, question: &str) -> bool {
+        if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+            return false;
+        }
+        crate::failure::print_to_stderr(&format!("{question} Type `yes` to continue:"));
+        let answer = self.env.blocking(|| std::io::stdin().lines().next()).await;
+        answer.and_then(Result::ok).is_some_and(|answer| answer.trim() == "yes")
+    }
+
     /// Runs `work` until it completes or a signal arrives.
     pub(crate) async fn unless_interrupted<T>(
         &self,

@@ -18,7 +18,8 @@ use crate::session::Session;
 #[command(next_help_heading = "Typed values")]
 #[command(group = clap::ArgGroup::new("decoded").multiple(true))]
 pub(crate) struct FormatFlags {
-    /// Decode the values: `json`, `avro`, `protobuf`, `json-schema`, or `auto` for the format of each record's schema
+    /// Decode the values: `json`, `avro`, `protobuf`, `json-schema`, `auto` for the format of each record's schema, or
+    /// `string`, `short`, `int`, `long`, `float` or `double` for Kafka's serializers
     #[arg(long, value_name = "FORMAT", group = "decoded")]
     value_format: Option<Format>,
     /// An `.avsc` or `.proto` file (`FILE#Message`); for an export also fields and types, such as `carrier string, delay
@@ -50,6 +51,12 @@ pub(crate) struct RegistryFlags {
 }
 
 impl RegistryFlags {
+    /// Returns whether the URL or the settings may contain credentials.
+    pub(crate) fn has_login(&self) -> bool {
+        !self.schema_registry_config.is_empty()
+            || self.schema_registry.as_ref().is_some_and(|url| url.contains('@'))
+    }
+
     /// Returns the given registry, if any.
     pub(crate) fn open(&self, session: &Session) -> Result<Option<Registry>, Failure> {
         let open = |url| Registry::at_url(&session.env, url, &self.schema_registry_config);

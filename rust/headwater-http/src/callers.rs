@@ -8,10 +8,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use headwater_client::admin::{OffsetSpec, TopicDescription};
+use headwater_client::admin::TopicDescription;
 use headwater_client::{
-    Admin, AdminConfig, Bootstrap, ClientConfig, ClientError, ClusterMetadata, ErrorCode, IsolationLevel,
-    Node, Token, TokenCallback,
+    Admin, AdminConfig, Bootstrap, ClientConfig, ClientError, ClusterMetadata, ErrorCode, Node, Token,
+    TokenCallback,
 };
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
@@ -211,7 +211,16 @@ impl Callers {
             let (credentials, env) = (credentials.clone(), self.backend.env.clone());
             let (writer, timestamps) = Default::default();
             let schemas = Arc::clone(&self.schemas);
-            let caller = Caller { credentials, admin, env, bootstrap, writer, timestamps, schemas };
+            let caller = Caller {
+                credentials,
+                admin,
+                env,
+                bootstrap,
+                writer,
+                timestamps,
+                schemas,
+                other_registry: self.backend.registry.clone(),
+            };
             if error.is_none() {
                 self.state.lock().brokers = Some(caller.brokers());
             }
@@ -241,14 +250,17 @@ pub(crate) struct Caller {
     pub(crate) env: Env,
     bootstrap: Bootstrap,
     pub(crate) writer: Mutex<Writer>,
+    other_registry: Option<Registry>,
     pub(crate) timestamps: Mutex<Timestamps>,
     schemas: Arc<Cache>,
 }
 
 impl Caller {
-    /// Returns the schema registry, with the permissions of this caller.
+    /// Returns the schema registry. That of the cluster has the permissions of this caller.
     pub(crate) fn registry(&self) -> Registry {
-        Registry::with_cache(self.admin.clone(), Arc::clone(&self.schemas))
+        self.other_registry
+            .clone()
+            .unwrap_or_else(|| Registry::with_cache(self.admin.clone(), Arc::clone(&self.schemas)))
     }
 
     /// Returns the bootstrap servers and the known brokers, for a new producer or consumer.
@@ -296,24 +308,16 @@ impl Caller {
             }
         }
     }
+}
 
-    /// Returns the first offset and the high watermark of those `partitions` whose leader answers.
-    pub(crate) async fn log_ranges(
-        &self,
-        partitions: Vec<TopicPartition>,
-        warnings: &mut Warnings,
-    ) -> Result<LogRanges> {
-        let (admin, isolation) = (self.briefly(), IsolationLevel::ReadUncommitted);
-        let each = |spec| partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        let (starts, ends) = (each(OffsetSpec::Earliest), each(OffsetSpec::Latest));
-        let (starts, ends) =
-            tokio::try_join!(admin.list_offsets(&starts, isolation), admin.list_offsets(&ends, isolation))?;
-        let ranges = starts.into_iter().zip(ends.into_values()).filter_map(|((partition, start), end)| {
-            let (start, end) = (warnings.known("offsets", start)??, warnings.known("offsets", end)??);
-            Some((partition, start.offset.min(end.offset)..end.offset))
-        });
-        Ok(ranges.collect())
-    }
+/// Returns the first offset and the high watermark of those `partitions` whose leader answers.
+pub(crate) async fn log_ranges(
+    admin: &Admin,
+    partitions: Vec<TopicPartition>,
+    warnings: &mut Warnings,
+) -> Result<LogRanges> {
+    let outcomes = admin.log_ranges(&partitions).await?.into_iter();
+    Ok(outcomes.filter_map(|(name, range)| Some((name, warnings.known("offsets", range)?))).collect())
 }
 
 /// The offsets that each partition holds.

@@ -11,7 +11,8 @@ use crate::login::random_token;
 
 /// The paths and contents of the files in `console/`, from `build.rs`.
 static FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
-const IMPORT_MAP: &str = r#"<script type="importmap""#;
+/// Marks the inline scripts of the page.
+const NONCE: &str = r#"nonce="""#;
 
 /// Returns the file at `path`, if there is one.
 pub(crate) fn file(env: &Env, method: &Method, path: &str) -> Option<Response> {
@@ -32,13 +33,13 @@ pub(crate) fn file(env: &Env, method: &Method, path: &str) -> Option<Response> {
     Some(([(CONTENT_TYPE, media_type)], content).into_response())
 }
 
-/// Returns the page with a policy that allows no other host, and no inline script but its import map.
+/// Returns the page with a policy that allows no other host, and no inline script but its own.
 fn page(env: &Env, html: &str) -> Response {
     let nonce = random_token(env);
     let policy = format!(
         "default-src 'none'; script-src 'self' 'nonce-{nonce}'; style-src 'self'; img-src 'self' data:; \
          connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'self'"
     );
-    let html = html.replacen(IMPORT_MAP, &format!("{IMPORT_MAP} nonce=\"{nonce}\""), 1);
+    let html = html.replace(NONCE, &format!("nonce=\"{nonce}\""));
     ([(CONTENT_SECURITY_POLICY, policy)], Html(html)).into_response()
 }

@@ -17,7 +17,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 /// A failed call. `error_code` and `message` are the fields of REST Proxy.
 #[derive(Clone, Debug, Serialize, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Error {
+pub struct Error {
     #[serde(serialize_with = "number")]
     pub(crate) status: StatusCode,
     pub(crate) error_code: u32,
@@ -68,6 +68,11 @@ impl Error {
     pub(crate) fn not_ready(message: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "NOT_READY", message)
             .hint("try again; `headwater doctor` and the log of the node explain what is missing")
+    }
+
+    pub(crate) fn read_only() -> Self {
+        Self::new(StatusCode::FORBIDDEN, "READ_ONLY", "this server is read-only")
+            .hint("use a console that was started without `--read-only`")
     }
 
     pub(crate) fn unknown_partition(topic: &str, partition: i32) -> Self {

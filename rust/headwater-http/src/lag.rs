@@ -1,4 +1,4 @@
-//! How far consumer groups are behind, in offsets and in seconds.
+//! How far consumer groups are behind, in seconds. The client's [`GroupLag`] defines the lag in offsets.
 //!
 //! The lag in seconds is the age of the first record that a group has not read. It is read from that record, not
 //! estimated. Transaction markers and aborted records do not count: many consumers never commit past the last ones.
@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use headwater_client::admin::GroupDescription;
-use headwater_client::{Admin, ClusterMetadata, ErrorCode, IsolationLevel};
+use headwater_client::admin::{GroupLag, PartitionLag};
+use headwater_client::{ClusterMetadata, FetchedPartition, IsolationLevel};
 use headwater_record::{TopicPartition, Uuid};
-use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::callers::LogRanges;
-use crate::error::{Error, Result, Warnings, only};
+use crate::error::{Result, Warnings};
 use crate::login::Call;
+use crate::records::decode;
 
 /// How many groups are requested at a time. The queue of a connection is limited.
 const GROUPS_AT_ONCE: usize = 16;
@@ -31,94 +31,43 @@ const FETCH_BYTES: std::ops::Range<i32> = 4 << 10..1 << 20;
 pub(crate) type Timestamps = HashMap<(Uuid, Position), i64>;
 type Position = (TopicPartition, i64);
 
-pub(crate) struct Group {
-    pub(crate) id: String,
-    /// `None` if it is not a classic group, such as one with the protocol of KIP-848.
-    pub(crate) description: Option<GroupDescription>,
-    /// The partitions that have a committed offset or are assigned.
-    pub(crate) partitions: BTreeMap<TopicPartition, Lag>,
-}
-
-#[derive(Default, Serialize)]
-pub(crate) struct Lag {
-    pub(crate) committed: Option<i64>,
-    end_offset: Option<i64>,
-    pub(crate) lag: Option<i64>,
-    pub(crate) lag_seconds: Option<f64>,
-    member: Option<String>,
-}
-
-impl Group {
-    pub(crate) async fn read(admin: &Admin, id: String) -> Result<Self> {
-        let ids = [id.as_str()];
-        let (described, committed) =
-            tokio::try_join!(admin.describe_groups(&ids), admin.list_group_offsets(&id, None))?;
-        let description = match only(described) {
-            Err(error) if error.code == ErrorCode::GroupIdNotFound.name() => None,
-            outcome => Some(outcome?).filter(|group| group.state != "Dead"),
-        };
-        let mut partitions = BTreeMap::<_, Lag>::new();
-        for (partition, committed) in committed {
-            partitions.entry(partition).or_default().committed = committed.map(|committed| committed.offset);
-        }
-        for member in description.iter().flat_map(|group| &group.members) {
-            for partition in &member.assignment {
-                partitions.entry(partition.clone()).or_default().member = Some(member.member_id.clone());
-            }
-        }
-        Ok(Self { id, description, partitions })
+/// Returns the groups that `nodes` coordinate, sorted.
+pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnings) -> Vec<GroupLag> {
+    let (admin, mut ids, mut groups) = (call.briefly(), BTreeSet::new(), Vec::new());
+    for listed in join_all(nodes.into_iter().map(|node| admin.list_groups_at(node))).await {
+        ids.extend(warnings.known("groups", listed).into_iter().flatten().map(|group| group.group_id));
     }
-
-    /// Returns the groups that `nodes` coordinate, sorted.
-    pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnings) -> Vec<Self> {
-        let (admin, mut ids, mut groups) = (call.briefly(), BTreeSet::new(), Vec::new());
-        for listed in join_all(nodes.into_iter().map(|node| admin.list_groups_at(node))).await {
-            ids.extend(warnings.known("groups", listed).into_iter().flatten().map(|group| group.group_id));
+    let mut outcomes = stream::iter(ids).map(|id| admin.group_positions(id)).buffer_unordered(GROUPS_AT_ONCE);
+    let reading = async {
+        while let Some(outcome) = outcomes.next().await {
+            groups.extend(warnings.known("group", outcome));
         }
-        let mut outcomes =
-            stream::iter(ids).map(|id| Self::read(&admin, id)).buffer_unordered(GROUPS_AT_ONCE);
-        let reading = async {
-            while let Some(outcome) = outcomes.next().await {
-                groups.extend(warnings.known("group", outcome));
-            }
-        };
-        if timeout(STEP_TIMEOUT, reading).await.is_err() {
-            warnings.add("some groups are missing, because their coordinators have not answered in time");
-        }
-        groups.sort_by(|one, other| one.id.cmp(&other.id));
-        groups
+    };
+    if timeout(STEP_TIMEOUT, reading).await.is_err() {
+        warnings.add("some groups are missing, because their coordinators have not answered in time");
     }
-
-    /// Returns the sum of the lags and the largest lag in seconds, each if it is known in all partitions.
-    pub(crate) fn total(&self) -> (Option<i64>, Option<f64>) {
-        let lags = || self.partitions.values();
-        let seconds = lags().try_fold(0.0, |largest, one| Some(one.lag_seconds?.max(largest)));
-        (lags().map(|one| one.lag).sum(), seconds)
-    }
+    groups.sort_by(|one, other| one.id.cmp(&other.id));
+    groups
 }
 
 /// Fills in the lag of `groups`, and drops their partitions that are not in `metadata`.
 pub(crate) async fn measure(
     call: &Call,
     metadata: &ClusterMetadata,
-    groups: &mut [Group],
+    groups: &mut [GroupLag],
     warnings: &mut Warnings,
 ) -> Result<()> {
-    let mut names = BTreeSet::new();
-    for group in &mut *groups {
-        group.partitions.retain(|name, _| metadata.partition(&name.topic, name.partition).is_some());
-        names.extend(group.partitions.keys().cloned());
+    for error in call.briefly().measure_lag(metadata, groups).await? {
+        warnings.add(format_args!("offsets unknown: {error}"));
     }
-    let ranges = call.log_ranges(names.into_iter().collect(), warnings).await?;
-    let mut behind = BTreeMap::<Position, Vec<&mut Lag>>::new();
+    let (mut behind, mut ranges) = (BTreeMap::<Position, Vec<&mut PartitionLag>>::new(), LogRanges::new());
     for group in groups {
         for (name, lag) in &mut group.partitions {
-            let Some(range) = ranges.get(name) else { continue };
-            lag.end_offset = Some(range.end);
-            let Some(next) = lag.committed.or(range.is_empty().then_some(range.end)) else { continue };
-            lag.lag = Some(range.end.saturating_sub(next).max(0));
+            let Some((range, count)) = lag.log.clone().zip(lag.lag()) else { continue };
+            let next = range.end - count;
+            ranges.insert(name.clone(), range.clone());
             match next.max(range.start) {
-                next if next >= range.end => lag.lag_seconds = Some(0.0),
+                next if next >= range.end => lag.seconds = Some(0.0),
                 next => behind.entry((name.clone(), next)).or_default().push(lag),
             }
         }
@@ -144,7 +93,7 @@ pub(crate) async fn measure(
     for (position, timestamp) in search.found {
         let written_ms = Some(timestamp.unwrap_or(now_ms)).filter(|written_ms| *written_ms >= 0);
         for lag in behind.remove(&position).into_iter().flatten() {
-            lag.lag_seconds = written_ms.map(|written_ms| (now_ms - written_ms).max(0) as f64 / 1000.0);
+            lag.seconds = written_ms.map(|written_ms| (now_ms - written_ms).max(0) as f64 / 1000.0);
         }
         cache.extend(timestamp.map(|timestamp| (key(position), timestamp)));
     }
@@ -171,10 +120,7 @@ impl Search {
                 let mut needs_more_bytes = false;
                 for (name, outcome) in call.briefly().fetch(&offsets, bytes, isolation).await? {
                     let (Some(mut gaps), end) = (open.remove(&name), ranges[&name].end) else { continue };
-                    let outcome = outcome.map_err(Error::from).and_then(|fetched| {
-                        let timestamp = fetched.records().next_record()?.map(|record| record.timestamp);
-                        Ok((fetched, timestamp))
-                    });
+                    let outcome = decode(&call.app, &call.user, move || with_timestamp(outcome?)).await;
                     let (Some((fetched, timestamp)), Some(gap)) =
                         (warnings.known("lag in seconds", outcome), gaps.pop())
                     else {
@@ -200,4 +146,10 @@ impl Search {
         }
         Ok(())
     }
+}
+
+/// Adds the timestamp of the first record. Blocking.
+fn with_timestamp(fetched: FetchedPartition) -> Result<(FetchedPartition, Option<i64>)> {
+    let timestamp = fetched.records().next_record()?.map(|record| record.timestamp);
+    Ok((fetched, timestamp))
 }

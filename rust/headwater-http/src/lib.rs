@@ -30,6 +30,7 @@ mod proxy_v2;
 mod records;
 mod registry;
 mod request;
+pub mod reset;
 mod routes;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -40,6 +41,7 @@ use futures_util::future::BoxFuture;
 use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::TcpListener;
+use headwater_registry::Registry;
 use headwater_security::{Audit, Certificates, ListenerSettings, SettingsError};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -47,6 +49,7 @@ use tokio_util::task::TaskTracker;
 use crate::budgets::Budgets;
 use crate::callers::Callers;
 use crate::connection::Certificate;
+pub use crate::error::Error;
 use crate::login::Tokens;
 
 /// How long running requests may continue after a stop.
@@ -62,6 +65,10 @@ pub struct Config {
     pub hosts: Vec<String>,
     /// Whether other machines may connect although TLS or a login is missing.
     pub allow_insecure: bool,
+    /// A path such as `/kafka` below which everything is also served, or nothing.
+    pub prefix: String,
+    /// Whether calls that change the cluster or the registry are rejected.
+    pub read_only: bool,
 }
 
 /// How callers identify themselves.
@@ -85,6 +92,8 @@ pub struct Backend {
     pub bootstrap: Bootstrap,
     /// Their settings. With [`Login::User`], they must select SASL and have no credentials.
     pub client: ClientConfig,
+    /// A registry that all callers use instead of that of the cluster.
+    pub registry: Option<Registry>,
     /// The node in this process, if any.
     pub node: Option<Arc<dyn Node>>,
 }
@@ -166,7 +175,8 @@ impl Server {
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        let url = format!("{}://{address}", if certificate.is_some() { "https" } else { "http" });
+        let url =
+            format!("{}://{address}{}", if certificate.is_some() { "https" } else { "http" }, config.prefix);
         let (callers, budgets, stop, tasks) = Default::default();
         let app = Arc::new(App {
             env: env.clone(),

@@ -239,6 +239,7 @@ pub(crate) async fn describe_session(call: Call) -> Result<Json<Value>> {
         "user": call.credentials.user(),
         "version": env!("CARGO_PKG_VERSION"),
         "bootstrap_servers": servers,
+        "read_only": call.app.config.read_only,
         "secured": !backend.client.security.is_plaintext(),
     })))
 }

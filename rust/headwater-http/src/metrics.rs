@@ -15,14 +15,15 @@ use axum::extract::FromRequestParts;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use headwater_client::admin::GroupLag;
 use headwater_client::{ClusterMetadata, ErrorCode};
 use headwater_record::TopicPartition;
 
 use crate::budgets;
-use crate::callers::{Credentials, address};
+use crate::callers::{Credentials, address, log_ranges};
 use crate::connection::Peer;
 use crate::error::{Error, Result, Warnings};
-use crate::lag::{self, Group};
+use crate::lag;
 use crate::login::Call;
 use crate::request::{header, peer};
 use crate::{Login, Node};
@@ -52,7 +53,13 @@ const COMMITTED: Gauge = ("kafka_consumergroup_current_offset", "The committed o
 const COMMITTED_SUM: Gauge =
     ("kafka_consumergroup_current_offset_sum", "The sum of the committed offsets in a topic");
 const LAG: Gauge = ("kafka_consumergroup_lag", "Offsets between the committed one and the high watermark");
-const LAG_SUM: Gauge = ("kafka_consumergroup_lag_sum", "The sum of the lags in a topic");
+const LAG_SUM: Gauge = ("kafka_consumergroup_lag_sum", "The sum of the known lags in a topic");
+const LAG_EXACT: Gauge =
+    ("kafka_consumergroup_lag_exact", "1 if the lag is known in all partitions of a topic");
+const UNCOMMITTED: Gauge = (
+    "kafka_consumergroup_uncommitted_partitions",
+    "Assigned partitions with records but no committed offset",
+);
 const LAG_SECONDS: Gauge =
     ("kafka_consumergroup_lag_seconds", "The age of the first record that a group has not read");
 const ERRORS: Gauge = ("headwater_scrape_errors", "Parts of this scrape that are missing");
@@ -147,12 +154,12 @@ impl Scrape {
             );
         }
         let led = self.add_topics(&metadata);
-        for (name, range) in call.log_ranges(led, &mut self.warnings).await? {
+        for (name, range) in log_ranges(&call.briefly(), led, &mut self.warnings).await? {
             let labels = partition_labels(&name);
             self.add(START_OFFSET, &labels, range.start);
             self.add(END_OFFSET, &labels, range.end);
         }
-        let mut groups = Group::read_all(call, nodes, &mut self.warnings).await;
+        let mut groups = lag::read_all(call, nodes, &mut self.warnings).await;
         lag::measure(call, &metadata, &mut groups, &mut self.warnings).await?;
         groups.iter().for_each(|group| self.add_group(group));
         Ok(())
@@ -186,7 +193,7 @@ impl Scrape {
         led
     }
 
-    fn add_group(&mut self, group: &Group) {
+    fn add_group(&mut self, group: &GroupLag) {
         if group.id.contains('\0') {
             return self.warnings.add("a group is left out, because Prometheus rejects the NUL in its name");
         }
@@ -196,18 +203,22 @@ impl Scrape {
         }
         let mut sums = BTreeMap::new();
         for (name, lag) in &group.partitions {
+            let (offsets, uncommitted) = sums.entry(&name.topic).or_insert((0_i64, 0));
+            *uncommitted += usize::from(lag.lacks_commit());
             let Some(committed) = lag.committed else { continue };
             let labels = format!("{of_group},{}", partition_labels(name));
             self.add(COMMITTED, &labels, committed);
-            lag.lag.into_iter().for_each(|lag| self.add(LAG, &labels, lag));
-            lag.lag_seconds.into_iter().for_each(|seconds| self.add(LAG_SECONDS, &labels, seconds));
-            let (offsets, lags) = sums.entry(&name.topic).or_insert((0_i64, Some(0)));
-            (*offsets, *lags) = (offsets.saturating_add(committed), [*lags, lag.lag].into_iter().sum());
+            lag.lag().into_iter().for_each(|lag| self.add(LAG, &labels, lag));
+            lag.seconds.into_iter().for_each(|seconds| self.add(LAG_SECONDS, &labels, seconds));
+            *offsets = offsets.saturating_add(committed);
         }
-        for (topic, (offsets, lags)) in sums {
+        for (topic, total) in &group.topics {
+            let (offsets, uncommitted) = sums[topic];
             let labels = format!("{of_group},topic={}", quoted(topic));
             self.add(COMMITTED_SUM, &labels, offsets);
-            lags.into_iter().for_each(|lags| self.add(LAG_SUM, &labels, lags));
+            self.add(LAG_SUM, &labels, total.lag);
+            self.add(LAG_EXACT, &labels, u8::from(total.is_exact));
+            self.add(UNCOMMITTED, &labels, uncommitted);
         }
     }
 

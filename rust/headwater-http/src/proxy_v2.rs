@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use crate::callers::log_ranges;
 use crate::error::{Error, Result, Warnings, only};
 use crate::login::{AdminCall, Call};
 use crate::records::produce::{Outcome, Records, write};
@@ -58,7 +59,11 @@ pub(crate) async fn partition(
 pub(crate) async fn offsets(call: AdminCall, Path((topic, index)): Path<(String, i32)>) -> Result<Response> {
     find(&call, &topic, index).await?;
     let mut warnings = Warnings::default();
-    match call.log_ranges(vec![TopicPartition::new(topic, index)], &mut warnings).await?.values().next() {
+    match log_ranges(&call.briefly(), vec![TopicPartition::new(topic, index)], &mut warnings)
+        .await?
+        .values()
+        .next()
+    {
         Some(range) => Ok(answer(json!({ "beginning_offset": range.start, "end_offset": range.end }))),
         None => Err(Error::kafka(ErrorCode::LeaderNotAvailable, warnings.first().unwrap_or_default())),
     }

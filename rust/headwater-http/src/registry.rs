@@ -62,7 +62,9 @@ fn parse(body: &Body) -> Result<Value> {
 
 impl From<headwater_registry::Error> for Error {
     fn from(cause: headwater_registry::Error) -> Self {
-        let status = StatusCode::from_u16(cause.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        // If another registry rejects the login of this server, that of the caller is still valid.
+        let status = if cause.status() == 401 { 502 } else { cause.status() };
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let (code, hint) = match cause.status() {
             403 => {
                 ("TOPIC_AUTHORIZATION_FAILED", "ask an administrator for an ACL, or log in as another user")

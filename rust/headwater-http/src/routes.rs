@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::{HttpBody, to_bytes};
 use axum::http::header::{self, HeaderName, HeaderValue};
 use axum::http::{Request, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post, put};
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -42,6 +42,7 @@ fn routes() -> Router {
         .route("/api/v1/topics", get(topics::list).post(topics::create))
         .route("/api/v1/topics/{topic}", get(topics::describe).patch(topics::add_partitions).delete(topics::delete))
         .route("/api/v1/topics/{topic}/configs", get(configs::of_topic).patch(configs::alter_topic))
+        .route("/api/v1/cleanup-policies", get(topics::cleanup_policies))
         .route("/api/v1/groups", get(groups::list))
         .route("/api/v1/groups/{group}", get(groups::describe).delete(groups::delete))
         .route("/api/v1/groups/{group}/offsets", get(groups::offsets).post(groups::commit))
@@ -49,6 +50,7 @@ fn routes() -> Router {
         .route("/api/v1/cluster", get(cluster::health))
         .route("/api/v1/partitions", get(topics::all_partitions))
         .route("/api/v1/nodes/{node}/configs", get(configs::of_node).patch(configs::alter_node))
+        .route("/api/v1/nodes/{node}/disks", get(cluster::disks))
         .route("/api/v1/transactions", get(cluster::transactions))
         .route("/api/v1/doctor", get(cluster::doctor))
         .route("/api/v1/users", get(access::users))
@@ -119,7 +121,12 @@ pub(crate) async fn respond(peer: Arc<Peer>, mut request: Request<Incoming>) -> 
 
 async fn route(peer: &Peer, mut request: Request<Incoming>) -> Result<Response> {
     let app = &peer.app;
-    normalize(&mut request)?;
+    let prefix = &app.config.prefix;
+    if !prefix.is_empty() && request.uri().path() == prefix {
+        // The page has relative URLs, which need the slash.
+        return Ok(Redirect::temporary(&format!("{prefix}/")).into_response());
+    }
+    normalize(&mut request, prefix)?;
     let headers = request.headers();
     if let Some(file) = console::file(&app.env, request.method(), request.uri().path()) {
         // The files are public. Behind Jupyter's proxy, the page needs them before it can send its token.
@@ -148,6 +155,10 @@ async fn route(peer: &Peer, mut request: Request<Incoming>) -> Result<Response> 
         return Err(Error::invalid("this call has no query parameters"));
     }
     let entry = audit::Entry::new(peer, request.method(), request.uri(), request.headers());
+    if app.config.read_only && !only_reads(&request) {
+        entry.log(peer, StatusCode::FORBIDDEN);
+        return Err(Error::read_only());
+    }
     let Ok(mut response) = ROUTES.call(request).await;
     // Without a node, a rejected connection is the first sign that a password has changed.
     if matches!(response.status(), StatusCode::BAD_GATEWAY | StatusCode::INTERNAL_SERVER_ERROR)
@@ -160,10 +171,27 @@ async fn route(peer: &Peer, mut request: Request<Incoming>) -> Result<Response> 
     Ok(with_json_error(response).await)
 }
 
-/// Removes a slash at the end of the path, as REST Proxy does, and moves the parameter `token` into its header.
-fn normalize(request: &mut Request<Incoming>) -> Result<()> {
+/// Returns whether a read-only server accepts a request. A new call that is not a `GET` is rejected until it is listed.
+fn only_reads(request: &Request<Incoming>) -> bool {
+    let segments = Vec::from_iter(request.uri().path().split('/').skip(1));
+    match (request.method().as_str(), &segments[..]) {
+        (_, ["api", "v1", "session"]) => true,
+        // The handler of a reset accepts only a preview.
+        ("POST", ["api", "v1", "topics", _, "search"] | ["api", "v1", "groups", _, "reset"]) => true,
+        ("POST", ["subjects", _] | ["compatibility", ..]) => {
+            // A proxy in front of another registry could resolve these to the path that registers a schema.
+            let path = headwater_registry::Request::at("POST", request.uri().path()).path;
+            !path.iter().any(|name| name.contains("..") || name.contains("/versions"))
+        }
+        _ => request.method().is_safe(),
+    }
+}
+
+/// Removes the prefix and, as REST Proxy does, a slash at the end. Moves the parameter `token` into its header.
+fn normalize(request: &mut Request<Incoming>, prefix: &str) -> Result<()> {
     let uri = request.uri().clone();
-    let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty()).unwrap_or(uri.path());
+    let path = uri.path().strip_prefix(prefix).filter(|rest| rest.starts_with('/')).unwrap_or(uri.path());
+    let path = path.strip_suffix('/').filter(|path| !path.is_empty()).unwrap_or(path);
     let parameters = || uri.query().unwrap_or_default().split('&');
     let token = parameters().find_map(|parameter| parameter.strip_prefix("token="));
     if let Some(token) = token {

@@ -102,6 +102,14 @@ async fn send(env: &Env, api: &Api, request: &Request) -> Result<Value> {
             .map_err(|why| Code::Store.error(format_args!("cannot reach {name}: {why}")))?;
     let answer = parse_json_within(&body, ANSWER_MEMORY_BYTES_MAX).unwrap_or_default();
     let message = match (status, answer["message"].as_str()) {
+        // The answer is the text of a schema, which need not be JSON.
+        (200..300, _)
+            if request.path.len() > 3
+                && request.path.last().is_some_and(|last| last == "schema")
+                && request.method == "GET" =>
+        {
+            return Ok(String::from_utf8_lossy(&body).into());
+        }
         (200..300, _) if !answer.is_null() => return Ok(answer),
         (401, _) => {
             format!("{name} needs a valid login; give the user and password with `basic.auth.user.info`")

@@ -22,6 +22,7 @@ mod columns;
 mod ddl;
 mod decode;
 pub(crate) mod encoding;
+mod filter;
 pub(crate) mod formats;
 mod infer;
 mod json;
@@ -43,9 +44,10 @@ use arrow_schema::Fields;
 pub use ddl::DdlError;
 pub(crate) use ddl::map_of;
 pub(crate) use decode::{Decoded, Undecodable, ValueDecoder};
+pub use filter::FieldFilter;
 pub use formats::{
     Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, Format, Part, RowDecoder, Schemas, SqlTypes,
-    TextDecoder,
+    TextDecoder, TextEncoder,
 };
 pub use infer::{Coverage, InferError, Inferred};
 pub(crate) use json::compact_json;

@@ -132,7 +132,7 @@ pub(crate) fn decode(table: &TableOptions, value: &[u8]) {
         TextDecoder::new(&table.decoding, Part::Value),
         std::task::Context::from_waker(std::task::Waker::noop()),
     );
-    assert!(std::pin::pin!(text.decode(&record)).poll(&mut context).is_ready(), "only a registry waits");
+    assert!(std::pin::pin!(text.decode("t", &record)).poll(&mut context).is_ready(), "only a registry waits");
 
     let records = [RawRange { topic: "t".into(), partition: 0, raw: RawBatches::new(bytes), range: 0..1 }];
     let mut inferred = Inferred::default();

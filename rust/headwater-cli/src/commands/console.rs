@@ -10,18 +10,20 @@ use crate::failure::{Failure, print_to_stderr};
 use crate::http::HttpOptions;
 use crate::options::examples;
 use crate::session::Session;
+use crate::values::RegistryFlags;
 
 /// Serve the web console, the REST API and metrics for any cluster
 ///
 /// Works with Headwater and Apache Kafka, and runs until Ctrl-C. It prints the link to open. A Headwater server has the
 /// same built in.
 ///
-/// With TLS or SASL in the client settings, the link contains a token, and everyone who has it acts with those
-/// settings. To share the console with a team, use `--login` and `--certificate`.
+/// With TLS or SASL in the client settings, or a login for the schema registry, the link contains a token, and everyone
+/// who has it acts with those settings. To share the console with a team, use `--login` and `--certificate`.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater console --bootstrap kafka.example:9092",
     "headwater console -F client.properties",
+    "headwater console --read-only --schema-registry http://registry.example:8081",
     "headwater console -F client.properties --login --certificate console.pem --http console.example:8443",
 ))]
 pub(crate) struct Console {
@@ -31,6 +33,11 @@ pub(crate) struct Console {
     /// Serve HTTPS with the key and the certificates in this PEM file
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
+    /// Reject every change to the cluster and the schema registry, whoever asks
+    #[arg(long)]
+    read_only: bool,
+    #[command(flatten)]
+    registry: RegistryFlags,
     #[command(flatten)]
     http: HttpOptions,
     #[command(flatten)]
@@ -42,8 +49,14 @@ impl Console {
         headwater_env::descriptors::raise_limit();
         let cluster = (self.client.servers()?, AdminConfig::from_pairs(self.client.admin_settings())?.client);
         let admin = (!self.login).then(|| self.client.unchecked_admin(session)).transpose()?;
+        let http = HttpOptions {
+            read_only: self.read_only,
+            registry: self.registry.open(session)?,
+            needs_token: self.registry.has_login(),
+            ..self.http.clone()
+        };
         let server =
-            self.http.serve_cluster(&session.env, cluster, self.login, self.certificate.as_deref()).await?;
+            http.serve_cluster(&session.env, cluster, self.login, self.certificate.as_deref()).await?;
         session.print(format!("console and REST API at {}\n", server.link())).await?;
         if let Some(admin) = admin
             && let Err(Failure::Failed { message, .. }) =

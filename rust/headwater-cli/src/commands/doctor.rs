@@ -20,8 +20,9 @@ const FINDINGS_MAX: usize = 30;
 /// Find out what is wrong with a cluster, and what to do about it
 ///
 /// Checks a Headwater or Apache Kafka cluster as a client on this machine sees it: the login, advertised addresses, the
-/// metadata quorum, nodes, partitions, disks, groups that keep rebalancing or fall behind retention, and transactions
-/// that block consumers. Run it where the failing client runs, with the same settings. It changes nothing.
+/// metadata quorum, nodes, partitions, disks, coordinators, replication settings, groups that keep rebalancing, never
+/// commit or fall behind retention, and transactions that block consumers. Run it where the failing client runs, with
+/// the same settings. It repairs nothing.
 ///
 /// Exit codes: 0 no problems, 3 only warnings, 4 errors.
 #[derive(Debug, Args)]
@@ -32,7 +33,7 @@ const FINDINGS_MAX: usize = 30;
     "headwater doctor --json | jq '.findings[].kind'",
 ))]
 pub(crate) struct Doctor {
-    /// How long to observe groups with members for rebalances; 0 skips this check
+    /// How long to observe groups with members for rebalances and commits; 0 skips these checks
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     observe: Duration,
     /// Report transactions that have been open for this long

@@ -1,6 +1,5 @@
 //! `headwater repair`: skips damaged records of which no intact copy exists.
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -136,13 +135,8 @@ fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<Plan, Fail
 
 /// Asks the user at the terminal. Returns `false` if there is none.
 async fn confirm(session: &Session, rows: &[Row]) -> bool {
-    if !std::io::stdin().is_terminal() {
-        return false;
-    }
     let lost = counted(rows.iter().map(|row| row.lost_offsets.unsigned_abs()).sum::<u64>(), "offset");
-    print_to_stderr(&format!("The repair gives up {lost} and cannot be undone. Type `yes` to continue:"));
-    let answer = session.env.blocking(|| std::io::stdin().lines().next()).await;
-    answer.and_then(Result::ok).is_some_and(|answer| answer.trim() == "yes")
+    session.confirm(&format!("The repair gives up {lost} and cannot be undone.")).await
 }
 
 impl Row {

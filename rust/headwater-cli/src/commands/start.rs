@@ -73,7 +73,7 @@ pub(crate) struct Start {
     #[arg(long, value_name = "NAME", help_heading = "HTTP")]
     http_listener: Option<String>,
     /// Open no HTTP port
-    #[arg(long, conflicts_with_all = ["http", "http_host", "http_insecure", "http_listener"], help_heading = "HTTP")]
+    #[arg(long, conflicts_with_all = ["http", "http_host", "http_prefix", "http_insecure", "http_listener"], help_heading = "HTTP")]
     no_http: bool,
 }
 

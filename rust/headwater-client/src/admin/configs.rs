@@ -45,6 +45,30 @@ impl ConfigResource {
 }
 
 impl Admin {
+    /// Returns one setting of each of these topics that exists, and whose settings the user may see.
+    pub async fn topic_setting(
+        &self,
+        topics: &[&str],
+        name: &str,
+    ) -> Result<BTreeMap<String, String>, ClientError> {
+        const TOPIC: i8 = 2;
+        let resource = |topic: &&str| DescribeConfigsResource {
+            resource_type: TOPIC,
+            resource_name: (*topic).into(),
+            configuration_keys: Some(vec![name.into()]),
+        };
+        let request =
+            DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
+        let operation = || format!("reading `{name}` of topics");
+        let attempt = || self.client.send(&Destination::Any, request.clone());
+        let results = self.client.retrying(self.limit(), &operation, attempt).await?.results;
+        let values = results.iter().filter_map(|topic| {
+            let entry = topic.configs.iter().find(|entry| *entry.name == *name)?;
+            Some((topic.resource_name.to_string(), entry.value.as_ref()?.to_string()))
+        });
+        Ok(values.collect())
+    }
+
     /// Returns settings with their synonyms and documentation.
     pub async fn describe_configs(
         &self,

@@ -13,12 +13,8 @@ use headwater_protocol::messages::offset_delete::{
 };
 use headwater_record::TopicPartition;
 
-use super::{
-    Admin, GroupDescription, GroupListing, ItemResults, MemberDescription, MemberName, OffsetSpec,
-    PartitionLag,
-};
+use super::{Admin, GroupDescription, GroupListing, ItemResults, MemberDescription, MemberName};
 use crate::client::Destination;
-use crate::config::IsolationLevel;
 use crate::consumer::assignment_of;
 use crate::error::ClientError;
 use crate::metadata::Scope;
@@ -167,30 +163,6 @@ impl Admin {
             requested.into_iter().flatten().map(|partition| (partition, None)).collect();
         all.extend(found.into_iter().map(|(partition, committed)| (partition, Some(committed))));
         Ok(all)
-    }
-
-    /// Returns the lag in each partition that has a committed offset or is assigned to a member, sorted.
-    pub async fn group_lag(&self, group: &GroupDescription) -> Result<Vec<PartitionLag>, ClientError> {
-        let committed = self.list_group_offsets(&group.group_id, None).await?;
-        let assigned = |member: &'_ MemberDescription| {
-            let id = member.member_id.clone();
-            member.assignment.clone().into_iter().map(move |partition| (partition, id.clone()))
-        };
-        let mut members: BTreeMap<TopicPartition, String> = group.members.iter().flat_map(assigned).collect();
-        let partitions: BTreeSet<TopicPartition> = committed.keys().chain(members.keys()).cloned().collect();
-        // Offsets of a deleted topic may still be committed. Looking up its end would wait for the topic to appear.
-        let topics = self.list_topics(true).await?;
-        let topics: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let existing = partitions.iter().filter(|partition| topics.contains(&*partition.topic));
-        let specs = existing.map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-        let mut ends = self.list_offsets(&specs, IsolationLevel::ReadUncommitted).await?;
-        let lag = |partition| PartitionLag {
-            committed: committed.get(&partition).and_then(Option::as_ref).map(|committed| committed.offset),
-            end: ends.remove(&partition).transpose().map(|end| end.flatten().map(|end| end.offset)),
-            member: members.remove(&partition),
-            partition,
-        };
-        Ok(partitions.into_iter().map(lag).collect())
     }
 
     /// Sets the committed offsets of a group that has no members.

@@ -13,7 +13,9 @@ mod features;
 mod fetch;
 mod groups;
 mod health;
+mod lag;
 mod log_dirs;
+mod outcomes;
 mod quorum;
 mod quotas;
 mod reassignments;
@@ -37,7 +39,9 @@ pub use headwater_security::ScramMechanism;
 pub use health::{
     ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict,
 };
+pub use lag::{GroupLag, PartitionLag, TotalLag};
 pub use log_dirs::LogDirDescription;
+pub use outcomes::Uncommitted;
 pub use quorum::QuorumMembers;
 pub use quotas::{QuotaChanges, QuotaEntity, Quotas};
 pub use scram::{ScramChanges, ScramCredentials, ScramPassword, parse_scram_mechanism};

@@ -1,6 +1,7 @@
 //! Looks up offsets, and deletes the records before an offset.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_protocol::messages::delete_records::{
@@ -33,6 +34,23 @@ impl Admin {
         };
         let specs = specs.iter().map(|(partition, spec)| (partition.clone(), wire(spec))).collect();
         offsets::list(&self.client, &specs, isolation, self.limit()).await
+    }
+
+    /// Returns the first offset and the high watermark of each partition.
+    pub async fn log_ranges(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<ItemResults<TopicPartition, Range<i64>>, ClientError> {
+        let each = |spec| partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        let (starts, ends, isolation) =
+            (each(OffsetSpec::Earliest), each(OffsetSpec::Latest), IsolationLevel::ReadUncommitted);
+        let (starts, ends) =
+            tokio::try_join!(self.list_offsets(&starts, isolation), self.list_offsets(&ends, isolation))?;
+        let ranges = starts.into_iter().zip(ends.into_values()).filter_map(|((partition, start), end)| {
+            let both = start.and_then(|start| Ok(start.zip(end?))).transpose()?;
+            Some((partition, both.map(|(start, end)| start.offset.min(end.offset)..end.offset)))
+        });
+        Ok(ranges.collect())
     }
 
     /// Deletes all records before these offsets (-1: up to the high watermark). Returns the new log start offsets.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use headwater_record::{TopicPartition, Uuid};
 
-use crate::error::ClientError;
 use crate::metadata::{Node, PartitionMetadata};
 
 /// A topic to be created.
@@ -178,28 +177,6 @@ pub struct GroupDescription {
     pub coordinator: Option<Node>,
     /// Its members.
     pub members: Vec<MemberDescription>,
-}
-
-/// The lag of a group in one partition.
-#[derive(Debug, Clone)]
-pub struct PartitionLag {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// The committed offset.
-    pub committed: Option<i64>,
-    /// The offset after the last record; `None` if the topic was deleted.
-    pub end: Result<Option<i64>, ClientError>,
-    /// The member that reads the partition.
-    pub member: Option<String>,
-}
-
-impl PartitionLag {
-    /// Returns the number of records between the committed offset and the end, if both are known.
-    pub fn lag(&self) -> Option<i64> {
-        let end = self.end.as_ref().ok().copied().flatten();
-        // A committed offset can be beyond the end if the topic was deleted and created again.
-        Some((end? - self.committed?).max(0))
-    }
 }
 
 /// Identifies a member of a group.

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::Query;
+use axum::extract::{Path, Query};
 use axum::{Extension, Json};
 use futures_util::future::join_all;
+use headwater_client::ErrorCode;
 use headwater_client::admin::ClusterHealth;
 use headwater_doctor::{Options, Report, examine};
 use serde::Deserialize;
@@ -39,6 +40,22 @@ pub(crate) async fn ready(Extension(peer): Extension<Arc<Peer>>) -> Answer {
 
 pub(crate) async fn health(call: AdminCall) -> Json<ClusterHealth> {
     Json(call.admin.cluster_health().await)
+}
+
+pub(crate) async fn disks(call: AdminCall, Path(node): Path<i32>) -> Answer {
+    if !call.nodes().await?.contains(&node) {
+        return Err(Error::kafka(ErrorCode::ResourceNotFound, format!("there is no active node {node}")));
+    }
+    let disks = call.admin.describe_log_dirs(node, None).await?.into_iter().map(|directory| {
+        json!({
+            "path": directory.path,
+            "total_bytes": directory.total_bytes,
+            "free_bytes": directory.usable_bytes,
+            "replica_bytes": directory.error.is_none().then(|| directory.sizes.values().sum::<i64>()),
+            "error": directory.error.map(|error| error.to_string()),
+        })
+    });
+    Ok(Json(json!({ "disks": Value::from_iter(disks) })))
 }
 
 #[derive(Deserialize)]

@@ -6,22 +6,31 @@ use axum::Json;
 use axum::extract::Path;
 use axum::response::NoContent;
 use headwater_arrow::ScanBound;
-use headwater_client::{ErrorCode, IsolationLevel, OffsetAndMetadata};
+use headwater_client::admin::GroupLag;
+use headwater_client::{ErrorCode, OffsetAndMetadata};
 use headwater_record::TopicPartition;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Answer, Done, located, partition_list};
 use crate::error::{Error, Warnings, only};
-use crate::lag::{self, Group};
-use crate::login::{AdminCall, Call};
-use crate::records::range::{Partitions, Selection};
+use crate::login::AdminCall;
+use crate::records::range::Partitions;
 use crate::request::JsonBody;
+use crate::{lag, reset};
 
-fn summary(group: &Group) -> Value {
-    let (lag, lag_seconds) = group.total();
-    let state = group.description.as_ref().map_or("Unknown", |description| &description.state);
-    json!({ "id": group.id, "state": state, "lag": lag, "lag_seconds": lag_seconds })
+fn summary(group: &GroupLag) -> Value {
+    let (total, ages) = (group.total(), group.partitions.values().map(|one| one.seconds));
+    let is_age_exact = total.is_exact && ages.clone().all(|age| age.is_some());
+    let oldest = ages.flatten().fold(0.0, f64::max);
+    json!({
+        "id": group.id,
+        "state": group.state(),
+        "lag": total.lag,
+        "lag_exact": total.is_exact,
+        "lag_seconds": oldest,
+        "lag_seconds_exact": is_age_exact,
+    })
 }
 
 pub(crate) async fn list(call: AdminCall) -> Answer {
@@ -30,7 +39,7 @@ pub(crate) async fn list(call: AdminCall) -> Answer {
     if of_groups.any(|partition| partition.leader.is_none()) {
         warnings.add("groups may be missing, because a partition of __consumer_offsets has no leader");
     }
-    let mut groups = Group::read_all(&call, metadata.nodes.keys().copied().collect(), &mut warnings).await;
+    let mut groups = lag::read_all(&call, metadata.nodes.keys().copied().collect(), &mut warnings).await;
     lag::measure(&call, &metadata, &mut groups, &mut warnings).await?;
     let groups = groups.iter().map(|group| {
         let mut row = summary(group);
@@ -42,10 +51,11 @@ pub(crate) async fn list(call: AdminCall) -> Answer {
 }
 
 pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer {
-    let (metadata, mut group) = tokio::try_join!(call.metadata(), Group::read(&call.admin, id))?;
+    let (metadata, mut group) =
+        tokio::try_join!(call.metadata(), async { Ok(call.admin.group_positions(id).await?) })?;
     let mut warnings = Warnings::default();
     match group.description {
-        None if group.partitions.is_empty() => {
+        None if !group.exists() => {
             return Err(Error::kafka(ErrorCode::GroupIdNotFound, format!("there is no group {}", group.id)));
         }
         None => warnings.add("the members are unknown, because the group does not use the classic protocol"),
@@ -65,7 +75,18 @@ pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer 
     answer["members"] = members.collect();
     answer["protocol"] = json!(description.map_or("", |group| &group.protocol));
     answer["coordinator"] = json!(description.and_then(|group| Some(group.coordinator.as_ref()?.id)));
-    answer["offsets"] = group.partitions.iter().map(|(name, lag)| located(name, json!(lag))).collect();
+    let offsets = group.partitions.iter().map(|(name, one)| {
+        let row = json!({
+            "committed": one.committed,
+            "start_offset": one.log.as_ref().map(|log| log.start),
+            "end_offset": one.end(),
+            "lag": one.lag(),
+            "lag_seconds": one.seconds,
+            "member": one.member,
+        });
+        located(name, row)
+    });
+    answer["offsets"] = offsets.collect();
     answer["warnings"] = json!(warnings);
     Ok(Json(answer))
 }
@@ -117,19 +138,7 @@ pub(crate) async fn commit(
             return Err(Error::unprocessable(format!("{name} needs one offset, which is not negative")));
         }
     }
-    store(&call, &group, &offsets).await
-}
-
-async fn store(call: &Call, group: &str, offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>) -> Done {
-    let outcomes = call.admin.alter_group_offsets(group, offsets).await?;
-    let stored = outcomes.values().filter(|outcome| outcome.is_ok()).count();
-    let Some(mut error) = outcomes.into_values().find_map(Result::err).map(Error::from) else {
-        return Ok(NoContent);
-    };
-    if stored > 0 {
-        error.message += &format!(" ({stored} of the {} offsets were committed)", offsets.len());
-    }
-    Err(error)
+    reset::commit(&call.admin, &group, &offsets).await.map(|()| NoContent)
 }
 
 #[derive(Deserialize)]
@@ -147,32 +156,13 @@ pub(crate) async fn reset(
     Path(group): Path<String>,
     JsonBody(reset): JsonBody<Reset>,
 ) -> Answer {
-    let partitions = match (reset.to.by_partition(), reset.partitions) {
-        (Some(named), chosen) => {
-            let is_chosen = |index: &i32| chosen.as_ref().is_none_or(|chosen| chosen.0.contains(index));
-            Some(Partitions(named.keys().copied().filter(is_chosen).collect()))
-        }
-        (_, chosen) => chosen,
-    };
-    if partitions.as_ref().is_some_and(|partitions| partitions.0.is_empty()) {
-        return Err(Error::unprocessable("`to` has no offset for the chosen partitions"));
+    if call.app.config.read_only && !reset.preview {
+        return Err(Error::read_only());
     }
-    let (places, isolation) = ((&reset.to, &ScanBound::LATEST), IsolationLevel::ReadUncommitted);
-    let selection =
-        Selection::find(&call, &reset.topic, partitions.as_ref(), places, isolation).await?.complete()?;
-    let mut previous = call.admin.list_group_offsets(&group, None).await?;
-    let (mut offsets, mut rows) = (BTreeMap::new(), Vec::new());
-    for (index, range) in &selection.ranges {
-        let name = selection.name(*index);
-        let previous = previous.remove(&name).flatten().map(|committed| committed.offset);
-        rows.push(located(
-            &name,
-            json!({ "previous": previous, "offset": range.start, "end_offset": range.end }),
-        ));
-        offsets.insert(name, range.start.into());
-    }
+    let (topic, partitions) = (call.topic(&reset.topic).await?, reset.partitions.map(|chosen| chosen.0));
+    let moves = reset::plan(&call.admin, &group, &topic, partitions, &reset.to).await?;
     if !reset.preview {
-        store(&call, &group, &offsets).await?;
+        reset::apply(&call.admin, &group, &moves).await?;
     }
-    Ok(Json(json!({ "offsets": rows })))
+    Ok(Json(json!({ "offsets": moves })))
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::configs::Setting;
 use super::{Answer, Done};
-use crate::callers::LogRanges;
+use crate::callers::{LogRanges, log_ranges};
 use crate::error::{Error, Result, Warnings, only};
 use crate::login::{AdminCall, Call};
 use crate::request::JsonBody;
@@ -40,7 +40,7 @@ impl Logs {
         let (admin, led) = (call.briefly(), by_leader.values().flatten().cloned().collect());
         let directories =
             join_all(by_leader.iter().map(|(leader, names)| admin.describe_log_dirs(*leader, Some(names))));
-        let (ranges, mut directories) = tokio::join!(call.log_ranges(led, &mut warnings), directories);
+        let (ranges, mut directories) = tokio::join!(log_ranges(&admin, led, &mut warnings), directories);
         // Most users may not see sizes, and that is no problem to warn of.
         directories.retain(|outcome| !outcome.as_ref().is_err_and(ClientError::is_authorization));
         let directories =
@@ -97,6 +97,13 @@ pub(crate) async fn all_partitions(call: AdminCall) -> Answer {
         json!({ "name": *topic.name, "internal": topic.internal, "partitions": partitions })
     });
     Ok(Json(json!({ "topics": Value::from_iter(topics) })))
+}
+
+/// Not part of [`list`], which is polled often: brokers log each topic whose settings a user may not see.
+pub(crate) async fn cleanup_policies(call: AdminCall) -> Answer {
+    let metadata = call.metadata().await?;
+    let names = Vec::from_iter(metadata.topics.keys().map(|name| &**name));
+    Ok(Json(json!({ "topics": call.admin.topic_setting(&names, "cleanup.policy").await? })))
 }
 
 pub(crate) async fn describe(call: AdminCall, Path(name): Path<String>) -> Answer {
@@ -162,9 +169,8 @@ pub(crate) async fn add_partitions(
 
 pub(crate) async fn delete(call: AdminCall, Path(topic): Path<String>) -> Done {
     if call.topic(&topic).await?.internal {
-        return Err(
-            Error::invalid(format!("{topic} belongs to the brokers")).hint("delete single groups instead")
-        );
+        return Err(Error::invalid(format!("topic {topic} belongs to the brokers"))
+            .hint("delete single groups instead"));
     }
     only(call.admin.delete_topics(&[&topic]).await?)?;
     call.writer.lock().forget(&topic);

@@ -1,4 +1,4 @@
-//! Decodes the keys and values that name a schema, for pages and tails with `decode=true`.
+//! Decodes the keys and values of pages and tails: in the chosen formats, or else by the schemas that they name.
 
 use headwater_arrow::{BadRows, DecodeLimit, Decoding, Format, Part, Schemas, TextDecoder};
 use headwater_record::RecordView;
@@ -36,15 +36,20 @@ pub(super) fn limit(caller: &Caller) -> DecodeLimit {
 }
 
 impl Decoders {
-    /// Returns `None` without `decode`.
-    pub(super) fn new(caller: &Caller, decode: bool, bad_rows: Option<BadRows>) -> Result<Option<Self>> {
-        if !decode {
+    /// Returns `None` without `decode` and without a format for keys or values.
+    pub(super) fn new(
+        caller: &Caller,
+        decode: bool,
+        formats: [Option<Format>; 2],
+        bad_rows: Option<BadRows>,
+    ) -> Result<Option<Self>> {
+        if !decode && formats == [None; 2] {
             return bad_rows.map_or(Ok(None), |_| Err(Error::invalid("`bad_rows` needs `decode=true`")));
         }
-        let (value, key) = (Format::Auto.into(), Some(Format::Auto.into()));
+        let [key, value] = formats.map(|format| format.unwrap_or(Format::Auto).into());
         let decoding = Decoding {
             value,
-            key,
+            key: Some(key),
             registry: Some(schemas(caller)),
             limit: limit(caller),
             ..Decoding::default()
@@ -54,13 +59,15 @@ impl Decoders {
     }
 
     /// Returns `None` if the record has no schema. Blocking.
-    pub(super) fn decode(&mut self, record: &RecordView<'_>) -> Option<Decoded> {
+    pub(super) fn decode(&mut self, topic: &str, record: &RecordView<'_>) -> Option<Decoded> {
         let mut decoded = Decoded::default();
         for (decoder, (name, text)) in
             self.parts.iter_mut().zip([("key", &mut decoded.key), ("value", &mut decoded.value)])
         {
-            let result =
-                self.failure.clone().map_or_else(|| Handle::current().block_on(decoder.decode(record)), Err);
+            let result = self
+                .failure
+                .clone()
+                .map_or_else(|| Handle::current().block_on(decoder.decode(topic, record)), Err);
             match result {
                 Ok(None) => {}
                 Ok(Some(Ok(json))) if json.len() <= TEXT_BYTES_MAX => {

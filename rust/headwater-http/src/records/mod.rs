@@ -2,28 +2,35 @@
 
 mod decoders;
 pub(crate) mod download;
+mod encoders;
 pub(crate) mod page;
 pub(crate) mod produce;
 pub(crate) mod range;
 pub(crate) mod tail;
+mod text;
 
+use std::collections::BTreeMap;
 use std::io;
 
 use axum::http::StatusCode;
 use decoders::{Decoded, Decoders};
-use headwater_arrow::BadRows;
+use futures_util::{StreamExt, stream};
+use headwater_arrow::{BadRows, FieldFilter};
+use headwater_client::admin::Uncommitted;
 use headwater_client::json::LocatedRecord;
 use headwater_client::{ClientConfig, ConsumerConfig, FetchedPartition, IsolationLevel};
 use headwater_record::RecordView;
-use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use text::Text;
 
 use crate::App;
 use crate::callers::{CALL_TIMEOUT, Caller};
 use crate::error::{Error, Result};
 
 const SEARCH_CHARACTERS_MAX: usize = 1000;
+/// For how many partitions the states of transactions are requested at a time.
+const PARTITIONS_AT_ONCE: usize = 4;
 /// The largest JSON of a record. Control characters take six bytes each, and compress to almost nothing.
 const JSON_BYTES_MAX: usize = 12 << 20;
 /// The highest `headwater.decoded.bytes.max` of the HTTP port. Any producer chooses what its readers decode.
@@ -39,33 +46,75 @@ enum SearchIn {
     Headers,
 }
 
-/// Selects the records that contain a text. The text is never interpreted, and is found in linear time.
+/// Selects the records that contain a text and pass a filter.
 struct Search {
-    text: Option<Regex>,
+    text: Option<Text>,
     place: SearchIn,
+    filter: Option<FieldFilter>,
     decoders: Option<Decoders>,
+    /// The end and the state of the current batches that are not committed, by partition and first offset.
+    uncommitted: BTreeMap<(i32, i64), (i64, Uncommitted)>,
 }
 
 impl Search {
-    fn new(text: Option<&str>, place: SearchIn, decoders: Option<Decoders>) -> Result<Self> {
-        if text.is_some_and(|text| text.chars().count() > SEARCH_CHARACTERS_MAX) {
-            return Err(Error::invalid(format!("`search` has more than {SEARCH_CHARACTERS_MAX} characters")));
+    fn new(
+        text: Option<&str>,
+        place: SearchIn,
+        filter: Option<&str>,
+        decoders: Option<Decoders>,
+    ) -> Result<Self> {
+        for (name, text) in [("search", text), ("filter", filter)] {
+            if text.is_some_and(|text| text.chars().count() > SEARCH_CHARACTERS_MAX) {
+                return Err(Error::invalid(format!(
+                    "`{name}` has more than {SEARCH_CHARACTERS_MAX} characters"
+                )));
+            }
         }
-        let build = |text| RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
+        let filter = filter.filter(|text| !text.trim().is_empty()).map(str::parse).transpose();
         Ok(Self {
-            text: text.filter(|text| !text.is_empty()).map(build).transpose().map_err(Error::invalid)?,
+            text: text.filter(|text| !text.is_empty()).map(Text::new).transpose().map_err(Error::invalid)?,
             place,
+            filter: filter.map_err(|reason| Error::invalid(format!("`filter` {reason}")))?,
             decoders,
+            uncommitted: BTreeMap::new(),
         })
     }
 
-    /// Returns the JSON of a record if its bytes or its decoded form match. Blocking.
+    /// Finds the open and aborted records in the responses that are searched next.
+    async fn prepare(&mut self, caller: &Caller, responses: &[FetchedPartition], isolation: IsolationLevel) {
+        if isolation == IsolationLevel::ReadCommitted {
+            return;
+        }
+        self.uncommitted.clear();
+        // With no time left, only the markers in the response count.
+        let deadline = caller.env.now() + CALL_TIMEOUT / 4;
+        let ask = |index: usize| async move {
+            let admin = caller.admin.within(deadline.saturating_duration_since(caller.env.now()));
+            (responses[index].partition, admin.uncommitted(&responses[index]).await)
+        };
+        let mut answers = stream::iter(0..responses.len()).map(ask).buffer_unordered(PARTITIONS_AT_ONCE);
+        while let Some((partition, batches)) = answers.next().await {
+            self.uncommitted.extend(
+                batches
+                    .into_iter()
+                    .map(|(offsets, state)| ((partition, offsets.start), (offsets.end, state))),
+            );
+        }
+    }
+
+    fn transaction(&self, partition: i32, offset: i64) -> Option<Uncommitted> {
+        let (_, (end, state)) =
+            self.uncommitted.range((partition, i64::MIN)..=(partition, offset)).next_back()?;
+        (offset < *end).then_some(*state)
+    }
+
+    /// Returns the JSON of a record if it matches. A decoded key or value stands in for its bytes. Blocking.
     fn select(
         &mut self,
         fetched: &FetchedPartition,
         record: RecordView<'_>,
     ) -> Option<Result<Box<RawValue>>> {
-        let decoded = self.decoders.as_mut().and_then(|decoders| decoders.decode(&record));
+        let decoded = self.decoders.as_mut().and_then(|decoders| decoders.decode(&fetched.topic, &record));
         if let (Some(Decoded { error: Some(reason), .. }), Some(Decoders { bad_rows: BadRows::Fail, .. })) =
             (&decoded, &self.decoders)
         {
@@ -74,19 +123,21 @@ impl Search {
                 Error::unprocessable(format!("{name}: the record at offset {offset} is bad: {reason}"));
             return Some(Err(error.hint("`bad_rows=column` keeps such a record, with the reason")));
         }
-        let as_text = decoded.as_ref().map(|Decoded { key, value, .. }| RecordView {
-            key: key.as_deref().map(str::as_bytes),
-            value: value.as_deref().map(str::as_bytes),
+        let shown = decoded.as_ref().map_or(record, |Decoded { key, value, .. }| RecordView {
+            key: key.as_deref().map(str::as_bytes).or(record.key),
+            value: value.as_deref().map(str::as_bytes).or(record.value),
             ..record
         });
-        let is_match = self.matches(&record) || as_text.is_some_and(|record| self.matches(&record));
-        is_match.then(|| to_json(fetched, record, decoded))
+        let is_match = self.matches(&shown)
+            && self.filter.as_ref().is_none_or(|filter| filter.matches(shown.key, shown.value));
+        is_match
+            .then(|| to_json(fetched, record, decoded, self.transaction(fetched.partition, record.offset)))
     }
 
     fn matches(&self, record: &RecordView<'_>) -> bool {
         let Some(text) = &self.text else { return true };
         let has = |place, bytes: Option<&[u8]>| {
-            [SearchIn::All, place].contains(&self.place) && bytes.is_some_and(|bytes| text.is_match(bytes))
+            [SearchIn::All, place].contains(&self.place) && bytes.is_some_and(|bytes| text.is_in(bytes))
         };
         let mut of_headers = record.headers.iter().flat_map(|header| [Some(header.key), header.value]);
         has(SearchIn::Key, record.key)
@@ -101,6 +152,8 @@ struct Shown<'a> {
     located: LocatedRecord<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     decoded: Option<Decoded>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<Uncommitted>,
 }
 
 /// Returns a record in the format of `headwater consume --json`.
@@ -108,10 +161,11 @@ fn to_json(
     fetched: &FetchedPartition,
     record: RecordView<'_>,
     decoded: Option<Decoded>,
+    transaction: Option<Uncommitted>,
 ) -> Result<Box<RawValue>> {
     let (offset, mut json) = (record.offset, Limited(Vec::new()));
     let located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
-    serde_json::to_writer(&mut json, &Shown { located, decoded })
+    serde_json::to_writer(&mut json, &Shown { located, decoded, transaction })
         .and_then(|()| serde_json::from_slice(&json.0))
         .map_err(|_| {
             let name = fetched.topic_partition();
@@ -136,7 +190,11 @@ impl io::Write for Limited {
 }
 
 /// Decodes records on a blocking thread. Few run at a time, because one batch can expand to [`DECODED_BYTES_MAX`].
-async fn decode<T: Send + 'static>(app: &App, user: &str, work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn decode<T: Send + 'static>(
+    app: &App,
+    user: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     app.budgets.decoders.share(user).run(&app.env, work).await
 }
 

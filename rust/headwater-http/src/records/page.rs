@@ -17,7 +17,7 @@ use axum::extract::{Path, Query};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use headwater_arrow::{BadRows, ScanBound};
+use headwater_arrow::{BadRows, Format, ScanBound};
 use headwater_client::{ClientError, FetchedPartition, IsolationLevel, RecordCursor};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,10 @@ pub(crate) struct Parameters {
     limit: Option<usize>,
     search: Option<String>,
     search_in: SearchIn,
+    filter: Option<String>,
     decode: bool,
+    key_format: Option<Format>,
+    value_format: Option<Format>,
     bad_rows: Option<BadRows>,
     isolation_level: IsolationLevel,
 }
@@ -108,7 +111,10 @@ pub(crate) async fn read(
         limit,
         search,
         search_in,
+        filter,
         decode,
+        key_format,
+        value_format,
         bad_rows,
         isolation_level,
     } = parameters;
@@ -117,7 +123,8 @@ pub(crate) async fn read(
         return Err(Error::invalid(format!("`limit` must be from 1 to {RECORDS_MAX}")));
     }
     let slot = call.reserve(PAGE_BYTES).await?;
-    let search = Search::new(search.as_deref(), search_in, Decoders::new(&call, decode, bad_rows)?)?;
+    let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
+    let search = Search::new(search.as_deref(), search_in, filter.as_deref(), decoders)?;
     let start = match (start, group) {
         (Some(_), Some(_)) => return Err(Error::invalid("`start` and `group` cannot both be set")),
         (None, Some(group)) => committed(&call, &group, &topic).await?,
@@ -190,6 +197,7 @@ async fn fill(
         if responses.is_empty() {
             tokio::time::sleep(EMPTY_PAUSE).await;
         }
+        page.search.prepare(call, &responses, isolation_level).await;
         let own_env = env.clone();
         let add = move || {
             let is_late = || own_env.now() >= deadline;

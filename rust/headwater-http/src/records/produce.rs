@@ -9,6 +9,7 @@ use axum::Json;
 use axum::extract::{Path, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use headwater_arrow::{Format, Part};
 use headwater_client::json::JsonRecord;
 use headwater_client::{
     ClientError, ErrorCode, ProduceError, ProduceRecord, Producer, ProducerConfig, RecordHeader, TopicHandle,
@@ -19,6 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
+use super::encoders::encode;
 use crate::callers::CALL_TIMEOUT;
 use crate::error::{Error, Result};
 use crate::login::Call;
@@ -76,6 +78,8 @@ impl<T> Records<T> {
 struct Batch<'a> {
     #[serde(borrow)]
     records: Records<&'a RawValue>,
+    key_format: Option<Format>,
+    value_format: Option<Format>,
 }
 
 /// What has happened to one record.
@@ -156,8 +160,19 @@ impl Writer {
 
 pub(crate) async fn produce(call: Call, Path(topic): Path<String>, request: Request) -> Result<Response> {
     let body = Body::read(request, RECORDS_BODY_BYTES_MAX).await?;
-    let records =
-        body.json::<Batch<'_>>()?.records.convert(|record| JsonRecord::parse(record.get().as_bytes()))?;
+    let Batch { records, key_format, value_format } = body.json()?;
+    let mut records = records.convert(|record| JsonRecord::parse(record.get().as_bytes()))?;
+    // Defaults can make the encoded records much larger than the body.
+    let _encoded = if key_format.or(value_format).is_some() {
+        Some(Box::pin(call.reserve(crate::budgets::PAGE_BYTES)).await?)
+    } else {
+        None
+    };
+    for (part, format) in [(Part::Key, key_format), (Part::Value, value_format)] {
+        if let Some(format) = format {
+            Box::pin(encode(&call, &topic, part, format, &mut records)).await?;
+        }
+    }
     let written = write(&call, &topic, &records, false).await?;
     Ok(written.respond(|offsets| Json(Written { error: None, offsets }).into_response()))
 }

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_arrow::{Gap, OffsetBound, ScanBound};
-use headwater_client::admin::OffsetSpec;
-use headwater_client::{ErrorCode, IsolationLevel};
+use headwater_client::admin::{OffsetSpec, TopicDescription};
+use headwater_client::{Admin, ErrorCode, IsolationLevel};
 use headwater_record::{TopicPartition, Uuid};
 use serde::Deserialize;
 
-use crate::callers::{Caller, LogRanges};
+use crate::callers::{Caller, LogRanges, log_ranges};
 use crate::error::{Error, Result, Warnings};
 
 /// The value of `partitions`.
@@ -44,10 +44,21 @@ impl Selection {
         caller: &Caller,
         topic: &str,
         partitions: Option<&Partitions>,
+        places: (&ScanBound, &ScanBound),
+        isolation: IsolationLevel,
+    ) -> Result<Self> {
+        Self::in_topic(&caller.briefly(), &caller.topic(topic).await?, partitions, places, isolation).await
+    }
+
+    /// Like [`find`](Self::find), for a topic that is already described.
+    pub(crate) async fn in_topic(
+        admin: &Admin,
+        described: &TopicDescription,
+        partitions: Option<&Partitions>,
         (start, end): (&ScanBound, &ScanBound),
         isolation: IsolationLevel,
     ) -> Result<Self> {
-        let described = caller.topic(topic).await?;
+        let topic = described.name.as_str();
         if start.is_of_other_topic(described.topic_id) || end.is_of_other_topic(described.topic_id) {
             return Err(Error::kafka(ErrorCode::OffsetOutOfRange, Gap::of_other_topic(topic)));
         }
@@ -59,9 +70,9 @@ impl Selection {
         }
         let (topic, mut warnings) = (Arc::<str>::from(topic), Warnings::default());
         let names = chosen.iter().map(|index| TopicPartition::new(Arc::clone(&topic), *index)).collect();
-        let held = caller.log_ranges(names, &mut warnings).await?;
+        let held = log_ranges(admin, names, &mut warnings).await?;
         check_start(start, &held, &mut warnings)?;
-        let mut lookup = Lookup { caller, held, isolation, warnings };
+        let mut lookup = Lookup { admin, held, isolation, warnings };
         let visible = lookup.offsets(&ScanBound::LATEST, |held| held.end).await?;
         let starts = lookup.offsets(start, |held| held.start).await?;
         let ends = if *end == ScanBound::LATEST {
@@ -149,7 +160,7 @@ fn check_start(start: &ScanBound, held: &LogRanges, warnings: &mut Warnings) -> 
 }
 
 struct Lookup<'a> {
-    caller: &'a Caller,
+    admin: &'a Admin,
     held: LogRanges,
     isolation: IsolationLevel,
     warnings: Warnings,
@@ -175,7 +186,7 @@ impl Lookup<'_> {
                 Err(spec) => specs.extend([(name.clone(), spec)]),
             }
         }
-        for (name, outcome) in self.caller.briefly().list_offsets(&specs, self.isolation).await? {
+        for (name, outcome) in self.admin.list_offsets(&specs, self.isolation).await? {
             let found = self.warnings.known("offsets", outcome);
             let first = self.held.get(&name).map_or(0, |held| held.start);
             let counted_back = |end| place.offset_in(name.partition, &(first..end)).unwrap_or(end);

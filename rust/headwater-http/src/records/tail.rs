@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use headwater_arrow::source::ClusterSources;
-use headwater_arrow::{BadRows, ScanBound};
+use headwater_arrow::{BadRows, Format, ScanBound};
 use headwater_client::{Consumer, ConsumerConfig, ErrorCode, FetchedPartition, IsolationLevel, PollLimits};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -44,7 +44,10 @@ pub(crate) struct Parameters {
     duration: Option<String>,
     search: Option<String>,
     search_in: SearchIn,
+    filter: Option<String>,
     decode: bool,
+    key_format: Option<Format>,
+    value_format: Option<Format>,
     bad_rows: Option<BadRows>,
     isolation_level: IsolationLevel,
 }
@@ -95,14 +98,18 @@ impl Tail {
             duration,
             search,
             search_in,
+            filter,
             decode,
+            key_format,
+            value_format,
             bad_rows,
             isolation_level,
         } = parameters;
         let start = start.unwrap_or(ScanBound::LATEST);
         let duration = read_duration("duration", duration, DURATION_MAX)?.unwrap_or(DURATION_MAX);
         let _slot = call.reserve(TAIL_BYTES).await?;
-        let search = Search::new(search.as_deref(), search_in, Decoders::new(&call, decode, bad_rows)?)?;
+        let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
+        let search = Search::new(search.as_deref(), search_in, filter.as_deref(), decoders)?;
         let selection =
             Selection::find(&call, topic, partitions.as_ref(), (&start, &ScanBound::LATEST), isolation_level)
                 .await?;
@@ -221,7 +228,9 @@ impl Tail {
                 // Prefer the error of `check`, which names the cause if the topic or the login is gone.
                 self.check().await?;
             }
-            self.polled = polled?.partitions.into();
+            let responses = polled?.partitions;
+            self.search.prepare(&self.call, &responses, self.consumer.config().isolation_level).await;
+            self.polled = responses.into();
         }
         Ok(())
     }

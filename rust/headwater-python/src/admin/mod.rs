@@ -212,16 +212,14 @@ impl Admin {
 
     fn lag<'py>(&self, py: Python<'py>, group: &str) -> PyResult<Bound<'py, PyAny>> {
         self.owner.check("Admin")?;
-        let described = only(py, all_or_error(py, wait(py, self.inner.describe_groups(&[group]))?)?)?;
+        let (group, _) = wait(py, self.inner.group_lag(group))?;
         let mut rows = Vec::new();
-        for row in wait(py, self.inner.group_lag(&described))? {
-            let lag = row.lag();
-            let end = row.end.map_err(|error| error.into_py_err(py))?;
-            let TopicPartition { topic, partition } = row.partition;
-            let fields = (&*topic, partition, row.committed, end, lag, row.member);
+        for (TopicPartition { topic, partition }, row) in &group.partitions {
+            let fields = (&**topic, *partition, row.committed, row.end(), row.lag(), row.member.as_deref());
             rows.push(make(py, "PartitionLag", fields)?);
         }
-        make(py, "GroupLag", (described.group_id, described.state, rows))
+        let total = group.total();
+        make(py, "GroupLag", (&group.id, group.state(), rows, total.lag, total.is_exact))
     }
 
     fn describe_group<'py>(&self, py: Python<'py>, group: &str) -> PyResult<Bound<'py, PyAny>> {

@@ -1,5 +1,6 @@
 //! JSON Schema, drafts 4 to 2020-12. A `$ref` leads into the schema or its imports, never to the network.
 
+mod check;
 mod compare;
 mod containers;
 mod scalars;

@@ -49,7 +49,7 @@ pub(super) fn types_of(schema: &Value) -> Types {
     if schema == false { 0 } else { named_types(&schema["type"]).unwrap_or(ALL) & listed.unwrap_or(ALL) }
 }
 
-fn type_of_value(value: &Value) -> Types {
+pub(super) fn type_of_value(value: &Value) -> Types {
     match value {
         Value::Null => 1,
         Value::Bool(_) => 1 << 1,
@@ -61,7 +61,7 @@ fn type_of_value(value: &Value) -> Types {
     }
 }
 
-fn values(schema: &Value) -> Option<&[Value]> {
+pub(super) fn values(schema: &Value) -> Option<&[Value]> {
     schema.get("const").map(std::slice::from_ref).or_else(|| schema["enum"].as_array().map(Vec::as_slice))
 }
 

@@ -38,6 +38,11 @@ impl<'a> Defaults<'a> {
         self.write(default, ty, 0, &mut out).map(|()| out)
     }
 
+    /// Returns the work so far.
+    pub(super) fn steps(&self) -> usize {
+        STEPS_MAX - self.steps_left
+    }
+
     fn spend(&mut self, steps: usize) -> Option<()> {
         self.steps_left = self.steps_left.saturating_sub(steps);
         (self.steps_left > 0).then_some(())

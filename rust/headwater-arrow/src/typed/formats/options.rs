@@ -41,7 +41,7 @@ impl Decoding {
 
     /// Returns whether records may name schemas of a registry.
     pub fn uses_registry(&self) -> bool {
-        self.key.iter().chain([&self.value]).any(|encoding| encoding.format != Format::Json)
+        self.key.iter().chain([&self.value]).any(|encoding| encoding.format.has_schemas())
     }
 }
 
@@ -82,7 +82,7 @@ impl From<Format> for Encoding {
 }
 
 /// The format of keys or values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Format {
     /// JSON without a schema id.
@@ -96,6 +96,18 @@ pub enum Format {
     JsonSchema,
     /// That of the schema which a record names, otherwise JSON.
     Auto,
+    /// Text in UTF-8.
+    String,
+    /// An integer of 2 bytes. Numbers are big-endian, as Kafka's serializers write them.
+    Short,
+    /// An integer of 4 bytes.
+    Int,
+    /// An integer of 8 bytes.
+    Long,
+    /// A floating-point number of 4 bytes.
+    Float,
+    /// A floating-point number of 8 bytes.
+    Double,
 }
 
 impl Format {
@@ -107,7 +119,18 @@ impl Format {
             Format::Protobuf => "protobuf",
             Format::JsonSchema => "json-schema",
             Format::Auto => "auto",
+            Format::String => "string",
+            Format::Short => "short",
+            Format::Int => "int",
+            Format::Long => "long",
+            Format::Float => "float",
+            Format::Double => "double",
         }
+    }
+
+    /// Returns whether records of this format may name a schema.
+    pub fn has_schemas(self) -> bool {
+        matches!(self, Format::Avro | Format::Protobuf | Format::JsonSchema | Format::Auto)
     }
 
     pub(super) fn of(schema: &Schema) -> Format {
@@ -123,10 +146,12 @@ impl FromStr for Format {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Format, String> {
-        let all = [Format::Json, Format::Avro, Format::Protobuf, Format::JsonSchema, Format::Auto];
+        use Format::{Auto, Avro, Double, Float, Int, Json, JsonSchema, Long, Protobuf, Short};
+        let all = [Json, Avro, Protobuf, JsonSchema, Auto, Format::String, Short, Int, Long, Float, Double];
         let found = all.into_iter().find(|format| format.name() == name);
         found.ok_or_else(|| {
-            format!(r#"expects "json", "avro", "protobuf", "json-schema" or "auto", got {name:?}"#)
+            let [names @ .., last] = all.map(|format| format!("{:?}", format.name()));
+            format!("expects {} or {last}, got {name:?}", names.join(", "))
         })
     }
 }

@@ -12,7 +12,7 @@ use headwater_schema::Schema;
 use super::model::Input;
 use super::schemas::{CACHED_MAX, is_full};
 use super::writer::{Content, Output, Writer};
-use super::{Datum, Decoding, Encoding, Format, Part, Schemas, connect};
+use super::{Datum, Decoding, Encoding, Format, Part, Schemas, connect, primitive};
 use crate::typed::limit::{DecodeLimit, TOO_LARGE};
 
 /// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
@@ -132,7 +132,7 @@ impl Reader {
     /// Returns the schema id of a record, and what follows it. The error is an id that could also be the first fields.
     #[inline]
     fn frame<'a>(&self, bytes: &'a [u8], header: Option<&'a [u8]>) -> Result<Option<Frame<'a>>, SchemaId> {
-        let frame = schema_id(header.unwrap_or(bytes)).filter(|_| self.encoding.format != Format::Json);
+        let frame = schema_id(header.unwrap_or(bytes)).filter(|_| self.encoding.format.has_schemas());
         // The first fields of an Avro record without a frame can look like a frame.
         let (Some((id, rest)), None, Some(given)) = (frame, header, self.given()) else { return Ok(frame) };
         let is_known = self.had_frame == Some(true) && matches!(self.schemas.get(&id), Some(Ok(_)));
@@ -219,6 +219,11 @@ impl Reader {
         let (schema, stands_in) = match (self.schemas.get(&id), &self.encoding.definition) {
             (Some(Ok(schema)), _) => (schema, ""),
             (_, Some(given)) => (&given.schema, "the given schema in place of "),
+            (_, None) if header.is_none() && bytes.len() == size_of::<i64>() => {
+                return Err(format!(
+                    "a number, or a record with the unknown schema id {id}; use the format `long`, or give the URL of its schema registry"
+                ));
+            }
             (Some(Err(reason)), None) => return Err(reason.clone()),
             (None, None) => return Err(format!("unknown schema id {id}; give the URL of a schema registry")),
         };
@@ -256,6 +261,9 @@ impl Reader {
 
     fn read_unframed<'a>(&'a mut self, mut bytes: &'a [u8]) -> Result<Found<'a>, String> {
         let (format, output) = (self.encoding.format, self.output);
+        if let Some(content) = primitive::decode(format, bytes, output) {
+            return Ok((content?, None));
+        }
         if let Some(given) = &self.given {
             return decode(given, bytes).inspect(|_| self.had_frame = Some(false));
         }

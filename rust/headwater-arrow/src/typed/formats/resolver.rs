@@ -163,7 +163,7 @@ impl Resolver {
     /// Returns the versions of a subject that have the expected format.
     fn versions(&self, subject: &str) -> Result<Vec<Version>, String> {
         let expected = self.decoding.encoding(self.output.part).format;
-        let Some(registry) = self.decoding.registry.as_ref().filter(|_| expected != Format::Json) else {
+        let Some(registry) = self.decoding.registry.as_ref().filter(|_| expected.has_schemas()) else {
             return Ok(Vec::new());
         };
         let mut versions = match registry.versions(subject, self.output.limit)? {

@@ -141,6 +141,15 @@ impl Schemas {
         })
     }
 
+    /// Returns the ids of the newest versions of a subject.
+    pub(super) async fn ids(&self, subject: &str) -> Result<Vec<i64>, Error> {
+        let (registry, subject, mut ids) = (&self.shared.registry, subject.parse()?, Vec::new());
+        for number in registry.version_numbers(&subject).await?.into_iter().rev().take(CACHED_MAX) {
+            ids.extend(registry.text_of_version(&subject, number).await?.json["id"].as_i64());
+        }
+        Ok(ids)
+    }
+
     pub(super) fn lineage(&self, subject: &str, is_flat: bool) -> Option<Lineage> {
         self.shared.lineages.lock().get(&(subject.to_owned(), is_flat)).cloned()
     }

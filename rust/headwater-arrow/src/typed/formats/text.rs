@@ -1,8 +1,13 @@
 //! Decodes single records to JSON text, for people to read.
+//!
+//! The 8 bytes of a `long` usually begin with zero, and so look like a schema id and a record of 3 bytes. The format
+//! `auto` therefore decodes 8 bytes only if the topic is known to use that schema.
+
+use std::collections::BTreeSet;
 
 use headwater_record::RecordView;
 
-use super::{Content, Decoding, Encoding, Format, Part, Reader, connect};
+use super::{Content, Decoding, Encoding, Format, Part, Reader, Schemas, connect};
 use crate::typed::limit::TOO_LARGE;
 
 /// Decodes the keys or the values of records to JSON.
@@ -10,16 +15,45 @@ pub struct TextDecoder {
     reader: Reader,
     part: Part,
     allows_plain: bool,
+    /// Whether the bytes alone decide the format.
+    detects: bool,
+    /// The registry, until it has been asked for the subject of the topic.
+    unasked: Option<Schemas>,
+    /// The schema ids of that subject, and of the records that were decoded.
+    used: BTreeSet<i64>,
 }
 
 impl TextDecoder {
     /// Creates a decoder for one part of the records.
     pub fn new(decoding: &Decoding, part: Part) -> TextDecoder {
         let Encoding { format, definition } = decoding.encoding(part);
-        let allows_plain = matches!(format, Format::Auto | Format::Json)
+        let allows_plain = matches!(format, Format::Auto | Format::Json | Format::String)
             && definition.is_none()
             && decoding.envelope.is_none();
-        TextDecoder { reader: Reader::new(decoding, part, false), part, allows_plain }
+        let reader = Reader::new(decoding, part, false);
+        let detects = format == Format::Auto && definition.is_none();
+        TextDecoder {
+            reader,
+            part,
+            allows_plain,
+            detects,
+            unasked: decoding.registry.clone(),
+            used: BTreeSet::new(),
+        }
+    }
+
+    async fn uses(&mut self, topic: &str, id: i64) -> Result<bool, String> {
+        if let Some(registry) = self.unasked.take_if(|_| !self.used.contains(&id)) {
+            let subject = format!("{topic}-{}", self.part.name());
+            match registry.ids(&subject).await {
+                Ok(ids) => self.used.extend(ids),
+                Err(error) if matches!(error.status(), 403 | 404) => {}
+                Err(error) => {
+                    return Err(format!("cannot get subject `{subject}` from the registry: {error}"));
+                }
+            }
+        }
+        Ok(self.used.contains(&id))
     }
 
     /// Returns the JSON text or the reason why the record is bad; `None` if the part is null or needs no decoding.
@@ -29,6 +63,7 @@ impl TextDecoder {
     /// The registry has failed.
     pub async fn decode(
         &mut self,
+        topic: &str,
         record: &RecordView<'_>,
     ) -> Result<Option<Result<Vec<u8>, String>>, String> {
         let Some(bytes) = (if self.part == Part::Key { record.key } else { record.value }) else {
@@ -37,10 +72,26 @@ impl TextDecoder {
         let name = self.part.header().as_bytes();
         let header =
             record.headers.iter().filter(|header| header.key == name).last().and_then(|header| header.value);
+        let id = self
+            .reader
+            .schema_number(bytes, header)
+            .filter(|_| self.detects && header.is_none())
+            .map(i64::from);
+        match id {
+            // Registries count from 1.
+            Some(..=0) => return Ok(None),
+            Some(id) if bytes.len() == size_of::<i64>() && !self.uses(topic, id).await? => {
+                return Ok(Some(Err(
+                    "its 8 bytes can be a number or have a schema; choose a format such as `long` or `avro`"
+                        .to_owned(),
+                )));
+            }
+            _ => {}
+        }
         if let Some(id) = self.reader.missing(bytes, header) {
             self.reader.look_up(id).await?;
         }
-        Ok(match self.reader.read(bytes, header) {
+        Ok(match self.reader.read(bytes, header).inspect(|_| self.used.extend(id)) {
             // A large value that is plain text needs no decoding, so it is not bad.
             Err(reason)
                 if reason == TOO_LARGE && header.is_none() && self.allows_plain && is_plain(bytes) =>

@@ -36,7 +36,7 @@ impl Decoders {
         let (LocatedRecord { topic, partition, record }, mut texts) = (located, [None, None]);
         for (text, decoder) in texts.iter_mut().zip(&mut self.parts) {
             let Some((part, decoder)) = decoder else { continue };
-            match decoder.decode(record).await.map_err(Failure::new)?.transpose() {
+            match decoder.decode(topic, record).await.map_err(Failure::new)?.transpose() {
                 Ok(decoded) => *text = decoded,
                 Err(reason) => {
                     let (part, offset) = (part.name(), record.offset);

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use headwater_client::admin::PartitionLag;
+use headwater_client::admin::TotalLag;
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
@@ -16,7 +16,7 @@ use crate::table::{self, Table, counted, or_dash, text_or_dash};
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater group describe dashboard",
-    "headwater group describe dashboard --json | jq '[.offsets[].lag] | add'",
+    "headwater group describe dashboard --json | jq .lag",
 ))]
 pub(crate) struct Describe {
     /// Name of the group
@@ -35,6 +35,8 @@ struct Described {
     protocol_type: String,
     protocol: String,
     coordinator: Option<i32>,
+    #[serde(flatten)]
+    total: TotalLag,
     members: Vec<Member>,
     offsets: Vec<Row>,
 }
@@ -60,63 +62,49 @@ struct Row {
 impl Describe {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.admin(session).await?;
-        let mut answers = admin.describe_groups(&[&self.group]).await?;
-        let group = match answers.pop_first() {
-            Some((_, outcome)) => outcome?,
-            None => return Err(unknown(&self.group)),
-        };
-        let offsets: Vec<Row> = admin.group_lag(&group).await?.into_iter().map(Row::from).collect();
-        // Servers before KIP-1043 report an unknown group as dead.
-        if group.state == "Dead" && offsets.is_empty() {
-            return Err(unknown(&self.group));
-        }
+        let (group, errors) = admin.group_lag(&self.group).await?;
+        super::warn_of(&errors);
+        let description = group.description.as_ref();
+        let members = description.iter().flat_map(|group| group.members.clone()).map(|member| Member {
+            id: member.member_id,
+            instance_id: member.group_instance_id,
+            client_id: member.client_id,
+            host: member.client_host,
+        });
+        let offsets = group.partitions.iter().map(|(name, one)| Row {
+            topic: name.topic.to_string(),
+            partition: name.partition,
+            committed: one.committed,
+            end_offset: one.end(),
+            lag: one.lag(),
+            member: one.member.clone(),
+        });
         let described = Described {
-            coordinator: group.coordinator.map(|node| node.id),
-            members: group
-                .members
-                .into_iter()
-                .map(|member| Member {
-                    id: member.member_id,
-                    instance_id: member.group_instance_id,
-                    client_id: member.client_id,
-                    host: member.client_host,
-                })
-                .collect(),
-            group: group.group_id,
-            state: group.state,
-            protocol_type: group.protocol_type,
-            protocol: group.protocol,
-            offsets,
+            group: group.id.clone(),
+            state: group.state().to_owned(),
+            protocol_type: description.map(|group| group.protocol_type.clone()).unwrap_or_default(),
+            protocol: description.map(|group| group.protocol.clone()).unwrap_or_default(),
+            coordinator: description.and_then(|group| Some(group.coordinator.as_ref()?.id)),
+            total: group.total(),
+            members: members.collect(),
+            offsets: offsets.collect(),
         };
         let text = if self.json { table::json(&described) } else { show(&described) };
         session.print(text).await
     }
 }
 
-fn unknown(group: &str) -> Failure {
-    Failure::new(format!("there is no group `{group}`")).hint("`headwater group list` shows the groups")
-}
-
-impl From<PartitionLag> for Row {
-    fn from(row: PartitionLag) -> Row {
-        Row {
-            lag: row.lag(),
-            topic: row.partition.topic.to_string(),
-            partition: row.partition.partition,
-            committed: row.committed,
-            end_offset: row.end.ok().flatten(),
-            member: row.member,
-        }
-    }
-}
-
 fn show(group: &Described) -> String {
-    let members = counted(group.members.len(), "member");
+    let members = if group.state == "Unknown" {
+        "members unknown".to_owned()
+    } else {
+        counted(group.members.len(), "member")
+    };
     let mut text = format!("{}  {}  {members}", group.group, group.state);
     if !group.protocol.is_empty() {
         let _ = write!(text, "  {}", group.protocol);
     }
-    text.push('\n');
+    let _ = writeln!(text, "  lag {}", group.total);
     if !group.offsets.is_empty() {
         let mut table = Table::new(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"]);
         for row in &group.offsets {

@@ -3,20 +3,23 @@
 mod delete;
 mod describe;
 mod list;
+mod reset;
 
 use clap::{Args, Subcommand};
+use headwater_client::ClientError;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, print_to_stderr};
 use crate::options::examples;
 use crate::session::Session;
 
-/// List, describe and delete consumer groups
+/// List, describe, reset and delete consumer groups
 #[derive(Debug, Args)]
 #[command(
     arg_required_else_help = true,
     after_help = examples!(
         "headwater group list",
         "headwater group describe dashboard",
+        "headwater group reset dashboard --to earliest",
         "headwater group delete dashboard",
     )
 )]
@@ -29,6 +32,7 @@ pub(crate) struct Group {
 enum Action {
     List(list::List),
     Describe(describe::Describe),
+    Reset(reset::Reset),
     Delete(delete::Delete),
 }
 
@@ -37,7 +41,16 @@ impl Group {
         match &self.action {
             Action::List(list) => list.run(session).await,
             Action::Describe(describe) => describe.run(session).await,
+            Action::Reset(reset) => reset.run(session).await,
             Action::Delete(delete) => delete.run(session).await,
         }
+    }
+}
+
+/// Says why a lag is incomplete.
+fn warn_of(errors: &[ClientError]) {
+    if let [first, others @ ..] = errors {
+        let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
+        print_to_stderr(&format!("warning: the lag is incomplete: {first}{more}"));
     }
 }

@@ -1,0 +1,175 @@
+//! Conditions on the fields of JSON records, such as `customer.city = Oslo and price >= 10`.
+//!
+//! A filter walks the text of a record and builds no tree, so its memory does not depend on the number of values.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::str::FromStr;
+
+use super::json::{Json, Value};
+use super::numbers::{integer, is_number};
+
+const CONDITIONS_MAX: usize = 8;
+/// The most names in a path. Each level reads the text below it once more.
+const PATH_MAX: usize = 8;
+/// Longer operators come before their prefixes.
+const OPERATORS: [&str; 8] = ["==", "!=", "<=", ">=", "=", "<", ">", "~"];
+const NULL: Value<'static> = Value::Word(b"null");
+
+/// Conditions that must all hold.
+#[derive(Debug)]
+pub struct FieldFilter(Vec<Condition>);
+
+#[derive(Debug)]
+struct Condition {
+    path: Vec<String>,
+    operator: &'static str,
+    operand: String,
+    /// An operand in quotes only matches strings.
+    is_quoted: bool,
+}
+
+impl FromStr for FieldFilter {
+    type Err = String;
+
+    fn from_str(mut rest: &str) -> Result<Self, String> {
+        let expected = |what: &str, rest: &str| {
+            let place = if rest.is_empty() { "the end".to_owned() } else { format!("`{rest:.40}`") };
+            format!("expects {what} at {place}; write conditions like `city = \"New York\" and price >= 10`")
+        };
+        let mut conditions = Vec::new();
+        loop {
+            let mut path = Vec::new();
+            while let Some(next) = if path.is_empty() { Some(rest) } else { rest.strip_prefix('.') } {
+                rest = next;
+                path.push(word(&mut rest, ".=!<>~[]()").ok_or_else(|| expected("a field", rest))?.0);
+            }
+            let operator = OPERATORS.into_iter().find(|operator| rest.starts_with(operator));
+            let operator = operator.ok_or_else(|| expected("=, !=, <, <=, >, >= or ~", rest))?;
+            rest = &rest[operator.len()..];
+            let (operand, is_quoted) = word(&mut rest, "=<>~").ok_or_else(|| expected("a value", rest))?;
+            if path.len() > PATH_MAX || conditions.len() == CONDITIONS_MAX {
+                return Err(format!(
+                    "can have {CONDITIONS_MAX} conditions, each with {PATH_MAX} levels of fields"
+                ));
+            }
+            let operand = if operator == "~" { operand.to_lowercase() } else { operand };
+            conditions.push(Condition { path, operator, operand, is_quoted });
+            match rest.split_once(char::is_whitespace) {
+                Some((and, next)) if and.eq_ignore_ascii_case("and") => rest = next,
+                _ if rest.is_empty() => return Ok(Self(conditions)),
+                _ => return Err(expected("`and` and a condition", rest)),
+            }
+        }
+    }
+}
+
+/// Takes a text in quotes, or one that ends at a space or one of `ends`. Also returns whether it had quotes.
+fn word(rest: &mut &str, ends: &str) -> Option<(String, bool)> {
+    let text = rest.trim_start();
+    let (word, after) = if let Some(inner) = text.strip_prefix('\'') {
+        inner.split_once('\'').map(|(word, after)| (word.to_owned(), after))?
+    } else if text.starts_with('"') {
+        let value @ Value::Text(quoted) = Json::new(text.as_bytes()).value().ok()? else { return None };
+        (quoted.resolve().ok()?.into_owned(), &text[value.source().len()..])
+    } else {
+        let word = text
+            .split(|one: char| one.is_whitespace() || ends.contains(one))
+            .next()
+            .filter(|word| !word.is_empty())?;
+        (word.to_owned(), &text[word.len()..])
+    };
+    *rest = after.trim_start();
+    Some((word, text.starts_with(['"', '\''])))
+}
+
+impl FieldFilter {
+    /// Returns whether a record matches. Paths lead into the value, unless they begin with `__key` or `__value`.
+    pub fn matches(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
+        self.0.iter().all(|condition| {
+            let (bytes, path) = match condition.path[0].as_str() {
+                "__key" => (key, &condition.path[1..]),
+                "__value" => (value, &condition.path[1..]),
+                _ => (value, &condition.path[..]),
+            };
+            let mut json = Json::new(bytes.unwrap_or(b"null"));
+            let holds = match (json.value().ok().filter(|_| json.end().is_ok()), bytes) {
+                (Some(root @ (Value::Nested(_) | Value::Text(_))), _) | (Some(root), None) => {
+                    condition.holds(root, path)
+                }
+                (_, Some(plain)) if path.is_empty() => {
+                    Some(condition.compare(&String::from_utf8_lossy(plain), true))
+                }
+                _ => None,
+            };
+            holds.is_some_and(|holds| holds != (condition.operator == "!="))
+        })
+    }
+}
+
+impl Condition {
+    /// Tests `value`, or each of its elements if it is a list. `!=` is tested as `=`. Returns `None` for invalid JSON.
+    fn holds(&self, value: Value<'_>, path: &[String]) -> Option<bool> {
+        let mut json = Json::new(value.source());
+        let Some(mut has_more) = json.open_array() else { return self.holds_for_one(value, path) };
+        let (wanted, mut index) = (path.first().and_then(|name| name.parse::<usize>().ok()), 0);
+        while has_more {
+            let element = json.value().ok()?;
+            if wanted == Some(index) {
+                return self.holds(element, &path[1..]);
+            }
+            if wanted.is_none() && self.holds_for_one(element, path)? {
+                return Some(true);
+            }
+            (has_more, index) = (json.more_elements().ok()?, index + 1);
+        }
+        Some(false)
+    }
+
+    fn holds_for_one(&self, value: Value<'_>, path: &[String]) -> Option<bool> {
+        let Some((wanted, below)) = path.split_first() else {
+            return Some(match value {
+                Value::Text(text) => self.compare(&text.resolve().ok()?, true),
+                Value::Word(word) => !self.is_quoted && self.compare(&String::from_utf8_lossy(word), false),
+                Value::Nested(_) => false,
+            });
+        };
+        let (mut json, mut found) = (Json::new(value.source()), NULL);
+        let mut has_more = json.open_object().unwrap_or(false);
+        while has_more {
+            let (name, field) = (json.name().ok()?, json.value().ok()?);
+            if name.resolve() == Ok(Cow::Borrowed(wanted)) {
+                found = field;
+            }
+            has_more = json.more_fields().ok()?;
+        }
+        self.holds(found, below)
+    }
+
+    fn compare(&self, own: &str, is_string: bool) -> bool {
+        let (operand, is_equality) = (self.operand.as_str(), matches!(self.operator, "=" | "==" | "!="));
+        if self.operator == "~" {
+            return (is_string || own != "null") && own.to_lowercase().contains(operand);
+        }
+        let order = match operand {
+            _ if self.is_quoted => Some(own.cmp(operand)),
+            _ if is_number(operand.as_bytes()) => compare_numbers(own, operand),
+            "null" if is_string => None,
+            _ => (is_string || is_equality).then(|| own.cmp(operand)),
+        };
+        order.is_some_and(|order| match order {
+            Ordering::Less => self.operator.starts_with('<'),
+            Ordering::Equal => self.operator.ends_with('='),
+            Ordering::Greater => self.operator.starts_with('>'),
+        })
+    }
+}
+
+/// Compares integers exactly, because ids often have more digits than a double holds.
+fn compare_numbers(one: &str, other: &str) -> Option<Ordering> {
+    is_number(one.as_bytes()).then_some(())?;
+    match (integer::<i128>(one.as_bytes()), integer::<i128>(other.as_bytes())) {
+        (Some(one), Some(other)) => Some(one.cmp(&other)),
+        _ => one.parse::<f64>().ok()?.partial_cmp(&other.parse().ok()?),
+    }
+}

@@ -1,0 +1,182 @@
+//! How far groups are behind. The console, REST, metrics, commands, Python and the doctor all use this definition.
+//!
+//! The lag in a partition is its end minus the committed offset. It is unknown if the leader does not answer, or if the
+//! partition has records but no committed offset: only the consumer knows where it has started. A total is the sum of
+//! the known lags, and is a lower bound if any is unknown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_protocol::ErrorCode;
+use headwater_record::TopicPartition;
+use serde::Serialize;
+
+use super::{Admin, GroupDescription};
+use crate::{ClientError, ClusterMetadata};
+
+/// A group and its position in each partition.
+#[derive(Debug, Clone)]
+pub struct GroupLag {
+    /// Its id.
+    pub id: String,
+    /// `None` if it is not a classic group, such as one with the protocol of KIP-848.
+    pub description: Option<GroupDescription>,
+    /// The partitions that have a committed offset or are assigned.
+    pub partitions: BTreeMap<TopicPartition, PartitionLag>,
+    /// The lag in each of their topics, including its other partitions.
+    pub topics: BTreeMap<Arc<str>, TotalLag>,
+}
+
+/// The position of a group in one partition.
+#[derive(Debug, Clone, Default)]
+pub struct PartitionLag {
+    /// The committed offset.
+    pub committed: Option<i64>,
+    /// The offsets that the partition holds, if its leader has answered.
+    pub log: Option<Range<i64>>,
+    /// The member that reads the partition.
+    pub member: Option<String>,
+    /// The age of the first unread record. It is left to callers that read records.
+    pub seconds: Option<f64>,
+}
+
+/// The lag in several partitions. It is displayed as `12` or `at least 12`.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct TotalLag {
+    /// The sum of the known lags.
+    pub lag: i64,
+    /// Whether the lag is known in all partitions.
+    #[serde(rename = "lag_exact")]
+    pub is_exact: bool,
+}
+
+impl fmt::Display for TotalLag {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}{}", if self.is_exact { "" } else { "at least " }, self.lag)
+    }
+}
+
+impl PartitionLag {
+    /// Returns the offset after the last record.
+    pub fn end(&self) -> Option<i64> {
+        self.log.as_ref().map(|log| log.end)
+    }
+
+    /// Returns the number of offsets between the committed one and the end, if it is known.
+    pub fn lag(&self) -> Option<i64> {
+        let log = self.log.as_ref()?;
+        // A committed offset can be beyond the end if the topic was deleted and created again.
+        Some(log.end.saturating_sub(self.committed.or(log.is_empty().then_some(log.end))?).max(0))
+    }
+
+    /// Returns whether the partition has records and a member, but no committed offset.
+    pub fn lacks_commit(&self) -> bool {
+        self.member.is_some() && self.log.is_some() && self.lag().is_none()
+    }
+}
+
+impl GroupLag {
+    /// Returns whether the coordinator knows the group.
+    pub fn exists(&self) -> bool {
+        self.description.is_some() || !self.partitions.is_empty()
+    }
+
+    /// Returns the name of its state.
+    pub fn state(&self) -> &str {
+        self.description.as_ref().map_or("Unknown", |description| &description.state)
+    }
+
+    /// Returns the lag in all its topics.
+    pub fn total(&self) -> TotalLag {
+        // During a rebalance, a group that has never committed does not reveal its topics.
+        let knows_topics = !self.topics.is_empty() || matches!(self.state(), "Stable" | "Empty");
+        TotalLag {
+            lag: self.topics.values().map(|topic| topic.lag).fold(0, i64::saturating_add),
+            is_exact: knows_topics && self.topics.values().all(|topic| topic.is_exact),
+        }
+    }
+}
+
+impl Admin {
+    /// Returns the lag of a group, and why offsets are unknown. Fails if there is no such group.
+    pub async fn group_lag(&self, id: &str) -> Result<(GroupLag, Vec<ClientError>), ClientError> {
+        let mut group = self.group_positions(id.to_owned()).await?;
+        if !group.exists() {
+            return Err(ClientError::rejected(ErrorCode::GroupIdNotFound, format!("group {id}")));
+        }
+        let metadata = self.client.refresh_all_metadata(self.limit()).await?;
+        let errors = self.measure_lag(&metadata, std::slice::from_mut(&mut group)).await?;
+        Ok((group, errors))
+    }
+
+    /// Returns the members and the committed offsets of a group, for [`Admin::measure_lag`].
+    pub async fn group_positions(&self, id: String) -> Result<GroupLag, ClientError> {
+        let ids = [id.as_str()];
+        let (described, committed) =
+            tokio::try_join!(self.describe_groups(&ids), self.list_group_offsets(&id, None))?;
+        let description = match described.into_values().next().transpose() {
+            Err(error) if error.is(ErrorCode::GroupIdNotFound) => None,
+            // Servers before KIP-1043 report an unknown group as dead.
+            outcome => outcome?.filter(|group| group.state != "Dead"),
+        };
+        let mut partitions = BTreeMap::<_, PartitionLag>::new();
+        for (partition, committed) in committed {
+            partitions.entry(partition).or_default().committed = committed.map(|committed| committed.offset);
+        }
+        for member in description.iter().flat_map(|group| &group.members) {
+            for partition in &member.assignment {
+                partitions.entry(partition.clone()).or_default().member = Some(member.member_id.clone());
+            }
+        }
+        Ok(GroupLag { id, description, partitions, topics: BTreeMap::new() })
+    }
+
+    /// Fills in the lag of `groups`, and drops their partitions that are not in `metadata`. Returns why offsets are
+    /// unknown.
+    pub async fn measure_lag(
+        &self,
+        metadata: &ClusterMetadata,
+        groups: &mut [GroupLag],
+    ) -> Result<Vec<ClientError>, ClientError> {
+        let (mut topics, mut led, mut errors) = (BTreeSet::new(), Vec::new(), Vec::new());
+        for group in &mut *groups {
+            group.partitions.retain(|name, _| metadata.partition(&name.topic, name.partition).is_some());
+            topics.extend(group.partitions.keys().map(|name| Arc::clone(&name.topic)));
+        }
+        // For each topic, the number of partitions that may have records.
+        let mut filled = BTreeMap::new();
+        for topic in topics.iter().filter_map(|name| metadata.topic(name)) {
+            filled.insert(Arc::clone(&topic.name), topic.partitions.len());
+            for partition in &topic.partitions {
+                let name = TopicPartition::new(Arc::clone(&topic.name), partition.partition);
+                match partition.leader {
+                    Some(_) => led.push(name),
+                    None => {
+                        errors.push(ClientError::rejected(ErrorCode::LeaderNotAvailable, name.to_string()))
+                    }
+                }
+            }
+        }
+        let logs = self.log_ranges(&led).await?;
+        for (name, _) in logs.iter().filter(|(_, log)| log.as_ref().is_ok_and(Range::is_empty)) {
+            filled.entry(Arc::clone(&name.topic)).and_modify(|count| *count -= 1);
+        }
+        for group in groups {
+            let mut measured = BTreeMap::<_, usize>::new();
+            for (name, one) in &mut group.partitions {
+                one.log = logs.get(name).and_then(|log| log.as_ref().ok()).cloned();
+                let count = measured.entry(&name.topic).or_default();
+                *count += usize::from(
+                    one.committed.is_some() && one.log.as_ref().is_some_and(|log| !log.is_empty()),
+                );
+                let total = group.topics.entry(Arc::clone(&name.topic)).or_default();
+                total.lag = total.lag.saturating_add(one.lag().unwrap_or(0));
+                total.is_exact = filled.get(&name.topic) == Some(count);
+            }
+        }
+        errors.extend(logs.into_values().filter_map(Result::err));
+        Ok(errors)
+    }
+}
