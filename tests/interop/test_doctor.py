@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -12,13 +13,26 @@ from typing import Any
 
 import headwater as hw
 import pytest
+from apache_kafka import Kafka
 from cluster import SECONDS_MAX, Cluster, until
 from secured_kafka import PASSWORD
 from secured_server import SERVERS, SecuredServer, produce_request, secured_server
-from server import Server, free_port, headwater
+from server import Server, free_port, headwater, headwater_json
 from wire import batch
 
-CHECKS = ["connection", "nodes", "partitions", "disks", "rebalances", "retention", "transactions", "schemas"]
+CHECKS = [
+    "connection",
+    "nodes",
+    "partitions",
+    "disks",
+    "coordinators",
+    "settings",
+    "rebalances",
+    "commits",
+    "retention",
+    "transactions",
+    "schemas",
+]
 DAY_MS = 86_400_000
 
 
@@ -63,6 +77,61 @@ def test_a_healthy_server_passes_every_check(server: SecuredServer, address: str
     report = doctor(address, "--observe", "1", settings=login())
     assert (report["findings"], report["skipped"]) == ({}, [])
     assert {*report["passed"], "disks"} == set(CHECKS)
+
+
+def test_a_default_that_needs_more_nodes(tmp_path: Path) -> None:
+    with Server(tmp_path, "default.replication.factor=3") as server, hw.Admin(server.bootstrap) as admin:
+        with pytest.raises(hw.BrokerError, match="REPLICATION_FACTOR"):
+            admin.create_topic("t")
+        assert list(doctor(server.bootstrap)["findings"]) == ["default_replication_factor"]
+        assert not headwater_json("cluster", "status", "-b", server.bootstrap)["topics"], "the check created a topic"
+
+
+@pytest.mark.slow
+def test_one_kafka_node_with_the_settings_of_three(tmp_path: Path) -> None:
+    """The setups of wurstmeister/kafka-docker#247 and confluentinc/cp-docker-images#477 and #852, with remedies."""
+    kafka = Kafka(tmp_path / "kafka", 1)
+    settings = [f"{name}.replication.factor=3" for name in ("offsets.topic", "transaction.state.log", "default")]
+    settings += [
+        "transaction.state.log.min.isr=2",
+        "offsets.topic.num.partitions=1",
+        "transaction.state.log.num.partitions=1",
+    ]
+    try:
+        kafka.env["KAFKA_SETTINGS"] = "\n".join(settings)
+        address = kafka.start()
+        headwater("topic", "create", "t", "--replication-factor", "1", "-c", "min.insync.replicas=2", "-b", address)
+        found = doctor(address)["findings"]
+        assert list(found) == [
+            "no_group_coordinator",
+            "no_transaction_coordinator",
+            "default_replication_factor",
+            "min_isr_above_replicas",
+        ]
+        [command] = re.findall("`headwater (.*?)`", found["min_isr_above_replicas"])
+        headwater(*command.split(), "-b", address)
+        kafka.env["KAFKA_SETTINGS"] = "\n".join(settings + re.findall(r"`([a-z.]+=\d)`", str(found)))
+        kafka.kill(1)
+        until(lambda: "no_server" in doctor(address)["findings"], "the node still runs")
+        kafka.start()
+        with hw.Producer(address, transactional_id="writer") as producer, producer.transaction():
+            producer.produce("t", "value")
+        assert headwater("consume", "t", "--group", "g", "--follow", "-n", "1", "-b", address).stdout == b"value\n"
+        assert doctor(address)["findings"] == {}
+    finally:
+        kafka.run("stop")
+
+
+@pytest.mark.slow
+def test_kafka_nodes_that_advertise_the_same_address(tmp_path: Path) -> None:
+    kafka = Kafka(tmp_path / "kafka", 2)
+    address = f"127.0.0.1:{kafka.env['KAFKA_PORT']}"
+    kafka.env["KAFKA_SETTINGS"] = f"advertised.listeners=PLAINTEXT://{address}"
+    try:
+        kafka.start()
+        until(lambda: "several nodes" in doctor(address)["findings"].get("advertised_address", ""), "no finding")
+    finally:
+        kafka.run("stop")
 
 
 @pytest.mark.parametrize("settings", [login(password="wrong"), {}, {"security.protocol": "SSL"}], ids=str)
@@ -181,8 +250,15 @@ def test_nodes_that_fail_one_after_another(tmp_path: Path) -> None:
         until_found()
         cluster.nodes[0].kill()
         until_found("node_down", "offline_partitions", "below_min_isr", "under_replicated")
+        found = doctor(cluster.bootstrap)["findings"]
+        assert "unclean" not in found["offline_partitions"], "there is no other replica"
+        assert "move" not in found["node_down"], "a partition without a leader cannot move"
+        assert "min.insync.replicas" in found["below_min_isr"]
         cluster.nodes[1].kill()
         until(lambda: "no_quorum" in doctor(cluster.bootstrap)["findings"], "the quorum is not missed")
+        remedies = " ".join(doctor(cluster.bootstrap)["findings"].values())
+        assert "cluster recover" in remedies
+        assert not any(needs_quorum in remedies for needs_quorum in ("unregister", "unclean", "min.insync.replicas"))
 
 
 def test_the_address_of_another_cluster_or_of_http(tmp_path: Path) -> None:

@@ -21,12 +21,13 @@ pub(crate) async fn check(
     let ask = |node| async move { (node, admin.describe_log_dirs(node, Some(&[])).await) };
     let mut outcome = Ok(());
     for (node, answer) in join_all(serving(health).map(ask)).await {
-        outcome = outcome.and(answer.and_then(|directories| check_node(node, directories, findings)));
+        outcome = outcome.and(answer.and_then(|directories| check_node(health, node, directories, findings)));
     }
     outcome
 }
 
 fn check_node(
+    health: &ClusterHealth,
     node: i32,
     directories: Vec<LogDirDescription>,
     findings: &mut Findings,
@@ -45,11 +46,20 @@ fn check_node(
             let place = format!("the data directory {path} of node {node}");
             let (severity, state) =
                 if usable < FULL_BYTES { (Error, "full") } else { (Warning, "almost full") };
+            // Both are changes of the metadata, which need the quorum and room on the disk.
+            let others = match serving(health).count() {
+                _ if health.controller.is_none() || usable < FULL_BYTES => "",
+                1 => ", or lower `retention.ms` or `retention.bytes` of large topics",
+                _ => {
+                    ", lower `retention.ms` or `retention.bytes` of large topics, or move replicas to other nodes"
+                }
+            };
             findings.push(severity.finding(
                 "disk_full",
                 format!("{place} is {state}: {} of {} MB are free", usable / 1_000_000, total / 1_000_000),
-                "free some space, lower `retention.ms` or `retention.bytes` of large topics, or move replicas to \
-                 other nodes. Never delete files in the data directory",
+                format!(
+                    "free some space or enlarge the disk{others}. Never delete files in the data directory"
+                ),
             ));
         }
     }

@@ -2,19 +2,23 @@
 //!
 //! ```text
 //!   Admin::cluster_health ─► connection, nodes, partitions ─┬► disks
-//!                                                           └► rebalances, retention, transactions
+//!                                                           ├► coordinators, settings
+//!                                                           └► rebalances, commits, retention, transactions
 //! ```
 //!
 //! A check is skipped if an earlier one has found a problem that makes its result meaningless. So the report shows the
 //! cause of a failure instead of all its effects. A check that fails or does not run is never reported as passed.
 //!
-//! Deliberately absent: repairs, and private access to Headwater's brokers. Every request only reads.
+//! Deliberately absent: repairs, and private access to Headwater's brokers. No request writes records or settings.
 
+mod commits;
+mod coordinators;
 mod disks;
 mod nodes;
 mod rebalances;
 mod registry;
 mod retention;
+mod settings;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +32,19 @@ use headwater_record::TopicPartition;
 use serde::Serialize;
 
 /// The names of the checks, in the order of their findings.
-const CHECKS: [&str; 8] =
-    ["connection", "nodes", "partitions", "disks", "rebalances", "retention", "transactions", "schemas"];
+const CHECKS: [&str; 11] = [
+    "connection",
+    "nodes",
+    "partitions",
+    "disks",
+    "coordinators",
+    "settings",
+    "rebalances",
+    "commits",
+    "retention",
+    "transactions",
+    "schemas",
+];
 /// How long one call to the cluster may take, including retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// How many requests one check sends at a time. The queue of a connection is limited.
@@ -40,7 +55,7 @@ const NAMED_MAX: usize = 3;
 /// How an examination runs.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// How long groups with members are observed for rebalances; zero skips this check.
+    /// How long groups with members are observed for rebalances and commits; zero skips these checks.
     pub observe: Duration,
     /// From which age an open transaction is reported.
     pub transaction_age: Duration,
@@ -109,7 +124,7 @@ impl Report {
         findings.extend(outcome.err().map(|error| {
             let remedy = match error.is_authorization() {
                 true => "log in as a user who may `describe` the cluster, groups and transactional ids, and `read` and \
-                         `describe-configs` topics",
+                         `describe-configs` topics, and `describe-configs` the cluster",
                 false => "solve the other problems, and check again",
             };
             Severity::Warning.finding("incomplete", format!("the check of {check} is incomplete: {error}"), remedy)
@@ -143,16 +158,30 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     if health.controller.is_none() {
         return report;
     }
+    let (mut of_coordinators, mut of_settings, mut of_commits) = Default::default();
+    let defaults = settings::Defaults::read(admin, &health).await;
+    let (coordinators, settings) = tokio::join!(
+        coordinators::check(admin, &health, defaults.as_ref().ok(), &mut of_coordinators),
+        settings::check(admin, &health, &defaults, &mut of_settings),
+    );
+    report.add_outcome("coordinators", of_coordinators, coordinators);
+    report.add_outcome("settings", of_settings, settings);
+    let commits =
+        (!options.observe.is_zero()).then(|| commits::check(admin, options.observe, &mut of_commits));
     let (mut of_rebalances, mut of_retention, mut of_transactions) = Default::default();
     let rebalances =
         (!options.observe.is_zero()).then(|| rebalances::check(admin, options.observe, &mut of_rebalances));
-    let (rebalances, retention, transactions) = tokio::join!(
+    let (rebalances, commits, retention, transactions) = tokio::join!(
         OptionFuture::from(rebalances),
+        OptionFuture::from(commits),
         retention::check(admin, &health, options.now_ms, &mut of_retention),
         transactions::check(admin, &health, options, &mut of_transactions),
     );
     if let Some(rebalances) = rebalances {
         report.add_outcome("rebalances", of_rebalances, rebalances);
+    }
+    if let Some(commits) = commits {
+        report.add_outcome("commits", of_commits, commits);
     }
     report.add_outcome("retention", of_retention, retention);
     report.add_outcome("transactions", of_transactions, transactions);
@@ -166,6 +195,14 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
 fn serving(health: &ClusterHealth) -> impl Iterator<Item = i32> {
     let serves = |state| matches!(state, NodeState::Active | NodeState::Isolated);
     health.nodes.iter().filter(move |node| serves(node.state)).filter_map(|node| node.id)
+}
+
+/// Returns whether the nodes are known to run Headwater. Other servers report neither traffic nor these states.
+fn is_headwater(health: &ClusterHealth) -> bool {
+    health
+        .nodes
+        .iter()
+        .any(|node| node.traffic.is_some() || matches!(node.state, NodeState::Starting | NodeState::Isolated))
 }
 
 /// Returns the partitions that have a leader.

@@ -8,7 +8,7 @@ use headwater_client::admin::{ClusterHealth, NodeHealth, NodeState, PartitionHea
 use headwater_client::{Admin, ClientError};
 
 use crate::Severity::{Error, Warning};
-use crate::{Finding, Findings, counted, named};
+use crate::{Finding, Findings, counted, is_headwater, named, serving};
 
 /// How long to wait for a server that the check of the health has not reached.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +30,8 @@ pub(crate) async fn connection(admin: &Admin, health: &ClusterHealth) -> Finding
             ),
         }];
     }
-    if let Some(finding) = address_of_another_cluster(admin, health).await {
+    if let Some(finding) = address_of_another_cluster(admin, health).await.or_else(|| shared_address(health))
+    {
         return vec![finding];
     }
     let mut unreachable: Vec<_> =
@@ -58,6 +59,19 @@ async fn address_of_another_cluster(admin: &Admin, health: &ClusterHealth) -> Op
         format!("the cluster advertises {}, but a node of another cluster answers there", other.address),
         "clients read and write that other cluster. Set `advertised.listeners` to the address at which clients reach \
          this node; for a container, with its published port",
+    ))
+}
+
+/// Finds nodes that advertise the same address, as containers with copied settings do.
+fn shared_address(health: &ClusterHealth) -> Option<Finding> {
+    let active = || health.nodes.iter().filter(|node| node.state == NodeState::Active);
+    let mut seen = BTreeSet::new();
+    let address = &active().find(|node| !seen.insert(&node.address))?.address;
+    let nodes = named(active().filter(|node| node.address == *address).map(NodeHealth::name));
+    Some(Error.finding(
+        "advertised_address",
+        format!("several nodes advertise {address}, so clients reach only one of them ({nodes})"),
+        "give each node its own address in `advertised.listeners`, and restart it",
     ))
 }
 
@@ -96,12 +110,9 @@ pub(crate) fn states(health: &ClusterHealth) -> Findings {
         let explained = match node.state {
             NodeState::Active => None,
             NodeState::Isolated if health.controller.is_none() => None,
-            NodeState::Unreachable => Some((
-                "node_down",
-                format!("does not answer at {address}"),
-                "start it; its log says why it has stopped. If it is gone for good, move its replicas to other nodes \
-                 and unregister it",
-            )),
+            NodeState::Unreachable => {
+                Some(("node_down", format!("does not answer at {address}"), remedy_for_down(health, node)))
+            }
             NodeState::Starting => {
                 Some(("node_starting", "is starting".into(), "wait, or provide what it is waiting for"))
             }
@@ -137,16 +148,41 @@ pub(crate) fn states(health: &ClusterHealth) -> Findings {
     findings
 }
 
+/// Replicas only move with a quorum, from a leader, and to a node that has none of that partition yet.
+fn remedy_for_down(health: &ClusterHealth, node: &NodeHealth) -> &'static str {
+    let is_own = |one: &&PartitionHealth| node.id.is_some_and(|id| one.replicas.contains(&id));
+    if health.controller.is_none() || health.leaderless.iter().any(|one| is_own(&one)) {
+        "start it; its log says why it has stopped"
+    } else if health
+        .under_replicated
+        .iter()
+        .filter(is_own)
+        .any(|one| one.replicas.len() > serving(health).count())
+    {
+        "start it; its log says why it has stopped. If it is gone for good, add a node, move the replicas there, and \
+         unregister the old one"
+    } else {
+        "start it; its log says why it has stopped. If it is gone for good, move its replicas to other nodes and \
+         unregister it"
+    }
+}
+
 fn no_quorum(health: &ClusterHealth) -> Finding {
     let needs = match health.voters.len() {
         0 => String::new(),
         count => format!("; it needs {} of its {}", count / 2 + 1, counted(count, "voter")),
     };
+    let recovery = if is_headwater(health) {
+        ". If most are lost for good, see `headwater cluster recover`"
+    } else {
+        ""
+    };
     Error.finding(
         "no_quorum",
-        format!("the metadata quorum has no leader, so no topic can change and no partition can fail over{needs}"),
-        "start the missing voters, or reconnect them. If most voters of a Headwater cluster are lost for good, see \
-         `headwater cluster recover`",
+        format!(
+            "the metadata quorum has no leader, so no topic can change and no partition can fail over{needs}"
+        ),
+        format!("start the missing voters, or reconnect them{recovery}"),
     )
 }
 
@@ -162,27 +198,41 @@ pub(crate) fn partitions(health: &ClusterHealth) -> Findings {
             one.replicas
                 .iter()
                 .filter(|id| !one.isr.contains(id) || !active.contains(id) || one.leader.is_none())
+                // A running replica that is out of sync only waits for the leader.
+                .filter(|id| one.leader.is_some() || one.isr.contains(id) || !active.contains(id))
         });
         let nodes = named(missing.collect::<BTreeSet<_>>().iter().map(|id| format!("node {id}")));
         let nodes = if nodes.is_empty() { "the nodes that report problems".to_owned() } else { nodes };
         (!partitions.is_empty())
             .then(|| (format!("{} ({names})", counted(partitions.len(), "partition")), nodes))
     };
+    // Elections and changes of settings need the quorum, and only help a partition that has a working replica.
+    let works = |id: &i32| {
+        active.contains(id)
+            && health.nodes.iter().any(|node| node.id == Some(*id) && node.problems.is_empty())
+    };
+    let if_possible = |holds: bool, remedy| if holds && health.controller.is_some() { remedy } else { "" };
+    let election = if_possible(
+        health.leaderless.iter().any(|one| one.replicas.iter().any(|id| works(id) && !one.isr.contains(id))),
+        ". Where another replica runs, an unclean election makes it the leader, but can lose records",
+    );
+    let lowering = if_possible(
+        health.below_min_isr.iter().any(|one| one.isr.iter().any(works)),
+        ". A lower `min.insync.replicas` also allows writes, but with fewer copies",
+    );
     let mut findings = Findings::new();
     if let Some((partitions, nodes)) = explain(health.leaderless.iter().collect()) {
         findings.push(Error.finding(
             "offline_partitions",
             format!("clients cannot read or write {partitions}, for lack of a leader"),
-            format!("bring back {nodes}. An unclean election also gives a partition a leader, but can lose records"),
+            format!("bring back {nodes}{election}"),
         ));
     }
     if let Some((partitions, nodes)) = explain(health.below_min_isr.iter().collect()) {
         findings.push(Error.finding(
             "below_min_isr",
             format!("writes with `acks=all` fail in {partitions}, for lack of in-sync replicas"),
-            format!(
-                "bring back {nodes}. A lower `min.insync.replicas` also allows writes, but with fewer copies"
-            ),
+            format!("bring back {nodes}{lowering}"),
         ));
     }
     let rejecting: BTreeSet<_> = health.below_min_isr.iter().map(|one| (&one.topic, one.partition)).collect();

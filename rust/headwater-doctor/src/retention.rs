@@ -36,7 +36,8 @@ pub(crate) async fn check(
             Warning.finding(
                 "offset_after_end",
                 format!("group {} has committed an offset after the end of {ahead}", group.group_id),
-                "reset its offsets, or it can skip new records. The log may have lost records, or a wrong offset was committed",
+                "stop its consumers and run `headwater group reset`, or it can skip new records. \
+                 The log may have lost records, or a wrong offset was committed",
             )
         }));
     }
@@ -49,18 +50,23 @@ pub(crate) async fn check(
     for (group, positions) in behind.iter().zip(committed(admin, &behind, &led).await?) {
         let id = &group.group_id;
         if let Some(records) = unread_before(&positions, &starts) {
-            let severity = if group.state == "Empty" { Warning } else { Error };
+            let (severity, remedy) = match group.state.as_str() {
+                "Empty" => (
+                    Warning,
+                    "Choose another position with `headwater group reset`, or delete the group if it is no longer used",
+                ),
+                _ => (Error, "To miss no more, make them faster, or raise the retention of the topic"),
+            };
             findings.push(severity.finding(
                 "records_missed",
                 format!("group {id} has missed {records}, deleted before it read them"),
-                "its consumers continue according to `auto.offset.reset`. Add consumers or raise the retention of the \
-                 topic. If the group is no longer used, delete it",
+                format!("its consumers continue according to `auto.offset.reset`. {remedy}"),
             ));
         } else if let Some(records) = young.as_ref().ok().and_then(|young| unread_before(&positions, young)) {
             findings.push(Warning.finding(
                 "behind_retention",
                 format!("group {id} has not read {records}, past {OLD_PERCENT} % of their `retention.ms`"),
-                "raise `retention.ms` of the topic before they are deleted, then start or add consumers",
+                "raise `retention.ms` of the topic before they are deleted, then start the consumers or make them faster",
             ));
         }
     }
