@@ -1,5 +1,6 @@
 # promtool test rules monitoring/alerts.test.yml
 # Each series is healthy for 30 minutes, and then shows a problem. Only the alert for that problem may fire.
+# tests/web/test_alerts.py checks that no alert resolves when its metrics vanish.
 rule_files:
   - alerts.yml
 
@@ -7,6 +8,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'up{job="headwater"}', values: 1x29 0x30}
+      - {series: 'up{job="headwater", instance="other"}', values: 1x60}
     promql_expr_test:
       - &quiet {eval_time: 29m, expr: ALERTS, exp_samples: []}
       - eval_time: 50m
@@ -140,3 +142,34 @@ tests:
       - eval_time: 50m
         expr: *firing
         exp_samples: [{labels: '{alertname="HeadwaterIncompleteMetrics"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kafka_consumergroup_uncommitted_partitions{job="headwater"}', values: 0x29 5x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterConsumerNotCommitting"}', value: 1}]
+
+  # Service discovery removes the last node.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="headwater"}', values: 1x29 stale}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterClusterDown"}', value: 1}]
+
+  # A group that catches up is no longer reported, although a node is down.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="headwater"}', values: 0x60}
+      - {series: 'up{job="headwater", instance="other"}', values: 1x60}
+      - {series: 'kafka_consumergroup_lag_seconds{job="headwater"}', values: 301x29 0x30}
+      - {series: 'kafka_consumergroup_current_offset{job="headwater"}', values: 1x60}
+    promql_expr_test:
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterNodeDown"}', value: 1}]

@@ -1,10 +1,45 @@
 # Alert rules for Prometheus. `critical` means that clients fail or data is at risk.
 # Metrics that other servers also report are limited to the jobs whose name starts with `headwater`.
+#
+# An alert must not resolve because its node has stopped reporting. So each expression has a second part, which keeps a
+# firing alert while metrics of its cluster are missing, unless those that would show the problem are there.
 groups:
   - name: headwater
     rules:
+      # Targets that service discovery has removed have no `up`, so a cluster is remembered for a day.
+      - record: job:up:seen1d
+        expr: group by (job) (last_over_time(up{job=~"headwater.*"}[1d]))
+
+      # Only the leader of the quorum counts fenced nodes and offline partitions. The other nodes report 0.
+      - record: job:controller:present
+        expr: group by (job) (kafka_controller_kafkacontroller_activecontrollercount{job=~"headwater.*"} == 1)
+
+      - record: job:leaders:present
+        expr: job:controller:present unless on (job) kafka_controller_kafkacontroller_offlinepartitionscount > 0
+
+      - record: job:metrics:missing
+        expr: |
+          job:up:seen1d unless on (job) (
+            min by (job) (up) == 1
+            unless on (job) headwater_scrape_errors > 0
+            unless on (job) kafka_controller_kafkacontroller_fencedbrokercount > 0
+            unless on (job) (headwater_quorum_has_leader unless on (job) job:leaders:present)
+          )
+
+      - alert: HeadwaterClusterDown
+        expr: job:up:seen1d unless on (job) up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus reaches no node of {{ $labels.job }}"
+          description: "Start the nodes, or check that Prometheus can connect and log in."
+
       - alert: HeadwaterNodeDown
-        expr: up{job=~"headwater.*"} == 0
+        expr: |
+          up{job=~"headwater.*"} == 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterNodeDown", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -12,7 +47,11 @@ groups:
           description: "Check that the node runs, and that Prometheus can connect and log in."
 
       - alert: HeadwaterNodeFenced
-        expr: max by (job) (kafka_controller_kafkacontroller_fencedbrokercount{job=~"headwater.*"}) > 0
+        expr: |
+          max by (job) (kafka_controller_kafkacontroller_fencedbrokercount{job=~"headwater.*"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterNodeFenced", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job) job:controller:present
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -20,7 +59,11 @@ groups:
           description: "`headwater cluster status` names them. Start them, or unregister them."
 
       - alert: HeadwaterNoQuorum
-        expr: max by (job) (headwater_quorum_has_leader) == 0
+        expr: |
+          max by (job) (headwater_quorum_has_leader) == 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterNoQuorum", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job) headwater_quorum_has_leader
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -28,7 +71,11 @@ groups:
           description: "Start or reconnect a majority of the voters."
 
       - alert: HeadwaterOfflinePartitions
-        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount{job=~"headwater.*"}) > 0
+        expr: |
+          max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount{job=~"headwater.*"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterOfflinePartitions", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job) job:controller:present
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -36,7 +83,11 @@ groups:
           description: "Clients cannot read or write them. Run `headwater doctor`."
 
       - alert: HeadwaterUnderMinIsr
-        expr: sum by (job, topic) (kafka_cluster_partition_underminisr{job=~"headwater.*"}) > 0
+        expr: |
+          sum by (job, topic) (kafka_cluster_partition_underminisr{job=~"headwater.*"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterUnderMinIsr", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, topic) (count by (job, topic) (kafka_cluster_partition_underminisr) >= max by (job, topic) (kafka_topic_partitions))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -44,7 +95,11 @@ groups:
           description: "Too few replicas are in sync. Run `headwater doctor`."
 
       - alert: HeadwaterUnderReplicated
-        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions{job=~"headwater.*"}) > 0
+        expr: |
+          sum by (job) (kafka_server_replicamanager_underreplicatedpartitions{job=~"headwater.*"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterUnderReplicated", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job) (job:leaders:present and min by (job) (up) == 1)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -52,7 +107,11 @@ groups:
           description: "Run `headwater doctor`."
 
       - alert: HeadwaterDamagedReplicas
-        expr: headwater_damaged_replicas > 0
+        expr: |
+          headwater_damaged_replicas > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterDamagedReplicas", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -60,7 +119,11 @@ groups:
           description: "`headwater cluster status` names them and says what to do."
 
       - alert: HeadwaterOfflineReplicas
-        expr: headwater_offline_replicas > 0
+        expr: |
+          headwater_offline_replicas > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterOfflineReplicas", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -68,7 +131,11 @@ groups:
           description: "Check its disk. The log of the node has the reason."
 
       - alert: HeadwaterDiskAlmostFull
-        expr: headwater_disk_free_bytes / headwater_disk_size_bytes < 0.1
+        expr: |
+          headwater_disk_free_bytes / headwater_disk_size_bytes < 0.1
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterDiskAlmostFull", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) headwater_disk_free_bytes
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -76,7 +143,11 @@ groups:
           description: "Free some space, lower the retention of large topics, or move replicas."
 
       - alert: HeadwaterSlowFlushes
-        expr: rate(headwater_flush_duration_seconds_sum[5m]) / rate(headwater_flush_duration_seconds_count[5m]) > 0.25
+        expr: |
+          rate(headwater_flush_duration_seconds_sum[5m]) / rate(headwater_flush_duration_seconds_count[5m]) > 0.25
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterSlowFlushes", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -84,15 +155,36 @@ groups:
           description: "Producers wait for them. Check whether the disk is overloaded or failing."
 
       - alert: HeadwaterConsumerLag
-        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds{job=~"headwater.*"}) > 300
+        expr: |
+          max by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds{job=~"headwater.*"}) > 300
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterConsumerLag", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, consumergroup, topic) (count by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds)
+              == count by (job, consumergroup, topic) (kafka_consumergroup_current_offset))
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.consumergroup }} is more than 5 minutes behind in {{ $labels.topic }}"
           description: "Start or add consumers. Delete the group if it is no longer used."
 
+      - alert: HeadwaterConsumerNotCommitting
+        expr: |
+          max by (job, consumergroup, topic) (max_over_time(kafka_consumergroup_uncommitted_partitions{job=~"headwater.*"}[2m])) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterConsumerNotCommitting", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, consumergroup, topic) kafka_consumergroup_lag_exact == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} reads partitions of {{ $labels.topic }} without committing"
+          description: "Its lag there is unknown. Look for a consumer that is stuck, or that never commits."
+
       - alert: HeadwaterHangingTransaction
-        expr: headwater_partition_transaction_age_seconds > 1200
+        expr: |
+          headwater_partition_transaction_age_seconds > 1200
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterHangingTransaction", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, topic, partition) kafka_cluster_partition_underminisr
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -100,7 +192,11 @@ groups:
           description: "Consumers with `read_committed` cannot get past it. Run `headwater doctor`."
 
       - alert: HeadwaterCertificateRejected
-        expr: headwater_certificate_rejected > 0
+        expr: |
+          headwater_certificate_rejected > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterCertificateRejected", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -108,7 +204,11 @@ groups:
           description: "Fix them before the node restarts. `headwater doctor` gives the reason."
 
       - alert: HeadwaterCertificateExpires
-        expr: headwater_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: |
+          headwater_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterCertificateExpires", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -116,7 +216,11 @@ groups:
           description: "Replace its files. The node loads them without a restart."
 
       - alert: HeadwaterIncompleteMetrics
-        expr: headwater_scrape_errors > 0
+        expr: |
+          headwater_scrape_errors > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterIncompleteMetrics", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
         for: 10m
         labels: {severity: warning}
         annotations:

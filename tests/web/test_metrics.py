@@ -317,4 +317,6 @@ def test_alerts_fire_when_nodes_are_killed(tmp_path: Path) -> None:
         until(lambda: Scrape(*others).total("kafka_server_replicamanager_isrexpands_total") == 3, "no ISR expands")
         first.kill()
         others[0].kill()
-        until_firing(address, "NodeDown", "NoQuorum", tolerated=("IncompleteMetrics",))
+        until_firing(address, "NodeDown", "NoQuorum", tolerated=(*alerts[1:], "IncompleteMetrics"))
+        others[1].kill()
+        until_firing(address, "NodeDown", "NoQuorum", "ClusterDown", tolerated=(*alerts[1:], "IncompleteMetrics"))
