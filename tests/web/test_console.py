@@ -22,11 +22,12 @@ KEY, VALUE = 4, 5
 PAGES = {
     "cluster": "Leads",
     "cluster/1?filter=retention": "log.retention",
+    "cluster/1?filter=none": "Size of replicas",
     "topics": "orders",
     "topics/orders?search=order-7": "order-77",
     "topics/orders?search=order-7&columns=yes": "order-77",
-    "topics/orders?from=live": "Waiting for records",
-    "topics/orders?from=live&record=0:3": "Header source",
+    "topics/orders?start=latest": "Waiting for records",
+    "topics/orders?start=latest&record=0:3": "Header source",
     "topics/orders/partitions": "End offset",
     "topics/orders/consumers": "billing",
     "topics/orders/settings?filter=retention": "retention.ms",
@@ -211,7 +212,7 @@ def test_page_jump_and_search(console):
 
 
 def test_a_download_and_the_python_code_have_the_selected_range(console):
-    console.go("topics/orders?from=time&at=2026-07-01T12:01:55.000Z&partitions=1")
+    console.go("topics/orders?start=2026-07-01T12:01:55.000Z&partitions=1")
     table = pyarrow.parquet.read_table(console.download({"Values": "A column per field"}))
     assert table["id"].to_pylist() == [115, 117, 119]
     variables = {}
@@ -226,6 +227,82 @@ def test_avro_is_decoded(console, broker, topic):
     expect(console.column(VALUE)).to_have_text(['{"id":7}'])
     console.control("Offset 0 of partition 0", "link").click()
     console.shows("id: 7")
+
+
+def test_the_form_encodes_with_the_schema_of_the_topic(console, broker, topic):
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pyarrow.table({"id": [7]}), value_format="avro")
+    console.go(f"topics/{topic}")
+    console.click("Produce record")
+    console.fill({"Value": '{"di": 8}'})
+    console.click("Send")
+    console.shows("unknown field di")
+    console.fill({"Value": '{"id": 8}', "Format of Key": "Long", "Key": "5"})
+    console.click("Send")
+    expect(console.column(KEY).first).to_have_text("binary 00 00 00 00 00 00 00 05")
+    console.fill({"Key format": "Long"})
+    expect(console.column(KEY).first).to_have_text("5")
+    console.click("Offset 1 of partition 0", "link")
+    console.submit("Send again", {"Value": '{"id": 9}'}, "Send")
+    table = pyarrow.table(headwater.scan(topic, broker, value_format="avro", key_format="long"))
+    assert table.select(["key", "id"]).to_pydict() == {"key": [None, 5, 5], "id": [7, 8, 9]}
+
+
+@pytest.mark.parametrize("topic", [6], indirect=True)
+def test_in_another_topic_the_key_decides_the_partition(console, broker, topic):
+    with headwater.Producer(broker) as producer:
+        partition = producer.send(topic, "first", key="order-1").result().partition
+    assert partition != 1
+    console.go("topics/orders?record=1:0")
+    console.submit("Send again", {"Topic": topic}, "Send")
+    assert [record.partition for record in headwater.Topic(topic, broker).head()] == [partition] * 2
+
+
+def test_escapes_are_searched_and_shown_as_text(console, broker, topic):
+    produce(broker, topic, *(json.dumps({"city": "München 😀", "n": n}) for n in range(2)))
+    console.go(f"topics/{topic}?search=münchen")
+    console.fill({"Filter on fields": "n > 0"})
+    console.click("Search")
+    expect(console.column(VALUE)).to_have_text(['{"city": "München 😀", "n": 1}'])
+    console.click("Offset 1 of partition 0", "link")
+    console.shows('city: "München 😀"')
+
+
+def test_on_a_phone_the_lag_is_visible_and_leads_to_its_record(console, admin):
+    admin.alter_group_offsets("partly", {("orders", 0): 10})
+    console.look("narrow")
+    console.go("groups?filter=partly")
+    expect(console.page.get_by_text("at least 50", exact=True)).to_be_in_viewport(ratio=1)
+    console.click("partly", "link")
+    expect(console.page.locator(".legend").first).to_have_text("At least50")
+    console.click("Next record of orders-0", "link")
+    expect(console.control("Key", "group")).to_have_text("order-20")
+
+
+def test_pages_count_the_same_topics_and_mark_compacted_ones(console, admin):
+    admin.create_topic("_connect-x.offsets", config={"cleanup.policy": "compact"})
+    console.page.reload()
+    for route in ("cluster", "topics"):
+        console.go(route)
+        expect(console.figure("Topics")).to_have_text("1")
+        expect(console.figure("Partitions")).to_have_text("2")
+    console.go("topics?internal=yes&filter=connect")
+    expect(console.column(1)).to_have_text(["_connect-x.offsetsCompacted"])
+
+
+def test_durations_names_and_the_colour_of_errors(console):
+    def apply(module, function, values):
+        return console.page.evaluate(f"async (all) => all.map((await import('./console/{module}')).{function})", values)
+
+    durations = {0.25: "250 ms", 59.99: "1 min", 83: "1 min 23 s", 5400: "1 h 30 min", 604800: "7 d", None: "unknown"}
+    assert apply("format.js", "duration", list(durations)) == list(durations.values())
+    sentences = ["orders-0 has no leader", "orders is full", "orders: gone", "There is none", "The group waits"]
+    assert apply("components/status.js", "sentence", [one.lower() for one in sentences]) == [[s] for s in sentences]
+    console.look("dark")
+    console.go("topics/orders?filter=nonsense")
+    colour = console.page.get_by_role("alert").evaluate("alert => getComputedStyle(alert).backgroundColor")
+    red, green, blue = map(float, re.findall(r"[\d.]+", colour))
+    assert red > 2 * max(green, blue)
 
 
 def test_produce_a_record(console, broker, topic):
@@ -261,7 +338,7 @@ def test_send_again_and_the_python_code_keep_every_byte(console, broker, topic, 
 def test_json_is_shown_as_written(console, broker, topic):
     value = r' {"id": 9007199254740993, "__proto__": {"a": [1.10, "]\""]}, "1": 1e999} '
     produce(broker, topic, value, '{"id":1,"id":2}')
-    console.go(f"topics/{topic}?from=oldest&columns=yes")
+    console.go(f"topics/{topic}?start=earliest&columns=yes")
     expect(console.rows.first).to_contain_text(r'9007199254740993{"a": [1.10, "]\""]}1e999')
     expect(console.rows.last).to_contain_text('{"id":1,"id":2}')
     console.click("Offset 0 of partition 0", "link")
@@ -347,6 +424,7 @@ def test_members_and_open_transactions_are_listed(console, broker, topic):
         console.shows("No records")
         console.click("Open and aborted transactions", "checkbox")
         expect(console.column(VALUE)).to_have_text(["pending"])
+        expect(console.rows.locator(".badge.warn")).to_have_text(["Open"])
 
 
 @pytest.mark.slow
@@ -370,14 +448,14 @@ def test_the_tail_drops_records_that_a_new_connection_repeats(console):
         route.fulfill(body="event: start\nid: 0:0\ndata: {}\n\n" + "".join(map(event, range(count))) + "data: {")
 
     console.page.route("**/orders/tail*", answer)
-    console.go("topics/orders?from=live")
+    console.go("topics/orders?start=latest")
     expect_orders(console, [2, 1, 0])
 
 
 @pytest.mark.slow
 def test_a_link_cannot_inject_python_code(console):
     attack = quote("0]); raise SystemExit #'\nraise SystemExit")
-    console.go(f"topics/orders?from=offset&at={attack}&partitions={attack}&search={attack}")
+    console.go(f"topics/orders?start={attack}&partitions={attack}&search={attack}")
     assert "SystemExit" not in compile(console.copy_as_python(), "copied", "exec").co_names
 
 

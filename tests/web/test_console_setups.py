@@ -17,6 +17,7 @@ import pytest
 from playwright.sync_api import expect
 from server import QUICK_GROUPS, free_port
 from web.browser import launch, open_console
+from web.rest import console as console_process
 
 PASSWORD = "pä:ss€"
 # Tries to read, write and delete, and returns the answers that the page could read.
@@ -170,6 +171,17 @@ def test_a_broker_without_a_port_needs_the_token_of_its_link(chromium):
             assert link.token not in console.page.url
 
 
+def test_a_read_only_console_below_a_prefix(chromium):
+    with headwater.Broker() as broker, headwater.Producer(broker) as producer:
+        producer.send("orders", "hello").result()
+        process = console_process("-b", broker.bootstrap_servers, "--read-only", "--http-prefix", "/tools/kafka")
+        with process as (url, _), open_console(chromium, f"{url}#/topics/orders") as console:
+            console.shows("hello")
+            console.shows("Read-only")
+            expect(console.page.get_by_role("button", name=re.compile("Produce|Delete"))).to_have_count(0)
+            assert all("/tools/kafka" in request for request in console.requests)
+
+
 def test_another_site_cannot_use_the_api(chromium, other_site):
     with headwater.Broker() as broker, headwater.Admin(broker) as admin, chromium.new_page() as page:
         page.set_default_timeout(0)
@@ -199,7 +211,7 @@ def test_the_pages_work_while_a_node_is_down(chromium):
             admin.create_topic("orders", partitions=3, replication_factor=3)
             admin.alter_group_offsets("billing", {("orders", 0): 0})
         expect(console.rows.locator(".leader")).to_have_count(3)
-        console.go("topics/orders?from=live")
+        console.go("topics/orders?start=latest")
         expect(console.page.locator(".tail .badge")).to_have_text("Live")
 
         victim = cluster.leader("orders")

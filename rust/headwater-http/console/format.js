@@ -18,7 +18,21 @@ function scaled(units, zero) {
 export const number = orUnknown(EXACT.format);
 export const compact = orUnknown(COMPACT.format);
 export const bytes = scaled({ B: 1, kB: 1e3, MB: 1e6, GB: 1e9, TB: 1e12 }, "0 B");
-export const duration = scaled({ µs: 1e-6, ms: 1e-3, s: 1, min: 60, h: 3600, d: 86400 }, "0 s");
+
+const brief = scaled({ µs: 1e-6, ms: 1e-3, s: 1 }, "0 s");
+const LONG_UNITS = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]];
+
+/** Returns seconds like `250 ms`, and from one minute on in two whole units, like `1 min 23 s`. */
+export function duration(seconds) {
+  const index = LONG_UNITS.slice(0, -1).findIndex(([, size]) => Math.round(seconds) >= size);
+  if (index < 0) return brief(seconds);
+  const [[large, largeSize], [small, smallSize]] = LONG_UNITS.slice(index);
+  const rest = Math.floor((Math.round(seconds) % largeSize) / smallSize);
+  return `${number(Math.floor(Math.round(seconds) / largeSize))} ${large}${rest ? ` ${rest} ${small}` : ""}`;
+}
+
+export const lagInRecords = (group) => `${group.lag_exact ? "" : "at least "}${number(group.lag)}`;
+export const lagInTime = (group) => `${group.lag_seconds_exact ? "" : "at least "}${duration(group.lag_seconds)}`;
 
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);

@@ -11,7 +11,7 @@
 import { token } from "./api.js";
 import { Icon } from "./components/icon.js";
 import { Brand, Empty, Page } from "./components/layout.js";
-import { Failure, State, Toast } from "./components/status.js";
+import { Badge, Failure, State, Toast } from "./components/status.js";
 import { sampleNodes } from "./components/traffic.js";
 import { AccessPage } from "./pages/access.js";
 import { ClusterPage } from "./pages/cluster.js";
@@ -51,11 +51,12 @@ function switchTheme() {
 }
 
 function Sidebar({ current, cluster }) {
-  const { user, version } = useContext(Session);
+  const { user, version, read_only } = useContext(Session);
   return html`
     <header class="sidebar">
       <button class="skip" onClick=${() => document.querySelector("h1").focus()}>Skip to content</button>
       <${Brand} />
+      ${read_only && html`<div class="mode"><${Badge} tone="info">Read-only<//></div>`}
       <nav aria-label="Main">
         ${SECTIONS.map(({ id, title }) => html`
           <a href=${link(id)} aria-current=${id === current?.id && "page"}><${Icon} name=${id} />${title}</a>`)}

@@ -1,6 +1,6 @@
 // A line chart of the history of a resource. The legend has the latest values, or those under the pointer.
 
-import { clock } from "../format.js";
+import { clock, duration } from "../format.js";
 import { html, useLayoutEffect, useRef, useState } from "../view.js";
 import { Card } from "./layout.js";
 
@@ -10,6 +10,11 @@ const HEIGHT = 140;
 const SPAN_SECONDS_MIN = 60;
 // Samples that are further apart are not connected, because nothing is known about the time between them.
 const GAP_SECONDS = 30;
+// The distances between the labels of an axis of durations, in seconds.
+const TIME_STEPS = [1e-5, 1e-4, 1e-3, 0.01, 0.1, 1].flatMap((unit) => [unit, 2 * unit, 5 * unit]).concat(
+  [10, 20, 60, 120, 300, 600, 1200, 3600, 7200, 14_400, 28_800],
+  [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000, 20_000].map((days) => days * 86_400),
+);
 
 function options(element, count, format, onCursor) {
   const axis = {
@@ -18,6 +23,7 @@ function options(element, count, format, onCursor) {
     ticks: { show: false },
     grid: { stroke: "#88999926", width: 1 },
   };
+  const ofDurations = format === duration && { size: 72, incrs: TIME_STEPS };
   const line = (color) =>
     ({ stroke: color, fill: `${color}1c`, width: 2, points: { size: 3, space: 0, width: 0, fill: color } });
   return {
@@ -34,7 +40,7 @@ function options(element, count, format, onCursor) {
     },
     axes: [
       { ...axis, size: 26, space: 80, grid: { show: false }, values: (_, all) => all.map((at) => clock(at * 1000)) },
-      { ...axis, size: 60, space: 24, values: (_, all) => all.map(format) },
+      { ...axis, size: 60, space: 24, values: (_, all) => all.map(format), ...ofDurations },
     ],
   };
 }

@@ -1,7 +1,7 @@
 // Modal dialogs. The `dialog` element keeps the focus inside, closes on Escape, and then restores the focus.
 
 import { call } from "../api.js";
-import { emit, html, useId, useLayoutEffect, useRef, useState } from "../view.js";
+import { Session, emit, html, useContext, useId, useLayoutEffect, useRef, useState } from "../view.js";
 import { Field, Form } from "./form.js";
 import { Icon } from "./icon.js";
 
@@ -38,12 +38,15 @@ export function changed(message) {
   emit("refresh");
 }
 
+/** Shows its children unless the server is read-only. */
+export const IfWritable = ({ children }) => !useContext(Session).read_only && children;
+
 /** A button that opens a form. `onSubmit` makes a change, and returns a message that confirms it. */
 export function Action({ submit, danger, onSubmit, children, ...button }) {
   const form = (close) => html`
     <${Form} submit=${submit} danger=${danger} onCancel=${close}
       onSubmit=${(fields) => onSubmit(fields).then(changed).then(close)}>${children}<//>`;
-  return html`<${DialogButton} ...${button}>${form}<//>`;
+  return html`<${IfWritable}><${DialogButton} ...${button}>${form}<//><//>`;
 }
 
 /** Deletes `url()` after a confirmation, and then opens the route `next`. The user must type `confirm` if it is set. */

@@ -45,10 +45,10 @@ export const PositionField = ({ kind, ...properties }) => html`
 export const position = (kind, at) => (kind === "time" ? new Date(at).toISOString() : at);
 
 /** A checkbox for a query parameter of the route. */
-export const QueryToggle = ({ name, children }) => html`
+export const QueryToggle = ({ name, value = "yes", children }) => html`
   <label class="toggle">
-    <input type="checkbox" checked=${Boolean(route().query[name])}
-      onChange=${(event) => replaceQuery({ [name]: event.target.checked ? "yes" : null })} />
+    <input type="checkbox" checked=${route().query[name] === value}
+      onChange=${(event) => replaceQuery({ [name]: event.target.checked ? value : null })} />
     ${children}
   </label>`;
 

@@ -1,6 +1,7 @@
 // Replicas as small boxes that show their role, and lists of partitions.
 
 import { number, ranges, shortened } from "../format.js";
+import { useResource } from "../resource.js";
 import { link } from "../router.js";
 import { html } from "../view.js";
 import { Badge } from "./status.js";
@@ -28,6 +29,16 @@ export function TopicHealth({ leaderless, below_min_isr, under_replicated, movin
   if (below_min_isr) return html`<${Badge} tone="bad">${number(below_min_isr)} below minimum ISR<//>`;
   if (under_replicated) return html`<${Badge} tone="warn">${number(under_replicated)} under-replicated<//>`;
   return moving ? html`<${Badge} tone="info">${number(moving)} moving<//>` : html`<${Badge} tone="good">In sync<//>`;
+}
+
+/** Also covers the topics of the schema registry and of pipelines, which are ordinary ones to the broker. */
+export const isInternal = ({ name, internal }) => internal || /^_(schemas$|connect-)/.test(name);
+
+/** Returns a function that gives the badge of a topic if it is compacted. A new `version` loads them again. */
+export function useCompactedBadge(version) {
+  const policies = useResource("cleanup-policies", { seconds: 60, version }).data?.topics ?? {};
+  return (name) =>
+    Object.hasOwn(policies, name) && policies[name].includes("compact") && html`<${Badge} tone="info">Compacted<//>`;
 }
 
 export const topicLink = (name) => html`<a href=${link("topics", name)}>${name}</a>`;

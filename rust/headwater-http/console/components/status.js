@@ -20,9 +20,12 @@ export function State({ name }) {
   return html`<${Badge} tone=${tone}><i class="dot" />${capitalized(name)}<//>`;
 }
 
+// A plain word at the start. Anything else, such as `orders-0` or `orders has`, may be a name and keeps its case.
+const FIRST_WORD = /^(?:(?:there|it|this|nothing)\b|[a-z]+(?=,? (?!(?:is|has|was|does|needs)\b)))(?=[, ])/;
+
 /** Returns a message of the server as a sentence, with its `literals` as code. */
-export const sentence = (text) =>
-  capitalized(text).split(/`([^`]*)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+export const sentence = (text) => text.replace(FIRST_WORD, capitalized).split(/`([^`]*)`/)
+  .map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 
 export const Notice = ({ tone, title, children }) => html`
   <div class="notice ${tone}" role=${tone === "bad" ? "alert" : "status"}>

@@ -4,6 +4,7 @@
 //   value    the name of a field, or a function of the row; used to filter and sort
 //   show     a function that returns the content of a cell; default: the value
 // With a `format`, the value is a number. `missing` is the text for `null`, and `kind` is a CSS class.
+// On a narrow screen, each row is a block, with a title on each cell.
 
 import { number } from "../format.js";
 import { replaceQuery, route } from "../router.js";
@@ -48,7 +49,8 @@ export const Grid = ({ label, columns, rows, rowKey = (row) => valueOf(columns[0
       <tbody>
         ${rows.map((row) => html`
           <tr key=${rowKey(row)}>
-            ${columns.map((column) => html`<td class=${kindOf(column)}>${cell(column, row)}</td>`)}
+            ${columns.map((column) => html`
+              <td class=${kindOf(column)} data-title=${column.title}>${cell(column, row)}</td>`)}
           </tr>`)}
       </tbody>
     </table>

@@ -3,7 +3,7 @@
 import { QueryToggle } from "../components/form.js";
 import { Icon } from "../components/icon.js";
 import { Figures, Page } from "../components/layout.js";
-import { Replica, RoleLegend, roleOf } from "../components/partitions.js";
+import { Replica, RoleLegend, isInternal, roleOf } from "../components/partitions.js";
 import { Badge, Loaded, Problems, State, Warnings, sentence } from "../components/status.js";
 import { Table } from "../components/table.js";
 import { Traffic, sampleTopics } from "../components/traffic.js";
@@ -78,7 +78,7 @@ function Placement({ nodes, topics }) {
   const { internal } = route().query;
   return html`
     <${Table} title="Replicas" label="topics" columns=${columns} pageSize=${10}
-      rows=${topics.filter((topic) => internal || !topic.internal)}
+      rows=${topics.filter((topic) => internal || !isInternal(topic))}
       tools=${html`<${RoleLegend} /><${QueryToggle} name="internal">Internal topics<//>`}
       empty=${html`<a href=${link("topics")}>Create a topic</a> to see its partitions here.`} />`;
 }
@@ -88,20 +88,22 @@ function Overview({ health, history }) {
   const placement = useResource("partitions", { version: health.reasons.join() });
   const { nodes } = health;
   const fresh = (resource) => (resource.error ? undefined : resource.data?.topics);
+  // The same topics as on their page. Problems count in internal ones too.
+  const listed = (resource) => fresh(resource)?.filter((topic) => route().query.internal || !isInternal(topic));
   // If no node has reported the partitions, the lists are empty.
   const count = (value) => number(health.partitions || health.verdict !== "unavailable" ? value : null);
   return html`
     <${Warnings} texts=${health.reasons} tone=${health.verdict === "unavailable" ? "bad" : "warn"} />
     <${Figures} values=${{
       "Active nodes": `${nodes.filter((node) => node.state === "active").length} of ${nodes.length}`,
-      Topics: number(fresh(placement)?.filter((topic) => !topic.internal).length),
-      "All partitions": count(health.partitions),
+      Topics: number(listed(placement)?.length),
+      Partitions: number(listed(placement)?.flatMap((topic) => topic.partitions).length),
       "Under-replicated": count(health.under_replicated.length),
       "Without a leader": count(health.leaderless.length),
-      "Size on leaders": bytes(fresh(topics) && total(fresh(topics), "bytes")),
+      "Size on leaders": bytes(fresh(topics) && total(listed(topics), "bytes")),
     }} />
     <${Traffic} nodes=${history} topics=${topics.history} />
-    <${Racks} nodes=${nodes} topics=${fresh(placement)} />
+    <${Racks} nodes=${nodes} topics=${listed(placement)} />
     <${Loaded} resource=${placement}>${({ topics }) => html`<${Placement} nodes=${nodes} topics=${topics} />`}<//>
     <${Problems} resource=${topics.error ? { error: topics.error } : topics} />`;
 }

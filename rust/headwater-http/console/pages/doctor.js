@@ -20,7 +20,7 @@ function Report() {
   const report = ({ findings, passed, skipped }) => html`
     ${findings.length === 0 && html`<${Notice} tone="good" title="No problems found" />`}
     ${findings.map(({ severity, problem, remedy }) => html`
-      <${Notice} tone=${severity === "error" ? "bad" : "warn"} title="${severity}: ${problem}">
+      <${Notice} tone=${severity === "error" ? "bad" : "warn"} title="${capitalized(severity)}: ${problem}">
         <p>${sentence(remedy)}</p>
       <//>`)}
     <${Checks} title="Passed" names=${passed} tone="good" />

@@ -2,26 +2,27 @@
 
 import { call, path } from "../api.js";
 import { Chart } from "../components/chart.js";
-import { Delete, DialogButton, changed } from "../components/dialog.js";
+import { Delete, DialogButton, IfWritable, changed } from "../components/dialog.js";
 import { Form, PartitionsField, PositionField, Select, position } from "../components/form.js";
 import { Figures, Page, Tabs } from "../components/layout.js";
 import { partitionList, topicLink } from "../components/partitions.js";
 import { Loaded, Notice, State } from "../components/status.js";
 import { Table } from "../components/table.js";
-import { compact, counted, duration, number } from "../format.js";
+import { compact, counted, duration, lagInRecords, lagInTime, number } from "../format.js";
 import { useResource } from "../resource.js";
-import { link } from "../router.js";
+import { link, queryString } from "../router.js";
 import { html, useState } from "../view.js";
 
 const TARGETS = { earliest: "The beginning", latest: "The end", time: "A time", offset: "An offset" };
 const OFFSET_COLUMNS = [
   { title: "Topic", value: "topic", kind: "name", show: ({ topic }) => topicLink(topic) },
   { title: "Partition", value: "partition" },
-  { title: "Member", value: "member", kind: "name", missing: "none" },
   { title: "Committed", value: "committed", format: number, missing: "none" },
   { title: "End offset", value: "end_offset", format: number },
   { title: "Lag in records", value: "lag", format: number },
   { title: "Lag in time", value: "lag_seconds", format: duration },
+  { title: "Waits at", show: nextRecord },
+  { title: "Member", value: "member", kind: "name", missing: "none" },
 ];
 const MEMBER_COLUMNS = [
   { title: "Member", value: "id", kind: "name" },
@@ -36,6 +37,15 @@ const PREVIEW_COLUMNS = [
   { title: "New offset", value: "offset", format: number },
   { title: "Effect", show: effect },
 ];
+
+/** Links to the first record that the group has not committed. Retention may have deleted the one at its offset. */
+function nextRecord({ topic, partition, committed, start_offset, end_offset, lag }) {
+  const start = Math.max(committed, start_offset);
+  if (!lag || start >= end_offset) return null;
+  const query = queryString({ partitions: partition, start, record: `${partition}:${start}:next` });
+  return html`
+    <a href=${link("topics", topic) + query} aria-label="Next record of ${topic}-${partition}">Next record</a>`;
+}
 
 function effect({ previous, offset }) {
   if (previous === null) return "First commit";
@@ -84,8 +94,10 @@ const Actions = ({ group }) => html`
     This deletes the group and its committed offsets. It cannot be undone.
   <//>
   ${group.offsets.length > 0 && html`
-    <${DialogButton} label="Reset offsets" icon="refresh" kind="primary">
-      ${(close) => html`<${ResetForm} group=${group} close=${close} />`}
+    <${IfWritable}>
+      <${DialogButton} label="Reset offsets" icon="refresh" kind="primary">
+        ${(close) => html`<${ResetForm} group=${group} close=${close} />`}
+      <//>
     <//>`}`;
 
 export function GroupPage({ name, tab }) {
@@ -93,16 +105,20 @@ export function GroupPage({ name, tab }) {
   const resource = useResource(path("groups", name), { seconds: 3, sample });
   const { data, history } = resource;
   const details = (group) => html`
+    ${!group.lag_exact && !group.warnings.length && html`
+      <${Notice} tone="info">The lag can be higher: some partitions have records, but no committed offset.<//>`}
     <${Figures} values=${{
-      Members: number(group.members.length),
-      "Lag in records": number(group.lag),
-      "Lag in time": duration(group.lag_seconds),
+      Members: number(group.state === "Unknown" ? null : group.members.length),
+      "Lag in records": lagInRecords(group),
+      "Lag in time": lagInTime(group),
       Protocol: group.protocol || "none",
       Coordinator: group.coordinator === null ? "unknown" : `Node ${group.coordinator}`,
     }} />
     <div class="columns">
-      <${Chart} title="Lag in records" history=${history} format=${compact} lines=${{ Total: (at) => at.lag }} />
-      <${Chart} title="Lag in time" history=${history} format=${duration} lines=${{ Oldest: (at) => at.lag_seconds }} />
+      <${Chart} title="Lag in records" history=${history} format=${compact}
+        lines=${{ [group.lag_exact ? "Total" : "At least"]: (at) => at.lag }} />
+      <${Chart} title="Lag in time" history=${history} format=${duration}
+        lines=${{ [group.lag_seconds_exact ? "Oldest" : "At least"]: (at) => at.lag_seconds }} />
     </div>
     <${Tabs} base=${link("groups", name)} current=${tab} tabs=${{
       Offsets: html`

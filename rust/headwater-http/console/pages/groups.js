@@ -3,7 +3,7 @@
 import { Page } from "../components/layout.js";
 import { Loaded, State } from "../components/status.js";
 import { Table } from "../components/table.js";
-import { duration, number, shortened } from "../format.js";
+import { duration, lagInRecords, lagInTime, number, shortened } from "../format.js";
 import { useResource } from "../resource.js";
 import { link } from "../router.js";
 import { html } from "../view.js";
@@ -13,8 +13,8 @@ const COLUMNS = [
   { title: "State", value: "state", show: ({ state }) => html`<${State} name=${state} />` },
   { title: "Topics", value: "topics", kind: "name", show: ({ topics }) => shortened(topics.join(", "), 120) },
   { title: "Members", value: "members", format: number },
-  { title: "Total lag in records", value: "lag", format: number },
-  { title: "Lag in time", value: "lag_seconds", format: duration },
+  { title: "Lag in records", value: "lag", format: number, show: lagInRecords },
+  { title: "Lag in time", value: "lag_seconds", format: duration, show: lagInTime },
 ];
 
 /** Lists all groups, or those that read `topic`. */

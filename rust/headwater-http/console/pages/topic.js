@@ -4,7 +4,7 @@ import { call, path } from "../api.js";
 import { Action, Delete } from "../components/dialog.js";
 import { Field } from "../components/form.js";
 import { Figures, Page, Tabs } from "../components/layout.js";
-import { Replica, RoleLegend, TopicHealth, roleOf } from "../components/partitions.js";
+import { Replica, RoleLegend, TopicHealth, roleOf, useCompactedBadge } from "../components/partitions.js";
 import { Settings } from "../components/settings.js";
 import { Loaded } from "../components/status.js";
 import { Table } from "../components/table.js";
@@ -12,7 +12,7 @@ import { bytes, counted, number, total } from "../format.js";
 import { RecordBrowser } from "../records/browser.js";
 import { Produce } from "../records/produce.js";
 import { useResource } from "../resource.js";
-import { link } from "../router.js";
+import { link, route } from "../router.js";
 import { html } from "../view.js";
 import { GroupList } from "./groups.js";
 
@@ -52,11 +52,12 @@ function Partitions({ name, partitions, nodes }) {
 export function TopicPage({ name, tab, cluster }) {
   const topic = useResource(path("topics", name));
   const health = !cluster.error && cluster.data?.topics.find((topic) => topic.name === name);
+  const badges = [health && TopicHealth(health), useCompactedBadge()(name)];
   const actions = topic.data && !topic.data.internal && html`
     <${Delete} what="topic ${name}" kind="" url=${() => path("topics", name)} confirm=${name} next=${link("topics")}>
       This deletes the topic and all its records. It cannot be undone.
     <//>
-    <${Produce} topic=${name} label="Produce record" kind="primary" />`;
+    <${Produce} topic=${name} formats=${route().query} label="Produce record" kind="primary" />`;
   function details({ partitions }) {
     const [start, end] = [total(partitions, "start_offset"), total(partitions, "end_offset")];
     return html`
@@ -74,7 +75,7 @@ export function TopicPage({ name, tab, cluster }) {
       }} />`;
   }
   return html`
-    <${Page} parent="topics" title=${name} badge=${health && TopicHealth(health)} actions=${actions}>
+    <${Page} parent="topics" title=${name} badge=${badges} actions=${actions}>
       <${Loaded} resource=${topic} missing="This topic does not exist">${details}<//>
     <//>`;
 }

@@ -4,7 +4,7 @@ import { call } from "../api.js";
 import { Action } from "../components/dialog.js";
 import { Field, QueryToggle, optionalNumber } from "../components/form.js";
 import { Figures, Page } from "../components/layout.js";
-import { TopicHealth, topicLink } from "../components/partitions.js";
+import { TopicHealth, isInternal, topicLink, useCompactedBadge } from "../components/partitions.js";
 import { Loaded } from "../components/status.js";
 import { Table } from "../components/table.js";
 import { bytes, number, total } from "../format.js";
@@ -12,11 +12,10 @@ import { useResource } from "../resource.js";
 import { link, route } from "../router.js";
 import { html } from "../view.js";
 
-// To the broker, the topics of the schema registry and of pipelines are ordinary ones.
-const OWN_TOPIC = /^_(schemas$|connect-)/;
+const showName = ({ name, badge }) => html`<div class="row">${topicLink(name)}${badge}</div>`;
 
 const COLUMNS = [
-  { title: "Name", value: "name", kind: "name", show: ({ name }) => topicLink(name) },
+  { title: "Name", value: "name", kind: "name", show: showName },
   { title: "Health", value: (topic) => topic.leaderless + topic.under_replicated, show: TopicHealth },
   { title: "Partitions", value: "partitions", format: number },
   { title: "Replication factor", value: "replication_factor", format: number },
@@ -57,10 +56,11 @@ export function TopicsPage({ cluster }) {
   const checked = cluster.error ? [] : cluster.data?.topics;
   const health = new Map(checked?.map(({ name, partitions, ...counts }) => [name, counts]));
   const { internal } = route().query;
+  const badgeOf = useCompactedBadge(cluster.data?.topics.length);
   function list({ topics }) {
     const rows = topics
-      .filter((topic) => internal || !(topic.internal || OWN_TOPIC.test(topic.name)))
-      .map((topic) => ({ ...topic, ...health.get(topic.name) }));
+      .filter((topic) => internal || !isInternal(topic))
+      .map((topic) => ({ ...topic, ...health.get(topic.name), badge: badgeOf(topic.name) }));
     return html`
       <${Figures} values=${{
         Topics: number(rows.length),

@@ -3,48 +3,68 @@
 import { Field, PartitionsField, PositionField, QueryToggle, Select, position } from "../components/form.js";
 import { Card } from "../components/layout.js";
 import { localTime } from "../format.js";
-import { linkWith, route } from "../router.js";
+import { linkWith, replaceQuery, route } from "../router.js";
 import { html, useLayoutEffect, useState } from "../view.js";
+import { NUMBER_FORMATS } from "./bytes.js";
 import { RecordDrawer } from "./detail.js";
 import { Download } from "./download.js";
 import { CopyAsPython, readingCode } from "./python.js";
 import { Search } from "./search.js";
 import { Tail } from "./tail.js";
 
-const STARTS = { newest: "Newest", oldest: "Oldest", time: "A time", offset: "An offset", live: "Live tail" };
+const STARTS = {
+  newest: "Newest first", earliest: "Earliest", time: "A time", offset: "An offset", latest: "Live tail",
+};
 const SCOPES = { all: "Everything", key: "Keys", value: "Values", headers: "Headers" };
+const FORMATS = {
+  auto: "Automatic", string: "Plain", ...NUMBER_FORMATS, avro: "Avro", protobuf: "Protobuf", "json-schema": "JSON Schema",
+};
 
-const needsPosition = (from) => from === "time" || from === "offset";
+const needsPosition = (kind) => kind === "time" || kind === "offset";
 
-/** Returns the parameters of the API for the query of a route. */
-const selectionOf = ({ from = "newest", at, partitions, search, scope, uncommitted }) => ({
-  order: from === "live" ? undefined : from === "newest" ? "newest" : "oldest",
-  start: needsPosition(from) ? at : undefined,
-  partitions,
-  search,
-  search_in: scope,
-  isolation_level: uncommitted && "read_uncommitted",
-});
+/** Returns the kind of a position. Without one, the newest records come first; at `latest`, only new ones follow. */
+function kindOf(start) {
+  if (!start) return "newest";
+  return ["earliest", "latest"].includes(start) ? start : /^(@|\d{4}-)/.test(start) ? "time" : "offset";
+}
 
-function Filters({ query: { from = "newest", at = "", partitions = "", search = "", scope = "all" }, onRepeat }) {
-  // The route has the time in UTC, so that a link means the same in every time zone.
-  const shownAt = from === "time" ? localTime(Date.parse(at)).slice(0, 19).replace(" ", "T") : at;
-  const applied = { from, at: shownAt, partitions, search, scope };
+/** Returns a time of the API, which is in UTC unless it has an offset, as the value of an input. */
+function localInput(time) {
+  const milliseconds = time[0] === "@" ? Number(time.slice(1)) : Date.parse(time.replace(/[T ][\d:.]+$/, "$&Z"));
+  return localTime(milliseconds).slice(0, 19).replace(" ", "T");
+}
+
+/** Returns the parameters of the API. The query of the route has the same names and values. */
+function selectionOf({ start, partitions, search, search_in, filter, key_format, value_format, isolation_level }) {
+  const place = !start ? { order: "newest" } : start !== "latest" && { start };
+  return { ...place, partitions, search, search_in, filter, key_format, value_format, isolation_level };
+}
+
+const FormatSelect = ({ label, name }) => html`
+  <${Select} label=${label} options=${FORMATS} value=${route().query[name] ?? "auto"}
+    onChange=${({ target: { value } }) => replaceQuery({ [name]: value === "auto" ? null : value })} />`;
+
+function Filters({ query: { start, partitions = "", search = "", search_in = "all", filter = "" }, onRepeat }) {
+  const kind = kindOf(start);
+  const at = kind === "time" ? localInput(start) : kind === "offset" ? start : "";
+  const applied = { kind, at, partitions, search, search_in, filter };
   const [draft, setDraft] = useState(applied);
   useLayoutEffect(() => setDraft(applied), Object.values(applied));
   const bind = (name) =>
     ({ value: draft[name], onInput: (event) => setDraft({ ...draft, [name]: event.target.value }) });
 
   function apply(draft) {
-    const next = linkWith({ ...draft, at: position(draft.from, draft.at) });
+    const { kind, at, search_in, ...others } = draft;
+    const start = needsPosition(kind) ? position(kind, at) : kind === "newest" ? null : kind;
+    const next = linkWith({ start, ...others, search_in: search_in === "all" ? null : search_in });
     const isSame = Object.keys(applied).every((name) => draft[name] === applied[name]);
     if (isSame || next === location.hash) onRepeat();
     else location.hash = next;
   }
-  function startAt(from) {
-    const next = { ...draft, from, at: "" };
+  function startAt(kind) {
+    const next = { ...draft, kind, at: "" };
     setDraft(next);
-    if (!needsPosition(next.from)) apply(next);
+    if (!needsPosition(kind)) apply(next);
   }
   function onSubmit(event) {
     event.preventDefault();
@@ -52,15 +72,20 @@ function Filters({ query: { from = "newest", at = "", partitions = "", search = 
   }
   return html`
     <form class="fields filters" role="search" onSubmit=${onSubmit}>
-      <${Select} label="Start at" options=${STARTS} value=${draft.from}
+      <${Select} label="Start at" options=${STARTS} value=${draft.kind}
         onChange=${(event) => startAt(event.target.value)} />
-      <${PositionField} kind=${draft.from} ...${bind("at")} />
+      <${PositionField} kind=${draft.kind} ...${bind("at")} />
       <${PartitionsField} ...${bind("partitions")} />
       <${Field} label="Contains" type="search" maxlength="1000" placeholder="Any text" ...${bind("search")} />
-      <${Select} label="Search in" options=${SCOPES} ...${bind("scope")} />
+      <${Select} label="Search in" options=${SCOPES} ...${bind("search_in")} />
+      <div class="break" />
+      <${FormatSelect} label="Key format" name="key_format" />
+      <${FormatSelect} label="Value format" name="value_format" />
+      <${Field} label="Filter on fields" type="search" maxlength="1000" placeholder="city = Oslo and price > 10"
+        ...${bind("filter")} />
       <button>Search</button>
-      <button type="button" onClick=${() => startAt(from === "live" ? "newest" : "live")}>
-        ${from === "live" ? "End tail" : "Live tail"}
+      <button type="button" onClick=${() => startAt(kind === "latest" ? "newest" : "latest")}>
+        ${kind === "latest" ? "End tail" : "Live tail"}
       </button>
     </form>`;
 }
@@ -74,16 +99,15 @@ export function RecordBrowser({ topic }) {
       <${Filters} query=${query} onRepeat=${() => setRun(run + 1)} />
       <div class="bar">
         <${QueryToggle} name="columns">JSON as columns<//>
-        <${QueryToggle} name="uncommitted">Open and aborted transactions<//>
+        <${QueryToggle} name="isolation_level" value="read_uncommitted">Open and aborted transactions<//>
         <div class="row end">
           <${CopyAsPython} code=${(session) => readingCode(session, topic, selection)} />
           <${Download} topic=${topic} selection=${selection} />
         </div>
       </div>
-      <${query.from === "live" ? Tail : Search} key=${JSON.stringify([selection, run])}
+      <${query.start === "latest" ? Tail : Search} key=${JSON.stringify([selection, run])}
         topic=${topic} selection=${selection} asColumns=${query.columns} />
     <//>
     ${query.record && html`
-      <${RecordDrawer} key=${query.record} topic=${topic} id=${query.record}
-        isolation_level=${selection.isolation_level} />`}`;
+      <${RecordDrawer} key=${query.record} topic=${topic} id=${query.record} selection=${selection} />`}`;
 }

@@ -2,9 +2,13 @@
 
 const BYTES_PER_LINE = 16;
 
+/** The formats of Kafka's serializers for numbers. */
+export const NUMBER_FORMATS = { long: "Long", int: "Int", short: "Short", double: "Double", float: "Float" };
+
 /** Returns the `key` or `value` of a record or header as `{text, binary}`. Binary content has Base64 as its text. */
 export function content(owner, name) {
-  const base64 = owner[`${name}_base64`];
+  // Small numbers and schema ids are valid UTF-8, but text has no NUL.
+  const base64 = owner[`${name}_base64`] ?? (owner[name]?.includes("\0") ? toBase64(owner[name]) : null);
   return { text: base64 ?? owner[name] ?? null, binary: base64 != null };
 }
 

@@ -4,14 +4,14 @@ import { path } from "../api.js";
 import { Dialog } from "../components/dialog.js";
 import { Choice, Copy } from "../components/form.js";
 import { Card, Empty, Figures } from "../components/layout.js";
-import { Loaded, Notice, Toast } from "../components/status.js";
+import { Loaded, Notice, Toast, sentence } from "../components/status.js";
 import { counted, localTime, number, shortened } from "../format.js";
 import { useResource } from "../resource.js";
 import { queryString, replaceQuery } from "../router.js";
-import { html, useMemo, useState } from "../view.js";
+import { html, useLayoutEffect, useMemo, useState } from "../view.js";
 import { content, hexDump, toBytes } from "./bytes.js";
-import { JsonTree, asJson } from "./json.js";
-import { preview } from "./list.js";
+import { JsonTree, asJson, readable } from "./json.js";
+import { preview, recordId, transactionBadge } from "./list.js";
 import { Produce } from "./produce.js";
 import { CopyAsPython, producingCode } from "./python.js";
 
@@ -37,25 +37,34 @@ function Content({ title, text, binary }) {
       <div class="code ${view === "Bytes" ? "unwrapped" : ""}" tabindex="0" role="group" aria-label=${title}>
         ${view === "Tree" ? html`<${JsonTree} key=${json} json=${json} />`
           : view === "Bytes" ? hexDump(bytes.subarray(0, limit))
-          : shortened(text, limit)}
+          : shortened(readable(text), limit)}
       </div>
       ${view !== "Tree" && (view === "Bytes" ? bytes : text).length > limit && html`
         <div class="bar pager"><button onClick=${() => setLimit(limit * 4)}>Show more</button></div>`}
     <//>`;
 }
 
-function Record({ topic, record }) {
+function mayBeNumber(record, name) {
+  const bytes = content(record, name);
+  return !record.decoded?.[name] && bytes.binary
+    && bytes.text.length <= 12 && [2, 4, 8].includes(toBytes(bytes).length);
+}
+
+function Record({ topic, record, formats }) {
   const [limit, setLimit] = useState(HEADERS_STEP);
   const { headers, decoded } = record;
   return html`
     <div class="row">
       <${Figures} small values=${{ "Local time": localTime(record.timestamp), Headers: number(headers.length) }} />
+      ${transactionBadge(record)}
       <div class="row end">
         <${CopyAsPython} code=${(session) => producingCode(session, topic, record)} />
-        <${Produce} topic=${topic} record=${record} label="Send again" />
+        <${Produce} topic=${topic} record=${record} formats=${formats} label="Send again" />
       </div>
     </div>
-    ${decoded?.error && html`<${Notice} tone="warn" title="Not decoded"><p>${decoded.error}</p><//>`}
+    ${decoded?.error && html`<${Notice} tone="warn" title="Not decoded"><p>${sentence(decoded.error)}</p><//>`}
+    ${!decoded?.error && ["key", "value"].some((name) => mayBeNumber(record, name)) && html`
+      <${Notice} tone="info">If the bytes are a number, choose its format above the list of records.<//>`}
     ${decoded?.key && html`<${Content} title="Decoded key" text=${decoded.key} />`}
     ${decoded?.value && html`<${Content} title="Decoded value" text=${decoded.value} />`}
     <${Content} title="Key" ...${content(record, "key")} />
@@ -66,13 +75,19 @@ function Record({ topic, record }) {
     ${headers.length > limit && html`<button onClick=${() => setLimit(limit * 2)}>Show more headers</button>`}`;
 }
 
-/** `id` is `partition:offset`. The drawer reads the record itself, so that its URL works as a link. */
-export function RecordDrawer({ topic, id, isolation_level }) {
+/**
+ * `id` is `partition:offset`; with `:next`, it stands for the first record at or after the offset. The drawer reads the
+ * record itself, so that its URL works as a link.
+ */
+export function RecordDrawer({ topic, id, selection: { isolation_level, key_format, value_format } }) {
   const [partition, offset] = id.split(":").map(Number);
-  const range = { partitions: partition, start: offset, limit: 1, isolation_level, decode: true };
+  const formats = { key_format, value_format };
+  const range = { partitions: partition, start: offset, limit: 1, isolation_level, decode: true, ...formats };
   const resource = useResource(path("topics", topic, "records") + queryString(range), { seconds: 0 });
+  const next = id.endsWith(":next") && resource.data?.records[0];
+  useLayoutEffect(() => void (next && replaceQuery({ record: recordId(next) })), [next]);
   const show = ({ records: [record] }) => record?.offset === offset
-    ? html`<${Record} topic=${topic} record=${record} />`
+    ? html`<${Record} topic=${topic} record=${record} formats=${formats} />`
     : html`<${Empty} title="No record at this offset">It may be deleted, compacted, or not committed.<//>`;
   // The toast of the page is behind the drawer.
   return html`

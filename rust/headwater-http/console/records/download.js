@@ -7,15 +7,16 @@ import { Notice } from "../components/status.js";
 import { html, useState } from "../view.js";
 
 const FORMATS = { parquet: "Parquet", csv: "CSV", jsonl: "JSON Lines", arrow: "Arrow stream" };
-const VALUES = { "": "One column", auto: "A column per field" };
 const ENCODINGS = { utf8: "Text", base64: "Base64, for binary data" };
 
-function DownloadForm({ topic, selection: { partitions, start, isolation_level, search }, close }) {
+function DownloadForm({ topic, selection, close }) {
+  const { partitions, start, isolation_level, search, filter, key_format, value_format = "auto" } = selection;
+  const values = { "": "One column", [value_format]: "A column per field" };
   const [format, setFormat] = useState("parquet");
   const [warning, setWarning] = useState(null);
   async function save(fields) {
     const url = path("topics", topic, `records.${format}`);
-    const { warning } = await download(url, { partitions, start, isolation_level, ...fields });
+    const { warning } = await download(url, { partitions, start, isolation_level, key_format, ...fields });
     if (warning) setWarning(warning);
     else close();
   }
@@ -25,10 +26,10 @@ function DownloadForm({ topic, selection: { partitions, start, isolation_level, 
         The file has the records of ${partitions ? `the partitions ${partitions}` : "all partitions"},
         from ${start ?? "the beginning"} to the end.
       </p>
-      ${search && html`<${Notice} tone="info">The search text does not apply to the file.<//>`}
+      ${(search || filter) && html`<${Notice} tone="info">The search and the filter do not apply to the file.<//>`}
       <div class="fields">
         <${Select} label="Format" options=${FORMATS} onChange=${(event) => setFormat(event.target.value)} />
-        <${Select} label="Values" name="value_format" options=${VALUES} />
+        <${Select} label="Values" name="value_format" options=${values} />
         ${["csv", "jsonl"].includes(format) && html`<${Select} label="Bytes" name="encoding" options=${ENCODINGS} />`}
       </div>
       ${warning && html`<${Notice} tone="warn" title="The download has started with a warning"><p>${warning}</p><//>`}

@@ -1,4 +1,4 @@
-// JSON exactly as it was written, and a tree that shows it.
+// JSON as it was written, but with readable characters instead of escapes, and a tree that shows it.
 //
 // `JSON.parse` rounds large numbers, drops repeated keys and reorders numeric ones, so it only checks the syntax here.
 
@@ -42,8 +42,16 @@ export function entriesOf(json) {
   return parts.flatMap((part, index) => (index % 2 ? [[JSON.parse(parts[index - 1]), part]] : []));
 }
 
+/** Resolves escapes like `\u00fc` and `\/`. Quotes, backslashes and control characters stay escaped. */
+export const unescaped = (json) =>
+  json.replace(/(?:\\u[\da-fA-F]{4})+|\\[\\/]/g, (escapes) => JSON.stringify(JSON.parse(`"${escapes}"`)).slice(1, -1));
+
+/** Returns `text` without escapes if it looks like JSON. Python also writes `NaN`, which `JSON.parse` rejects. */
+export const readable = (text) =>
+  (/^[\s[]*(?:\{\s*"|"|(?<=\[)[^\]]*,)/.test(text.slice(0, 200)) ? unescaped(text) : text);
+
 export const JsonText = ({ json, length = TEXT_LENGTH_MAX }) =>
-  html`<span class="json-${kindOf(json)}">${shortened(json, length)}</span>`;
+  html`<span class="json-${kindOf(json)}">${shortened(unescaped(json), length)}</span>`;
 
 /** `budget` is the number of entries that may be open at first. A branch divides it among its children. */
 function Branch({ label, json, depth, budget }) {

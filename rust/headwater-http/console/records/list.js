@@ -6,24 +6,32 @@ import { localTime, shortened } from "../format.js";
 import { linkWith } from "../router.js";
 import { html, useMemo } from "../view.js";
 import { content, hexBytes, toBytes } from "./bytes.js";
-import { JsonText, asJson, entriesOf } from "./json.js";
+import { JsonText, asJson, entriesOf, readable } from "./json.js";
 
 const PREVIEW_LENGTH = 200;
 const FIELDS_MAX = 30;
+const TRANSACTIONS = { open: ["warn", "Open"], aborted: ["bad", "Aborted"], unknown: ["", "Outcome unknown"] };
+
+/** Marks a record whose transaction was not committed when it was read. */
+export function transactionBadge({ transaction }) {
+  const [tone, label] = TRANSACTIONS[transaction] ?? [];
+  return label && html`<${Badge} tone=${tone}>${label}<//>`;
+}
 
 export const recordId = ({ partition, offset }) => `${partition}:${offset}`;
 
 /** Shows the beginning of a key or a value. */
 export function preview({ text, binary }) {
   if (!text) return html`<${Badge}>${text === null ? "null" : "empty"}<//>`;
-  if (!binary) return shortened(text, PREVIEW_LENGTH);
+  if (!binary) return shortened(readable(text), PREVIEW_LENGTH);
   const digits = hexBytes(toBytes({ text: text.slice(0, PREVIEW_LENGTH), binary }));
   return html`<${Badge}>binary<//> ${shortened(digits, PREVIEW_LENGTH)}`;
 }
 
-const readable = (record, name) => (record.decoded?.[name] ? { text: record.decoded[name] } : content(record, name));
-const showValue = (record) => preview(readable(record, "value"));
+const shown = (record, name) => (record.decoded?.[name] ? { text: record.decoded[name] } : content(record, name));
+const showValue = (record) => preview(shown(record, "value"));
 const showOffset = (record) => html`
+  ${transactionBadge(record)}
   <a class="row-link" href=${linkWith({ record: recordId(record) })}
     aria-label="Offset ${record.offset} of partition ${record.partition}">${record.offset}</a>`;
 
@@ -31,7 +39,7 @@ const COLUMNS = [
   { title: "Local time", kind: "time", show: ({ timestamp }) => localTime(timestamp) },
   { title: "Partition", kind: "number", value: "partition" },
   { title: "Offset", kind: "number", show: showOffset },
-  { title: "Key", kind: "data", show: (record) => preview(readable(record, "key")) },
+  { title: "Key", kind: "data", show: (record) => preview(shown(record, "key")) },
 ];
 
 /** Values that the columns cannot show completely also appear whole, in a last column. */

@@ -4,29 +4,42 @@
 // parts that the user does not edit keep their exact bytes.
 
 import { call, path } from "../api.js";
-import { DialogButton, changed } from "../components/dialog.js";
+import { DialogButton, IfWritable, changed } from "../components/dialog.js";
 import { Field, Form, Select, optionalNumber } from "../components/form.js";
 import { Icon } from "../components/icon.js";
+import { Notice } from "../components/status.js";
 import { counted } from "../format.js";
+import { useTask } from "../resource.js";
+import { queryString } from "../router.js";
 import { html, useState } from "../view.js";
-import { content, withContent } from "./bytes.js";
+import { NUMBER_FORMATS, content, withContent } from "./bytes.js";
 
-const FORMATS = { utf8: "Text", base64: "Base64", null: "Null" };
+const PLAIN_FORMATS = { utf8: "Text", base64: "Base64", null: "Null" };
+const FORMATS = { ...PLAIN_FORMATS, auto: "Schema", ...NUMBER_FORMATS };
+const PARTS = ["key", "value"];
 const EDITABLE_LENGTH_MAX = 100_000;
 const EDITABLE_HEADERS_MAX = 50;
 
-/** Edits the field `name` of `owner`, and its encoding. */
-function BytesField({ label, owner, name, rows = 1, onChange }) {
-  const { text, binary } = content(owner, name);
+const plainFormat = ({ text, binary }) => (text === null ? "null" : binary ? "base64" : "utf8");
+
+/** Edits a text and its format. `onChange` gets the new text, and the format if the user has chosen one. */
+function BytesField({ label, text, format, formats, rows = 1, help, onChange }) {
   const [tooLong] = useState(text?.length > EDITABLE_LENGTH_MAX);
   if (tooLong) return html`<p class="muted">${label}: too long to edit, and sent unchanged.</p>`;
-  const set = (text, binary) => onChange(withContent(owner, name, { text, binary }));
   return html`
     <${Field} label=${label} as="textarea" rows=${rows} value=${text ?? ""} placeholder=${text === null ? "null" : ""}
-      onInput=${(event) => set(event.target.value, binary)} />
-    <${Select} label="Format" aria-label="Format of ${label}" options=${FORMATS}
-      value=${text === null ? "null" : binary ? "base64" : "utf8"}
-      onChange=${({ target: { value } }) => (value === "null" ? set(null) : set(text ?? "", value === "base64"))} />`;
+      help=${help} onInput=${(event) => onChange(event.target.value)} />
+    <${Select} label="Format" aria-label="Format of ${label}" options=${formats} value=${format}
+      onChange=${({ target: { value } }) => (value === "null" ? onChange(null) : onChange(text ?? "", value))} />`;
+}
+
+function HeaderValue({ header, onChange }) {
+  const value = content(header, "value");
+  const set = (text, format = plainFormat(value)) =>
+    onChange(withContent(header, "value", { text, binary: text !== null && format === "base64" }));
+  return html`
+    <${BytesField} label="Header value" text=${value.text} format=${plainFormat(value)} formats=${PLAIN_FORMATS}
+      onChange=${set} />`;
 }
 
 function Headers({ headers, onChange }) {
@@ -37,8 +50,7 @@ function Headers({ headers, onChange }) {
     <div class="fields" key="${index} of ${headers.length}">
       <${Field} label="Header name" value=${content(header, "key").text} disabled=${content(header, "key").binary}
         onInput=${(event) => onChange(headers.with(index, { ...header, key: event.target.value }))} />
-      <${BytesField} label="Header value" owner=${header} name="value"
-        onChange=${(header) => onChange(headers.with(index, header))} />
+      <${HeaderValue} header=${header} onChange=${(header) => onChange(headers.with(index, header))} />
       <button type="button" aria-label="Remove header" onClick=${() => onChange(headers.toSpliced(index, 1))}>
         <${Icon} name="close" />
       </button>
@@ -52,28 +64,91 @@ function Headers({ headers, onChange }) {
     </div>`;
 }
 
-function ProduceForm({ topic, record: { partition, offset, timestamp, decoded, ...initial }, close }) {
-  const [draft, setDraft] = useState(initial);
-  async function send(fields) {
-    const records = [{ ...draft, partition: optionalNumber(fields.partition) }];
-    const { offsets: [written] } = await call("POST", path("topics", fields.topic, "records"), { records });
-    changed(`Written to ${fields.topic}, partition ${written.partition}, offset ${written.offset}`);
+/** Returns the `parts` for which the registry has a subject of `topic`, or the `error` of the registry. */
+const schemasOf = (topic) => call("GET", `../../subjects${queryString({ subjectPrefix: `${topic}-` })}`).then(
+  (subjects) => ({ parts: PARTS.filter((name) => subjects.includes(`${topic}-${name}`)) }),
+  (error) => ({ parts: [], error }),
+);
+
+/** Returns the key or value to edit: its `text`, and its `format` unless the topic decides that. */
+function editable(record, name, shownAs) {
+  const [{ text, binary }, decoded] = [content(record, name), record.decoded?.[name]];
+  if (decoded && shownAs in NUMBER_FORMATS) return { text: decoded, format: shownAs };
+  const hasSchemaHeader = record.headers.some(({ key }) => key === `__${name}_schema_id`);
+  if (decoded && (binary || hasSchemaHeader)) return { text: decoded, format: "auto" };
+  return { text, format: binary ? "base64" : shownAs in NUMBER_FORMATS && !text ? shownAs : undefined };
+}
+
+function ProduceForm({ topic: source, record, formats, close }) {
+  const initial = (name) => editable(record, name, formats[`${name}_format`]);
+  const [draft, setDraft] = useState(() =>
+    ({ ...record, topic: source, key: initial("key"), value: initial("value") }));
+  const [chosenPartition, setPartition] = useState(null);
+  const [schemas, setSchemas] = useState({ parts: [] });
+  const { topic, headers } = draft;
+  useTask((signal) => schemasOf(topic).then((found) => signal.aborted || setSchemas(found)), [topic]);
+
+  const isCopy = (name) => "offset" in record && !draft[name].edited;
+  // The number of a partition only means something for the same key in the same topic.
+  const partition = chosenPartition ?? (topic === source && isCopy("key") ? `${record.partition}` : "");
+  const topicDecides = (name) =>
+    draft[name].text !== null && !draft[name].format && !(isCopy(name) && topic === source);
+  const formatOf = (name, { parts }) =>
+    topicDecides(name) && parts.includes(name)
+      ? "auto"
+      : (draft[name].text !== null && draft[name].format) || plainFormat(draft[name]);
+
+  async function send() {
+    // The topic may have been typed only now. If the registry fails, the user must have seen the warning.
+    const current = await schemasOf(topic);
+    setSchemas(current);
+    if (current.error && !schemas.error && PARTS.some(topicDecides)) throw current.error;
+    const body = { records: [{ headers, partition: optionalNumber(partition) }] };
+    for (const name of PARTS) {
+      const [format, keepsBytes] = [formatOf(name, current), isCopy(name) && !topicDecides(name)];
+      const bytes = keepsBytes ? content(record, name) : { text: draft[name].text, binary: format === "base64" };
+      body.records[0] = withContent(body.records[0], name, bytes);
+      if (!keepsBytes && !(format in PLAIN_FORMATS)) body[`${name}_format`] = format;
+    }
+    const { offsets: [written] } = await call("POST", path("topics", topic, "records"), body);
+    changed(`Written to ${topic}, partition ${written.partition}, offset ${written.offset}`);
     close();
+  }
+  function field(label, name, rows) {
+    const format = formatOf(name, schemas);
+    const set = (text, format = draft[name].format) =>
+      setDraft({ ...draft, [name]: { text, format: text === null ? undefined : format, edited: true } });
+    const help = format === "auto" && (isCopy(name) && !topicDecides(name)
+      ? "Keeps its bytes and its schema unless you edit it."
+      : `Write JSON. It is encoded with the newest schema of ${topic}-${name}.`);
+    return html`
+      <div class="fields">
+        <${BytesField} ...${{ label, format, rows, help }} text=${draft[name].text} formats=${FORMATS}
+          onChange=${set} />
+      </div>`;
   }
   return html`
     <${Form} submit="Send" onSubmit=${send} onCancel=${close}>
-      <div class="fields"><${BytesField} label="Key" owner=${draft} name="key" onChange=${setDraft} /></div>
+      ${schemas.error && html`
+        <${Notice} tone="warn" title="cannot find out whether the topic has a schema">
+          <p>${schemas.error.message}</p>
+        <//>`}
+      ${field("Key", "key")}
+      ${field("Value", "value", 7)}
+      <${Headers} headers=${headers} onChange=${(headers) => setDraft({ ...draft, headers })} />
       <div class="fields">
-        <${BytesField} label="Value" owner=${draft} name="value" rows="7" onChange=${setDraft} />
-      </div>
-      <${Headers} headers=${draft.headers} onChange=${(headers) => setDraft({ ...draft, headers })} />
-      <div class="fields">
-        <${Field} label="Topic" name="topic" defaultValue=${topic} required />
-        <${Field} label="Partition" name="partition" type="number" min="0" placeholder="By the key"
-          defaultValue=${partition} />
+        <${Field} label="Topic" value=${topic} required
+          onInput=${(event) => setDraft({ ...draft, topic: event.target.value })} />
+        <${Field} label="Partition" type="number" min="0" placeholder="By the key" value=${partition}
+          onInput=${(event) => setPartition(event.target.value)} />
       </div>
     <//>`;
 }
 
-export const Produce = ({ topic, record = { key: null, value: "", headers: [] }, ...button }) => html`
-  <${DialogButton} icon="send" ...${button}>${(close) => html`<${ProduceForm} ...${{ topic, record, close }} />`}<//>`;
+/** `formats` has the `key_format` and `value_format` in which the records are shown. */
+export const Produce = ({ topic, record = { key: null, value: "", headers: [] }, formats = {}, ...button }) => html`
+  <${IfWritable}>
+    <${DialogButton} icon="send" ...${button}>
+      ${(close) => html`<${ProduceForm} ...${{ topic, record, formats, close }} />`}
+    <//>
+  <//>`;

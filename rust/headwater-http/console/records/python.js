@@ -27,17 +27,19 @@ const program = (session, ...lines) => [
 ].filter(Boolean).join("\n") + "\n";
 
 /** Returns a program that reads the selected range into a DataFrame. */
-export function readingCode(session, topic, { partitions, start, isolation_level, search }) {
+export function readingCode(session, topic, selection) {
+  const { partitions, start, search, filter } = selection;
   const config = session.secured ? `, config={'config_file': ${CONFIG_FILE}}` : "";
   const options = [
     partitions && `partitions=[${partitions.split(",").map(integerOrString).join(", ")}]`,
     start && `start=${integerOrString(start)}`,
-    isolation_level && `isolation_level=${string(isolation_level)}`,
+    ...["key_format", "value_format", "isolation_level"]
+      .map((name) => selection[name] && `${name}=${string(selection[name])}`),
   ];
   return program(
     session,
     `topic = headwater.Topic(${string(topic)}, ${target(session)}${config})`,
-    search && "# The search text does not apply here: filter the DataFrame instead.",
+    (search || filter) && "# The search does not apply here: filter the DataFrame instead.",
     `records = topic.to_pandas(${options.filter(Boolean).join(", ")})`,
     "print(records)",
   );
@@ -57,7 +59,7 @@ export function producingCode(session, topic, record) {
     `        key=${bytes(content(record, "key"))},`,
     `        value=${bytes(content(record, "value"))},`,
     headers.length && `        headers=[${headers.join(", ")}],`,
-    `        partition=${record.partition},`,
+    `        partition=${record.partition},  # Remove this for another topic or key, so that the key decides.`,
     "    )",
   );
 }

@@ -34,7 +34,7 @@ async function extend(page, topic, selection, signal) {
 
 function NoRecords({ complete, search }) {
   if (!complete) return html`<${Empty} title="No records found so far">A part of the range has not been read.<//>`;
-  if (search) return html`<${Empty} title="No matching records">No record in this range contains the text.<//>`;
+  if (search) return html`<${Empty} title="No matching records">No record in this range matches the search.<//>`;
   return html`<${Empty} title="No records">Produce a record, or choose another start.<//>`;
 }
 
@@ -55,6 +55,7 @@ export function Search({ topic, selection, asColumns }) {
   }, [cursors, useEventCount("refresh")]);
 
   const { records, busy, error, complete } = page;
+  const isSearch = selection.search || selection.filter;
   function turn(cursors) {
     setPage(NEW_PAGE);
     setCursors(cursors);
@@ -64,11 +65,11 @@ export function Search({ topic, selection, asColumns }) {
     <${Warnings} texts=${page.warnings} />
     ${records.length
       ? html`<${RecordList} records=${records} asColumns=${asColumns} />`
-      : !busy && !error && html`<${NoRecords} complete=${complete} search=${selection.search} />`}
+      : !busy && !error && html`<${NoRecords} complete=${complete} search=${isSearch} />`}
     ${busy && html`<${Loading}>Reading…<button onClick=${page.stop}>Stop</button><//>`}
     <${Pager} onPrevious=${cursors.length > 0 && (() => turn(cursors.slice(0, -1)))}
       onNext=${!busy && !complete && page.next && (() => turn([...cursors, page.next]))}>
       Page ${cursors.length + 1} · ${counted(records.length, "record")}
-      ${selection.search && ` · ${number(page.scanned)} searched`}
+      ${isSearch && ` · ${number(page.scanned)} searched`}
     <//>`;
 }
