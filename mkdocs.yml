@@ -161,6 +161,7 @@ nav:
           - Result types: reference/python/types.md
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md
+      - Records in the console and REST: reference/records.md
       - REST API: reference/rest.md
       - Types and schemas: reference/types.md
       - Stream processing: reference/streams.md
