@@ -156,7 +156,7 @@ impl ValueDecoder {
                     .and_then(|()| json.end().inspect_err(|_| columns.truncate(rows)));
                 read.map_err(|malformed| format!("not a JSON object: {malformed}{}", framing_hint(&text)))?;
                 if let Some(guard) = &self.typed.guard {
-                    guard.compare(&text, &mut self.comparison);
+                    guard.compare(&text, &columns.found, &mut self.comparison);
                     state.problems.add_others(&mut self.comparison.problems);
                 }
             }

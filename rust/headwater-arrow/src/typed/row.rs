@@ -137,12 +137,20 @@ pub(super) struct Row {
     rows: usize,
     /// The field names of the last decoded record, and the index of each column's field among them.
     sources: (formats::Names, Vec<Option<usize>>),
+    /// The column and the position of each valid value of the last JSON object, without nulls.
+    pub(super) found: Vec<(usize, usize)>,
 }
 
 impl Row {
     pub(super) fn new(fields: &Fields) -> Result<Row, ArrowError> {
         let columns = fields.iter().map(|field| column_of(field)).collect::<Result<_, _>>()?;
-        Ok(Row { names: Names::new(fields), columns, rows: 0, sources: Default::default() })
+        Ok(Row {
+            names: Names::new(fields),
+            columns,
+            rows: 0,
+            sources: Default::default(),
+            found: Vec::new(),
+        })
     }
 
     pub(super) fn rows(&self) -> usize {
@@ -190,6 +198,7 @@ impl Row {
     fn read_fields(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
         let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
         let mut guess = 0;
+        self.found.clear();
         while more {
             let name = json.name()?;
             match self.names.find(name, guess) {
@@ -227,6 +236,7 @@ impl Row {
             match read {
                 Ok(()) => {
                     state.problems.add_parent(known, self.names.get(index));
+                    self.found.push((index, start));
                     return Ok(());
                 }
                 Err(reason) => format!(": {reason}"),

@@ -429,10 +429,10 @@ impl Guard {
         Guard { fields: Arc::new(fields), is_partial: false }
     }
 
-    /// Returns a guard that only checks `selected`.
+    /// Returns a guard that only checks `selected`, which are some of its fields. It has them in this order.
     pub(crate) fn only(&self, selected: &Fields) -> Guard {
-        let mut fields = Objects::clone(&self.fields);
-        fields.0.retain(|name, _| selected.find(name).is_some());
+        let shape = |name: &String| (name.clone(), self.fields.0.get(name).cloned().unwrap_or(Shape::Mixed));
+        let fields = Objects(selected.iter().map(|field| shape(field.name())).collect());
         Guard { fields: Arc::new(fields), is_partial: true }
     }
 
@@ -449,7 +449,22 @@ impl Guard {
         declared.0.iter().filter_map(|field| Some((field.0.clone(), reason(field)?))).collect()
     }
 
-    pub(super) fn compare(&self, value: &[u8], result: &mut Comparison) {
-        self.fields.compare_value(value, self.is_partial, result);
+    /// Checks a valid object. `found` has the index and the position of its selected fields, which saves parsing the
+    /// others again.
+    pub(super) fn compare(&self, value: &[u8], found: &[(usize, usize)], result: &mut Comparison) {
+        if !self.is_partial {
+            return self.fields.compare_value(value, false, result);
+        }
+        result.problems.clear();
+        result.found.clear();
+        let mut json = Json::new(value);
+        for (index, position) in found {
+            let Some((name, shape)) = self.fields.0.get_index(*index) else { continue };
+            json.rewind(*position);
+            let known = result.problems.len();
+            let misfit = shape.compare(&mut json, result).unwrap_or_default();
+            result.problems.add_parent(known, name);
+            misfit.into_iter().for_each(|reason| result.problems.add(name, format!(": {reason}")));
+        }
     }
 }
