@@ -30,6 +30,7 @@ from headwater._headwater import (
     infer_schema,
     scan,
 )
+from headwater._query.session import sql
 from headwater._topic import Topic, Topics
 from headwater._types import (
     Acl,
@@ -70,6 +71,7 @@ from headwater.errors import (
     MissingLibraryError,
     MisuseError,
     OffsetError,
+    QueryError,
     StorageError,
     TimedOutError,
     TransactionError,
@@ -121,6 +123,7 @@ __all__ = [
     "PartitionOffsets",
     "PartitionStatus",
     "Producer",
+    "QueryError",
     "Record",
     "RecordMetadata",
     "Records",
@@ -137,4 +140,5 @@ __all__ = [
     "export",
     "infer_schema",
     "scan",
+    "sql",
 ]

@@ -38,7 +38,8 @@ def run(module: str, arguments: str) -> int:
 
 def with_flags(problem: object) -> str:
     """Returns the text of an error or a warning, with options instead of Python's arguments."""
-    return problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
+    text = problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
+    return text.replace("`value_format=None`", "`--raw`")
 
 
 def as_flag(name: str, value: str | None) -> str:

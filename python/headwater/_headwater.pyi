@@ -5,6 +5,7 @@ from os import PathLike
 from types import TracebackType
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar, final
 
+import polars
 from typing_extensions import Self
 
 from headwater._console import ConsoleLink
@@ -937,12 +938,31 @@ class Admin:
         _traceback: TracebackType | None = None,
     ) -> None: ...
 
+_ScanRecords: TypeAlias = tuple[str, list[tuple[int, int, int, int]], tuple[int | None, int | None]]
+
 @final
 class Scan:
     """A lazy Arrow stream over a topic, for `pyarrow.table`, `polars.DataFrame`, `duckdb` and others.
 
     Its first use fixes the records. Reading it again returns the same ones; create a new scan to see newer records.
+
+    A scan of an address or a directory can be pickled, which fixes its records and its schema for all processes. The
+    pickle contains `config` and `schema_registry`, including any passwords.
     """
+    def split(self) -> list[Scan]:
+        """Returns a scan for each partition, for example for a process pool. All have the schema of this one.
+
+        Raises:
+            MisuseError: the scan has `current_state=True`.
+        """
+    def lazy(self) -> polars.LazyFrame:
+        """Fixes the records and the schema, and returns them as a `polars.LazyFrame`.
+
+        A query reads only the columns, rows, partitions, offsets and times that it needs.
+
+        Raises:
+            MissingLibraryError: polars is not installed.
+        """
     @property
     def end_offsets(self) -> Offsets:
         """The offset at which each partition ends. A scan with `start=end_offsets` continues where this one stops.
@@ -968,6 +988,20 @@ class Scan:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
+    # These are internal, for `headwater._query`. `rust/headwater-python/src/tables/scan.rs` describes them.
+    @property
+    def _topic(self) -> str: ...
+    @property
+    def _target(self) -> Target | PathLike[str]: ...
+    @property
+    def _options(self) -> dict[str, Any]: ...
+    @property
+    def _delegate(self) -> Any: ...
+    def _delegating(self, delegate: object) -> Scan: ...
+    def _has_columns(self) -> bool: ...
+    def _records(self) -> _ScanRecords: ...
+    def _inference(self) -> tuple[str, bool] | None: ...
+    def _part(self, records: _ScanRecords, columns: list[str] | None, inference: tuple[str, bool] | None) -> Scan: ...
     def _bounds(self) -> tuple[tuple[int | None, int | None], bool]:
         """The times of the start and the end in ms, and whether the start has offsets. Internal."""
     def _rows(self, with_records: bool) -> TableReader:
@@ -1033,13 +1067,14 @@ def scan(
     value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
     key_format: _Format | None = None,
     key_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
-    envelope: _Envelope | None = None,
+    envelope: _Envelope | Literal["auto"] | None = None,
     schema_registry: _Registry | None = None,
     bad_rows: Literal["fail", "column"] | None = None,
     sample: int | None = None,
     config: Mapping[str, Any] | None = None,
     lake: str | PathLike[str] | None = None,
     catalog: Any = None,
+    current_state: bool = False,
 ) -> Scan:
     """Returns a topic, or a part of it, as a lazy Arrow stream. Nothing is read until you use the scan.
 
@@ -1059,17 +1094,17 @@ def scan(
             "0:17,1:4", "2013-07-01T10:15Z" or "@MILLISECONDS". A number is never a time. `end` is exclusive. Times
             select exactly the records whose timestamp lies in the range, also if timestamps are out of order. A tuple
             `(offsets, time)` applies both.
-        partitions: the partitions to read, in this order; default: all. Five more exist only on request: `__key` and
-            `__value` (binary, the bytes of the record), `__tombstone` (bool, whether the value is null), and with a
-            `value_format` also `__schema_id` (int32; null without an id, and for a GUID) and `__type` (string, the full
-            name of the Avro record, Protobuf message or Kafka Connect schema, or the title of the JSON Schema). If
-            inference finds several record types, `__type` follows the fields by default.
+        partitions: the partitions to read, in this order; default: all.
         on_data_loss: what to do if an offset in `start` or `end` was deleted, lies after the end of its partition, or
             belongs to a topic that was recreated since. "warn" reads the records that exist. An offset for all
             partitions may lie after the end of the shorter ones.
         isolation_level: "read_uncommitted" includes records of open and aborted transactions; default:
             "read_committed", unless `config` sets it.
-        columns: the columns to return, in this order; default: all.
+        columns: the columns to return, in this order; default: all. Five more exist only on request: `__key` and
+            `__value` (binary, the bytes of the record), `__tombstone` (bool, whether the value is null), and with a
+            `value_format` also `__schema_id` (int32; null without an id, and for a GUID) and `__type` (string, the full
+            name of the Avro record, Protobuf message or Kafka Connect schema, or the title of the JSON Schema). If
+            inference finds several record types, `__type` follows the fields by default.
         batch_size: maximum rows per batch, up to 65,536; a batch also ends at 8 MiB of keys, values and headers.
         value_format: "json" decodes each value, which must be a JSON object, into typed columns that replace `value`. A
             field is renamed to `value_<name>` if its name equals (ignoring case) that of a record column or of another
@@ -1089,6 +1124,7 @@ def scan(
         key_schema: an `.avsc` or `.proto` file, the type of the column `key` or a `Scan.key_schema`, or a pair of both.
         envelope: "connect" reads the payload of Kafka Connect's `{"schema": …, "payload": …}`. "debezium" reads the
             changed row of a change event, and adds `__op` and `__source_ts_ms`. The default format is then "auto".
+            "auto" reads a few records at once to recognize the envelope, prints it, and raises if it is ambiguous.
         schema_registry: `https://[user:password@]host`, or a dict with `url` and `basic.auth.user.info`,
             `bearer.auth.token` or `ssl.*` settings; default: the topic `_schemas` of the cluster.
         bad_rows: what to do with a value that is not a JSON object, or whose selected fields do not fit the schema.
@@ -1104,6 +1140,9 @@ def scan(
             particular order, and then the records that it lacks. It uses the formats that the table has stored, and
             the types of the table, such as microseconds. Deleted records between the two count as data loss.
         catalog: the Iceberg catalog of `lake`, or its name.
+        current_state: return only the last row of each key, without keys that a tombstone or a change event has
+            deleted. Needs pyarrow, and memory for one row per key. Reading fails if a record has no key, or if a key is
+            in several partitions.
 
     Types: `int`, `long` and other integer types accept whole numbers, also written as `11.0`. `double` also accepts
     `NaN` and `Infinity`, as Python writes them. `binary` expects base64. `string` accepts any other value as its JSON
@@ -1130,7 +1169,7 @@ def infer_schema(
     target: Target | PathLike[str],
     *,
     value_format: _Format = "json",
-    envelope: _Envelope | None = None,
+    envelope: _Envelope | Literal["auto"] | None = None,
     schema_registry: _Registry | None = None,
     sample: int | None = None,
     start: Position | None = None,

@@ -137,6 +137,25 @@ class Topic:
         frame: polars.DataFrame = _converted(self.scan(**options), pl.DataFrame)
         return frame
 
+    def lazy(self, **options: Any) -> polars.LazyFrame:
+        """Returns the records that exist now as a `polars.LazyFrame`. Takes the options of `headwater.scan`.
+
+        A query reads only the columns, rows, partitions, offsets and times that it needs. The formats are recognized as
+        in `headwater.sql`, unless you give `value_format` or `envelope`. The fields of a large topic are inferred from
+        its first and last records, and a query fails at a value that does not fit them. `Scan.lazy` uses all records.
+
+        Raises:
+            MissingLibraryError: polars is not installed.
+            MisuseError: the format is ambiguous.
+        """
+        _library("lazy", "polars")
+        from headwater._query import formats, frames
+
+        options["config"] = {**self._config, **(options.get("config") or {})}
+        records = formats.recognized_scan(self.name, self.target, options)
+        frame: polars.LazyFrame = frames.of_scan(records, may_sample=True)
+        return frame
+
     def describe(self) -> TopicDescription:
         """Returns the leaders and replicas of the partitions. Needs a running broker."""
         with Clients(self._running("describe"), self._config).admin() as admin:

@@ -20,6 +20,7 @@ __all__ = [
     "MissingLibraryError",
     "MisuseError",
     "OffsetError",
+    "QueryError",
     "StorageError",
     "TimedOutError",
     "TransactionError",
@@ -108,6 +109,10 @@ class ConfigError(HeadwaterError, ValueError):
 
 class MisuseError(HeadwaterError, ValueError):
     """An argument is invalid; the message says what was expected."""
+
+
+class QueryError(HeadwaterError):
+    """DuckDB cannot run a query of `headwater.sql`; its own exception is the `__cause__`."""
 
 
 class MissingLibraryError(HeadwaterError, ImportError):

@@ -109,6 +109,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             ("bad_rows", dead_letters and options.get("bad_rows"), "does not apply together with `dead_letters`"),
             ("dead_letters", dead_letters in (topic, ""), "must name another topic than the exported one"),
             ("dead_letters", dead_letters and is_stopped_broker, "needs a running broker"),
+            ("current_state", "current_state" in options, "only applies to a scan"),
             ("lake", "lake" in options, "only applies to a scan"),
         ]:
             if is_wrong:

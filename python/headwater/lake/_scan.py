@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import Scan, TableColumns
+from headwater._query.parts import KEY_COLUMNS, RECORD_COLUMNS, Where, narrow, partitions
 from headwater._types import Offsets
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._files import read
@@ -20,8 +21,33 @@ from headwater.lake._selection import Bound, Selection
 from headwater.lake._source import Source
 from headwater.lake._table import DataFile, State, Table
 
-RECORD_COLUMNS = ("topic", "partition", "offset", "timestamp", "timestamp_type", "headers")
-KEY_COLUMNS = ("key", "key_error", "key_raw")
+
+class Projection:
+    """Applies the argument `columns` of a scan to rows with this schema. Without it, the rows get the `defaults`."""
+
+    def __init__(self, schema: pa.Schema, columns: list[str] | None, defaults: list[str]) -> None:
+        self._schema = schema
+        self._paths = {name: _path(schema, name) for name in _selected(defaults, columns)}
+
+    @property
+    def sources(self) -> list[str]:
+        return list(dict.fromkeys(path[0] for path in self._paths.values()))
+
+    @property
+    def schema(self) -> pa.Schema:
+        return self.apply(
+            pa.record_batch([pa.nulls(0, field.type) for field in self._schema], self._schema.names)
+        ).schema
+
+    def only(self, names: Sequence[str] | None) -> Projection:
+        return self if names is None else Projection(self._schema, None, list(names))
+
+    def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
+        columns = {
+            name: pc.struct_field(rows[top], inner) if inner else rows[top]
+            for name, (top, *inner) in self._paths.items()
+        }
+        return pa.record_batch(columns) if columns else rows.select([])
 
 
 class _Parts(NamedTuple):
@@ -35,8 +61,12 @@ class _Parts(NamedTuple):
 class UnionScan:
     """Implements a `Scan` with `lake=`. Its first use fixes the rows."""
 
+    can_split = True
+
     def __init__(self, topic: str, target: Any, location: Location, catalog: Any, **options: Any) -> None:
         self.failure: HeadwaterError | None = None
+        # The files, the tail and the state that another process has fixed.
+        self._fixed: tuple[list[DataFile], Scan, str] | None = None
         self._location, self._catalog = location, catalog
         self._columns: list[str] | None = options.pop("columns")
         self._batch_size: int = options["batch_size"]
@@ -66,6 +96,8 @@ class UnionScan:
     @cached_property
     def _parts(self) -> _Parts:
         table, state = self._table
+        if self._fixed:
+            return _Parts(table, *self._fixed[:2], State.from_json(self._fixed[2]))
         files = sorted(table.files(), key=lambda file: file.path)
         state, ends = self._source.compare(state, table.gap, self._selection.offsets)
         self._check_selection(self._source.ends(state))
@@ -98,20 +130,13 @@ class UnionScan:
         )
 
     @cached_property
-    def _paths(self) -> dict[str, list[str]]:
-        schema = pa.schema(self._parts.whole.columns)
-        return {name: _path(schema, name) for name in _selected(schema.names, self._columns)}
+    def _projection(self) -> Projection:
+        columns = self._parts.whole.columns
+        return Projection(pa.schema(columns), self._columns, columns.names)
 
-    @cached_property
+    @property
     def schema(self) -> pa.Schema:
-        return self._project(pa.RecordBatch.from_pylist([], pa.schema(self._parts.whole.columns))).schema
-
-    def _project(self, rows: pa.RecordBatch) -> pa.RecordBatch:
-        columns = {
-            name: pc.struct_field(rows[top], inner) if inner else rows[top]
-            for name, (top, *inner) in self._paths.items()
-        }
-        return pa.record_batch(columns) if columns else rows.select([])
+        return self._projection.schema
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         table, files, _, whole = self._parts
@@ -126,20 +151,42 @@ class UnionScan:
                     f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
                 ) from None
 
-    def _batches(self) -> Iterator[pa.RecordBatch]:
+    def batches(self) -> Iterator[pa.RecordBatch]:
         whole = self._parts.whole.columns
         # A batch without columns would lose its number of rows.
-        needed = _fields(whole, [path[0] for path in self._paths.values()] or whole.names[:1])
+        needed = _fields(whole, self._projection.sources or whole.names[:1])
         tail = (pa.record_batch(rows.convert(needed)) for rows in self.tail()._rows(with_records=False))
         try:
-            for rows in map(self._project, chain(self._history(self._selection, needed.names), tail)):
+            for rows in map(self._projection.apply, chain(self._history(self._selection, needed.names), tail)):
                 yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
         except HeadwaterError as error:
             self.failure = error
             raise
 
     def stream(self, requested_schema: object | None) -> object:
-        return pa.RecordBatchReader.from_batches(self.schema, self._batches()).__arrow_c_stream__(requested_schema)
+        return pa.RecordBatchReader.from_batches(self.schema, self.batches()).__arrow_c_stream__(requested_schema)
+
+    def partitions(self) -> list[int]:
+        chosen = self._selection.partitions
+        return [number for number in partitions(self.tail()) if chosen is None or number in chosen]
+
+    def narrow(self, columns: Sequence[str] | None, where: Where) -> UnionScan:
+        part, tail = UnionScan.__new__(UnionScan), self.tail()
+        vars(part).update(vars(self))
+        part._projection = self._projection.only(columns)
+        part._selection = self._selection.within(where, self.partitions())
+        decoded = [name for name in part._projection.sources if name in tail.columns]
+        part._parts = self._parts._replace(tail=narrow(tail, decoded or None, where))
+        return part
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Fixes the files, but leaves out the open table."""
+        _, files, tail, whole = self._parts
+        names = ("_location", "_catalog", "_batch_size", "_selection", "_projection")
+        return {name: getattr(self, name) for name in names} | {
+            "failure": None,
+            "_fixed": (files, tail, whole.to_json()),
+        }
 
     def tail(self) -> Scan:
         return self._parts.tail

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import date
 from typing import NamedTuple
@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headwater._query.parts import Where, intersect
 from headwater.lake._source import overlap
 from headwater.lake._table import EPOCH
 
@@ -42,6 +43,22 @@ class Selection:
         if self.partitions is not None and partition not in self.partitions:
             return range(0)
         return range(self.start.offset(partition, 0), self.end.offset(partition, LONG_MAX))
+
+    def within(self, where: Where, partitions: Sequence[int]) -> Selection:
+        """Returns the rows that `where` selects too. `partitions` are those of this selection."""
+
+        def tighter(bound: Bound, offset: int | None, choose: Callable[[int, int], int]) -> int | dict[int, int] | None:
+            if offset is None:
+                return bound.offsets
+            each = {at: choose(bound.offset(at, offset), offset) for at in partitions}
+            return each if bound.named else choose(bound.offset(0, offset), offset)
+
+        times = intersect((self.start.time_ms, self.end.time_ms), where.times)
+        return Selection(
+            Bound(tighter(self.start, where.offsets[0], max), times[0]),
+            Bound(tighter(self.end, where.offsets[1], min), times[1]),
+            self.partitions if where.partitions is None else [at for at in partitions if at in where.partitions],
+        )
 
     @property
     def microseconds(self) -> range:

@@ -11,6 +11,7 @@ from os import PathLike
 from typing import Any, Literal
 
 from headwater._headwater import Scan, TableColumns, infer_schema, scan
+from headwater._query.formats import recognize
 from headwater._runtime.waits import waiting
 from headwater._schemas import is_definition
 from headwater._types import Offsets
@@ -35,6 +36,10 @@ class Source:
     def __init__(self, topic: str, target: Any, on_data_loss: OnDataLoss, options: dict[str, Any]) -> None:
         self.topic, self.on_data_loss, self._target = topic, on_data_loss, target
         self._given = {name: value for name, value in options.items() if value is not None}
+        # A table stores the envelope that was recognized, so that later records cannot change it.
+        self._recognizes = self._given.get("envelope") == "auto"
+        if self._recognizes:
+            del self._given["envelope"]
         self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
     def _scan(self, stored: dict[str, Any], **changes: Any) -> Scan:
@@ -52,6 +57,10 @@ class Source:
     ) -> tuple[State, dict[int, int]]:
         """Resolves the positions of a run. Returns the state of a new table, and the offsets at which the run ends."""
         options = self._options(stored) if stored else self._stored
+        if self._recognizes and not stored:
+            bounds = {"start": start, "end": end, "on_data_loss": self.on_data_loss, "envelope": "auto"}
+            found = recognize(self.topic, self._target, self._given | bounds, needs_values=True)
+            options = {name: value for name, value in found._asdict().items() if value} | options
         records = self._scan(options, start=start, end=end, on_data_loss=self.on_data_loss)
         times, has_start_offsets = records._bounds()
         if stored:

@@ -52,6 +52,7 @@ pub(crate) enum Command {
     Start(commands::start::Start),
     #[command(flatten)]
     Tool(ToolCommand),
+    Sql(Box<commands::sql::Sql>),
     Export(Box<commands::export::Export>),
     Connect(commands::connect::Pipelines),
 }

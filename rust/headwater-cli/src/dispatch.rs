@@ -25,6 +25,7 @@ fn run_command(command: Command) -> Result<Outcome, Failure> {
     match command {
         Command::Connect(pipelines) => return pipelines.for_python().map(Outcome::Python),
         Command::Export(export) => return export.for_python().map(Outcome::Python),
+        Command::Sql(sql) => return sql.for_python().map(Outcome::Python),
         Command::Start(start) => {
             let server = start.prepare()?;
             session::run(server.worker_threads(), async |session| server.run(session).await)?;

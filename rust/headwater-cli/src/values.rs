@@ -22,18 +22,19 @@ pub(crate) struct FormatFlags {
     /// `string`, `short`, `int`, `long`, `float` or `double` for Kafka's serializers
     #[arg(long, value_name = "FORMAT", group = "decoded")]
     value_format: Option<Format>,
-    /// An `.avsc` or `.proto` file (`FILE#Message`); for an export also fields and types, such as `carrier string, delay
+    /// An `.avsc` or `.proto` file (`FILE#Message`); for a table also fields and types, such as `carrier string, delay
     /// long` [default: from the registry and the records]
     #[arg(long, value_name = "SCHEMA", requires = "decoded")]
     value_schema: Option<String>,
     /// Decode the keys, with the same formats
     #[arg(long, value_name = "FORMAT")]
     key_format: Option<Format>,
-    /// An `.avsc` or `.proto` file for the keys; for an export also a type
+    /// An `.avsc` or `.proto` file for the keys; for a table also a type
     #[arg(long, value_name = "SCHEMA", requires = "key_format")]
     key_schema: Option<String>,
-    /// `connect` reads the payload of Kafka Connect's JSON; `debezium` reads the row of a change event and adds `__op`
-    #[arg(long, value_name = "KIND", group = "decoded", value_parser = ["connect", "debezium"], hide_possible_values = true)]
+    /// `connect` reads the payload of Kafka Connect's JSON; `debezium` reads the row of a change event and adds `__op`;
+    /// in `export` and `sql`, `auto` recognizes the envelope
+    #[arg(long, value_name = "KIND", group = "decoded", value_parser = ["connect", "debezium", "auto"], hide_possible_values = true)]
     envelope: Option<String>,
     #[command(flatten)]
     schema_registry: RegistryFlags,

@@ -14,6 +14,7 @@ pub(crate) mod quota;
 pub(crate) mod repair;
 pub(crate) mod schema;
 pub(crate) mod secure;
+pub(crate) mod sql;
 pub(crate) mod start;
 pub(crate) mod topic;
 pub(crate) mod user;

@@ -7,12 +7,12 @@ use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
 use headwater_arrow::source::Sources;
 use headwater_arrow::{
-    BatchLimits, BytesLayout, DecodeError, Extent, FieldSource, Inferred, Projection, ScanError, ScanPlan,
-    TableOptions,
+    BatchLimits, BytesLayout, Coverage, DecodeError, Extent, FieldSource, Inferred, PartitionExtent,
+    Projection, ScanBound, ScanError, ScanPlan, TableOptions,
 };
 use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
-use pyo3::types::PyCapsule;
+use pyo3::types::{PyCapsule, PyDict};
 
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
@@ -37,13 +37,20 @@ const SAMPLE_IF_EMPTY: usize = 10_000;
 /// A lazy scan. Its first use fixes the records, and every stream created from it reads all of them.
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Scan {
+    #[pyo3(get, name = "_topic")]
     topic: String,
+    #[pyo3(get, name = "_target")]
     target: Py<PyAny>,
     plan: ScanPlan,
     table: TableOptions,
     config: ReadConfig,
-    /// With `lake=`, the `UnionScan` of `headwater.lake` that answers instead.
-    union: Option<Py<PyAny>>,
+    /// The keyword arguments without `start` and `end`, from which another process can create the scan.
+    #[pyo3(get, name = "_options")]
+    options: Py<PyDict>,
+    coverage: Coverage,
+    /// With `lake=` or `current_state=`, the Python object that answers instead.
+    #[pyo3(get, name = "_delegate")]
+    delegate: Option<Py<PyAny>>,
     /// What earlier scans have inferred, if this one continues them.
     earlier: OnceLock<Inferred>,
     // These are set when they are first needed.
@@ -57,6 +64,12 @@ pub(crate) struct Scan {
 /// The first offset and the end of each partition.
 type Ranges = BTreeMap<i32, (i64, i64)>;
 
+/// The id of the topic; number, first offset, end and `end_offset` of each partition; the start and end times in ms.
+type Records = (String, Vec<(i32, i64, i64, i64)>, (Option<i64>, Option<i64>));
+
+/// The result of inference as JSON, and whether it has seen all records.
+type Inference = (String, bool);
+
 /// Why a stream has failed.
 type Failure = Arc<Mutex<Option<ScanError>>>;
 
@@ -65,12 +78,12 @@ type Failure = Arc<Mutex<Option<ScanError>>>;
 #[pyo3(signature = (
     topic, target, *, start=None, end=None, partitions=None, on_data_loss="fail", isolation_level=None, columns=None,
     batch_size=65_536, value_format=None, value_schema=None, bad_rows=None, sample=None, config=None,
-    key_format=None, key_schema=None, envelope=None, schema_registry=None, lake=None, catalog=None
+    key_format=None, key_schema=None, envelope=None, schema_registry=None, lake=None, catalog=None, current_state=false
 ))]
 #[expect(clippy::too_many_arguments, reason = "the options of a scan")]
 pub(crate) fn scan(
     py: Python<'_>,
-    topic: String,
+    topic: &Bound<'_, PyAny>,
     target: Py<PyAny>,
     start: Option<&Bound<'_, PyAny>>,
     end: Option<&Bound<'_, PyAny>>,
@@ -90,32 +103,78 @@ pub(crate) fn scan(
     schema_registry: Option<&Bound<'_, PyAny>>,
     lake: Option<Py<PyAny>>,
     catalog: Option<Py<PyAny>>,
+    current_state: bool,
 ) -> PyResult<Scan> {
+    let topic = topic_name("scan", topic)?;
     if batch_size == 0 || batch_size > ROWS {
         return Err(misuse(py, &format!("batch_size expects a number from 1 to {ROWS}, got {batch_size}")));
     }
     let limits = BatchLimits { rows: batch_size, bytes: BATCH_BYTES, ..BatchLimits::default() };
     let plan = ScanPlan { limits, ..selection::plan(py, &topic, start, end, partitions, on_data_loss)? };
     let (key, value) = ((key_format, key_schema), (value_format, value_schema));
-    let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample };
+    let mut table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample };
     let (settings, config) = (config, ReadConfig::read(target.bind(py), config, isolation_level)?);
+    let options = lake::scan_options(py, &table, plan.partitions.as_deref(), isolation_level)?;
+    options.set_item("on_data_loss", on_data_loss)?;
+    options.set_item("batch_size", batch_size)?;
+    options.set_item("config", settings.map(Bound::as_unbound))?;
+    if current_state {
+        py.import("headwater._extras")?.call_method1("require", ("pyarrow", "lake"))?;
+        let arguments = (
+            &topic,
+            &target,
+            (start.map(Bound::as_unbound), end.map(Bound::as_unbound)),
+            (lake, catalog),
+            options,
+        );
+        let state = py.import("headwater._query.state")?.call_method1("of_arguments", arguments)?;
+        let delegate = Some(state.unbind());
+        return Ok(Scan { delegate, ..Scan::new(py, topic, target, plan, TableOptions::default(), config)? });
+    }
     if let Some(location) = lake {
-        let options = lake::scan_options(py, &table, plan.partitions.as_deref(), isolation_level)?;
         options.set_item("start", lake::bound(py, &plan.start)?)?;
         options.set_item("end", lake::bound(py, &plan.end)?)?;
-        options.set_item("on_data_loss", on_data_loss)?;
-        options.set_item("batch_size", batch_size)?;
-        options.set_item("config", settings.map(Bound::as_unbound))?;
         py.import("headwater._extras")?.call_method1("require", ("pyarrow", "lake"))?;
         let class = py.import("headwater.lake._scan")?.getattr("UnionScan")?;
-        let union = Some(class.call((&topic, &target, location, catalog), Some(&options))?.unbind());
-        return Ok(Scan { union, ..Scan::new(py, topic, target, plan, TableOptions::default(), config)? });
+        let delegate = Some(class.call((&topic, &target, location, catalog), Some(&options))?.unbind());
+        return Ok(Scan { delegate, ..Scan::new(py, topic, target, plan, TableOptions::default(), config)? });
     }
     if catalog.is_some() {
         return Err(misuse(py, "catalog needs the name of a table, as in lake=\"NAMESPACE.TABLE\""));
     }
+    recognize(&topic, &target, (start, end), &mut table, &options)?;
     let table = table.read(py, |given| sources::registry(given, target.bind(py), &config))?;
-    Scan::new(py, topic, target, plan, table, config)
+    Ok(Scan { options: options.unbind(), ..Scan::new(py, topic, target, plan, table, config)? })
+}
+
+/// Reads the first argument of `call`, where users of the clients tend to put the cluster.
+fn topic_name(call: &str, given: &Bound<'_, PyAny>) -> PyResult<String> {
+    given.extract().ok().filter(|name: &String| !name.contains(':')).ok_or_else(|| {
+        let hint = format!("the topic comes first, then the cluster: `{call}(\"flights\", broker)`");
+        misuse(given.py(), &format!("`topic` expects the name of a topic, got {given:?}; {hint}"))
+    })
+}
+
+/// Replaces `envelope="auto"` in `table` and `options` with what the records have.
+fn recognize(
+    topic: &str,
+    target: &Py<PyAny>,
+    (start, end): (Option<&Bound<'_, PyAny>>, Option<&Bound<'_, PyAny>>),
+    table: &mut TableArguments<'_, '_>,
+    options: &Bound<'_, PyDict>,
+) -> PyResult<()> {
+    if table.envelope != Some("auto") {
+        return Ok(());
+    }
+    let all = options.copy()?;
+    all.set_item("start", start.map(Bound::as_unbound))?;
+    all.set_item("end", end.map(Bound::as_unbound))?;
+    let found =
+        options.py().import("headwater._query.formats")?.call_method1("recognize", (topic, target, all))?;
+    let envelope: Option<String> = found.getattr("envelope")?.extract()?;
+    table.envelope = ["connect", "debezium"].into_iter().find(|name| envelope.as_deref() == Some(name));
+    options.set_item("envelope", table.envelope)?;
+    options.set_item("value_format", *table.value.0.get_or_insert("auto"))
 }
 
 /// Infers the value schema as a scan without `value_schema` does.
@@ -127,7 +186,7 @@ pub(crate) fn scan(
 #[expect(clippy::too_many_arguments, reason = "the options of a scan")]
 pub(crate) fn infer_schema(
     py: Python<'_>,
-    topic: String,
+    topic: &Bound<'_, PyAny>,
     target: Py<PyAny>,
     value_format: &str,
     sample: Option<usize>,
@@ -139,14 +198,18 @@ pub(crate) fn infer_schema(
     envelope: Option<&str>,
     schema_registry: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<InferredSchema> {
+    let topic = topic_name("infer_schema", topic)?;
     let plan = selection::plan(py, &topic, start, end, partitions, "fail")?;
-    let table = TableArguments {
+    let mut table = TableArguments {
         value: (Some(value_format), None),
         envelope,
         schema_registry,
         sample,
         ..Default::default()
     };
+    let options = lake::scan_options(py, &table, plan.partitions.as_deref(), isolation_level)?;
+    options.set_item("config", config.map(Bound::as_unbound))?;
+    recognize(&topic, &target, (start, end), &mut table, &options)?;
     let config = ReadConfig::read(target.bind(py), config, isolation_level)?;
     let table = table.read(py, |given| sources::registry(given, target.bind(py), &config))?;
     let scan = Scan::new(py, topic, target, plan, table, config)?;
@@ -171,9 +234,11 @@ impl Scan {
             topic,
             target,
             plan,
+            options: PyDict::new(py).unbind(),
+            coverage: table.coverage(),
             table,
             config,
-            union: None,
+            delegate: None,
             earlier,
             extent,
             inferred,
@@ -195,6 +260,19 @@ impl Scan {
             self.extent.get_or_init(|| Arc::new(extent));
         }
         Ok((ScanPlan { extent: self.extent.get().cloned(), ..self.plan.clone() }, sources))
+    }
+
+    fn extent(&self, py: Python<'_>) -> PyResult<&Extent> {
+        if self.extent.get().is_none() {
+            self.open(py, BytesLayout::Binary)?;
+        }
+        Ok(self.extent.get().expect("`open` sets the extent"))
+    }
+
+    /// Returns an unused scan of the same topic.
+    fn sibling(&self, py: Python<'_>, plan: ScanPlan, table: TableOptions) -> PyResult<Scan> {
+        self.owner.check("Scan")?;
+        Scan::new(py, self.topic.clone(), self.target.clone_ref(py), plan, table, self.config.clone())
     }
 
     fn begin(&self, py: Python<'_>, projection: Projection) -> PyResult<headwater_arrow::Scan> {
@@ -226,7 +304,7 @@ impl Scan {
         if let Some(known) = self.projection.get() {
             return Ok(known);
         }
-        let (inferred, coverage) = (self.inferred(py)?, self.table.coverage());
+        let (inferred, coverage) = (self.inferred(py)?, self.coverage);
         let projection = self.table.inferred(inferred, coverage).map_err(|error| error.into_py_err(py))?;
         if self.earlier.get().is_none() {
             values::print_schema(py, &self.topic, inferred, coverage)?;
@@ -252,8 +330,8 @@ impl Scan {
         py: Python<'py>,
         requested_schema: Option<&Bound<'py, PyCapsule>>,
     ) -> PyResult<Bound<'py, PyCapsule>> {
-        if let Some(union) = &self.union {
-            return Ok(union.bind(py).call_method1("stream", (requested_schema,))?.cast_into()?);
+        if let Some(delegate) = &self.delegate {
+            return Ok(delegate.bind(py).call_method1("stream", (requested_schema,))?.cast_into()?);
         }
         let projection = match capsule::requested(requested_schema)? {
             Some(requested) => self.projection(py)?.with_requested(&requested),
@@ -263,8 +341,8 @@ impl Scan {
     }
 
     fn count(&self, py: Python<'_>) -> PyResult<usize> {
-        if let Some(union) = &self.union {
-            return union.bind(py).call_method0("count")?.extract();
+        if let Some(delegate) = &self.delegate {
+            return delegate.bind(py).call_method0("count")?.extract();
         }
         let nothing = Projection::new(&[], BytesLayout::Binary).map_err(|error| error.into_py_err(py))?;
         let mut scan = self.begin(py, nothing)?;
@@ -274,14 +352,85 @@ impl Scan {
 
     #[getter]
     fn end_offsets<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        if let Some(union) = &self.union {
-            return union.bind(py).call_method0("end_offsets");
+        if let Some(delegate) = &self.delegate {
+            return delegate.bind(py).call_method0("end_offsets");
         }
-        if self.extent.get().is_none() {
-            self.open(py, BytesLayout::Binary)?;
-        }
-        let extent = self.extent.get().expect("`open` sets the extent");
+        let extent = self.extent(py)?;
         selection::with_topic_id(py, extent.end_offsets(), extent)
+    }
+
+    fn lazy<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("headwater._query.frames")?.call_method1("of_scan", (slf,))
+    }
+
+    fn split<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("headwater._query.parts")?.call_method1("split", (slf,))
+    }
+
+    fn __reduce__<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("headwater._query.parts")?.call_method1("reduce", (slf,))
+    }
+
+    /// Fixes the records, and returns them for `_part`.
+    fn _records(&self, py: Python<'_>) -> PyResult<Records> {
+        let extent = self.extent(py)?;
+        let ranges =
+            extent.partitions.iter().map(|at| (at.partition, at.range.start, at.range.end, at.end_offset));
+        Ok((extent.topic_id.to_string(), ranges.collect(), self._bounds().0))
+    }
+
+    /// Fixes the columns, and returns their inference for `_part`; `None` if the scan infers nothing.
+    fn _inference(&self, py: Python<'_>) -> PyResult<Option<Inference>> {
+        self.projection(py)?;
+        Ok(self.inferred.get().map(|inferred| (inferred.to_json(), self.coverage == Coverage::All)))
+    }
+
+    /// Returns whether the columns are known without reading records.
+    fn _has_columns(&self) -> bool {
+        self.projection.get().is_some()
+    }
+
+    /// Returns a scan with the same options for these records and columns. It reads nothing.
+    fn _part(
+        &self,
+        py: Python<'_>,
+        records: Records,
+        columns: Option<Vec<String>>,
+        inference: Option<Inference>,
+    ) -> PyResult<Scan> {
+        let damaged = || misuse(py, "the pickled scan is damaged; use the same version in all processes");
+        let (topic_id, ranges, (start, end)) = records;
+        let [start, end] = [start, end].map(|time_ms| ScanBound { time_ms, ..ScanBound::default() });
+        let partitions = Some(ranges.iter().map(|range| range.0).collect());
+        let options = self.options.bind(py).copy()?;
+        options.set_item("columns", columns.as_deref())?;
+        let plan = ScanPlan { start, end, partitions, ..self.plan.clone() };
+        let mut part = self.sibling(py, plan, TableOptions { columns, ..self.table.clone() })?;
+        let extent = |(partition, start, end, end_offset)| PartitionExtent {
+            partition,
+            range: start..end,
+            end_offset,
+        };
+        part.options = options.unbind();
+        part.extent = OnceLock::from(Arc::new(Extent {
+            topic: self.topic.as_str().into(),
+            topic_id: topic_id.parse().map_err(|_| damaged())?,
+            partitions: ranges.into_iter().map(extent).collect(),
+            warnings: Vec::new(),
+        }));
+        if let Some((text, is_complete)) = inference {
+            let inferred = Inferred::from_json(&text).ok_or_else(damaged)?;
+            part.coverage = if is_complete { Coverage::All } else { Coverage::Sample };
+            let projection = part.table.inferred(&inferred, part.coverage);
+            part.projection = projection.map_err(|error| error.into_py_err(py))?.into();
+            part.inferred = Arc::new(inferred).into();
+        }
+        Ok(part)
+    }
+
+    /// Returns a scan that passes its calls to `delegate`.
+    fn _delegating(&self, py: Python<'_>, delegate: Py<PyAny>) -> PyResult<Scan> {
+        Ok(Scan { delegate: Some(delegate), ..self.sibling(py, self.plan.clone(), TableOptions::default())? })
     }
 
     /// Returns the times of the start and the end, and whether the start has offsets.
@@ -323,32 +472,36 @@ impl Scan {
 
     /// Returns the exception for the last failure of a stream. Libraries that read the stream only get its message.
     fn _failure<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyAny>> {
-        if let Some(union) = &self.union {
-            return union.bind(py).getattr("failure").ok();
+        if let Some(delegate) = &self.delegate {
+            return delegate.bind(py).getattr("failure").ok();
         }
         let failure = self.failure.lock().take();
         failure.map(|error| error.into_py_err(py).into_value(py).into_bound(py).into_any())
     }
 
     fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
-        if let Some(union) = &self.union {
-            return Ok(union.bind(py).getattr("schema")?.call_method0("__arrow_c_schema__")?.cast_into()?);
+        if let Some(delegate) = &self.delegate {
+            return Ok(delegate
+                .bind(py)
+                .getattr("schema")?
+                .call_method0("__arrow_c_schema__")?
+                .cast_into()?);
         }
         capsule::schema(py, self.projection(py)?.schema())
     }
 
     #[getter]
     fn columns(&self, py: Python<'_>) -> PyResult<Vec<String>> {
-        if let Some(union) = &self.union {
-            return union.bind(py).getattr("schema")?.getattr("names")?.extract();
+        if let Some(delegate) = &self.delegate {
+            return delegate.bind(py).getattr("schema")?.getattr("names")?.extract();
         }
         Ok(self.projection(py)?.names().map(str::to_owned).collect())
     }
 
     #[getter]
     fn value_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
-        if let Some(union) = &self.union {
-            return union.bind(py).call_method0("tail")?.cast_into::<Scan>()?.get().value_schema(py);
+        if let Some(delegate) = &self.delegate {
+            return delegate.bind(py).call_method0("tail")?.cast_into::<Scan>()?.get().value_schema(py);
         }
         self.projection(py)?;
         Ok(match &self.table.fields {
@@ -361,8 +514,8 @@ impl Scan {
 
     #[getter]
     fn key_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
-        if let Some(union) = &self.union {
-            return union.bind(py).call_method0("tail")?.cast_into::<Scan>()?.get().key_schema(py);
+        if let Some(delegate) = &self.delegate {
+            return delegate.bind(py).call_method0("tail")?.cast_into::<Scan>()?.get().key_schema(py);
         }
         if self.table.infers(headwater_arrow::Part::Key) {
             return Ok(Some(Arc::new(self.inferred(py)?.of_keys()).into()));

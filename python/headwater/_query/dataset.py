@@ -1,0 +1,93 @@
+"""A scan as a pyarrow dataset, through which DuckDB passes on the columns and conditions of a query.
+
+A pyarrow expression cannot be taken apart. Instead we ask pyarrow whether it would skip a file with a given range of
+offsets or times, and whether the expression works without given columns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.dataset as ds
+from pyarrow.fs import LocalFileSystem
+
+from headwater._headwater import Scan
+from headwater._query import parts
+
+MICROSECONDS = pa.timestamp("us", "UTC")
+
+
+class ScanDataset(ds.Dataset):  # type: ignore[misc]
+    """Has only the members that DuckDB uses.
+
+    Attributes:
+        selections: the records that the query has asked for.
+        failure: why a read has failed. DuckDB only passes on its text.
+    """
+
+    def __init__(self, scan: Scan, *, decodes_all: bool) -> None:
+        self.scan, self._decodes_all, self._schema = scan, decodes_all, pa.schema(scan)
+        self.selections: list[parts.Where] = []
+        self.failure: BaseException | None = None
+
+    @property
+    def schema(self) -> pa.Schema:
+        return self._schema
+
+    def scanner(self, columns: list[str] | None = None, filter: ds.Expression | None = None) -> Any:
+        schema = self._schema if columns is None else pa.schema(map(self._schema.field, columns))
+        return SimpleNamespace(
+            to_reader=lambda: pa.RecordBatchReader.from_batches(schema, self._batches(schema.names, filter))
+        )
+
+    def _batches(self, columns: list[str], condition: ds.Expression | None) -> Iterator[pa.RecordBatch]:
+        try:
+            needed, where = columns, parts.ALL
+            if condition is not None:
+                compared = _compared(condition, [], list(self._schema))
+                needed = [*columns, *(field.name for field in compared)]
+                # DuckDB's times have microseconds, and pyarrow skips nothing if it has to cast the column.
+                fields = [field.with_type(MICROSECONDS) if field.name == "timestamp" else field for field in compared]
+                where = parts.where_of(self.scan, partial(_may_match, condition, pa.schema(fields)))
+            self.selections.append(where)
+            part = parts.narrow(self.scan, None if self._decodes_all else list(dict.fromkeys(needed)), where)
+            for rows in map(pa.record_batch, parts.batches(part)):
+                if condition is None:
+                    yield rows.select(columns)
+                else:
+                    yield from (
+                        ds.dataset(rows).to_table(filter=condition, use_threads=False).select(columns).to_batches()
+                    )
+        except (Exception, KeyboardInterrupt) as error:
+            self.failure = error
+            raise
+
+
+def _compared(condition: ds.Expression, others: list[pa.Field], candidates: list[pa.Field]) -> list[pa.Field]:
+    """Returns the candidates that a condition uses."""
+    try:
+        ds.InMemoryDataset([], pa.schema(others)).scanner(filter=condition)
+    except pa.ArrowInvalid:
+        if len(candidates) <= 1:
+            return candidates
+        left, right = candidates[: len(candidates) // 2], candidates[len(candidates) // 2 :]
+        return _compared(condition, others + right, left) + _compared(condition, others + left, right)
+    return []
+
+
+def _may_match(condition: ds.Expression, schema: pa.Schema, column: str, low: int | None, high: int | None) -> bool:
+    if column not in schema.names:
+        return True
+    value = (high if low is None else low) or 0
+    field, limit = (
+        ds.field(column),
+        pa.scalar(value * (1000 if column == "timestamp" else 1), schema.field(column).type),
+    )
+    promise = field == limit if low == high else field <= limit if low is None else field >= limit
+    # The file is never opened.
+    files = ds.FileSystemDataset.from_paths(["records"], schema, ds.IpcFileFormat(), LocalFileSystem(), [promise])
+    return bool(list(files.get_fragments(condition)))

@@ -1,0 +1,133 @@
+"""A scan as a Polars `LazyFrame`.
+
+We identify an expression by rebuilding it from its inputs, and let Polars evaluate each comparison for single offsets
+and times. So units, time zones and rounding are always those of Polars.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+from headwater._extras import require
+from headwater._headwater import Scan
+from headwater._query import parts
+from headwater._query.sampling import sampled
+from headwater.errors import CorruptRecordError
+
+pl = require("polars", "streams")
+
+SEARCHED = ("partition", "offset", "timestamp")
+# The comparisons of `is_between` with its two limits.
+BETWEEN = {
+    "both": (operator.ge, operator.le),
+    "left": (operator.ge, operator.lt),
+    "right": (operator.gt, operator.le),
+    "none": (operator.gt, operator.lt),
+}
+
+
+def of_scan(whole: Scan, *, may_sample: bool = False) -> Any:
+    parts.partitions(whole)  # Fixes the records.
+    scan = sampled(whole) if may_sample else whole
+    schema = pl.Schema(scan)
+    read = partial(_read, scan, schema, is_sample=scan is not whole)
+    return require("polars.io.plugins", "streams").register_io_source(read, schema=schema, explain_name=scan._topic)
+
+
+def _read(
+    scan: Scan, schema: Any, columns: list[str] | None, predicate: Any, limit: int | None, *_: Any, is_sample: bool
+) -> Iterator[Any]:
+    columns = schema.names() if columns is None else columns
+    needed, where = columns, parts.ALL
+    if predicate is not None:
+        needed = list(dict.fromkeys([*columns, *predicate.meta.root_names()]))
+        # Polars passes both for `head().filter()`, where the limit counts the rows before the condition.
+        if limit is None:
+            where = parts.where_of(scan, _condition(predicate, schema))
+    if limit == 0:
+        return
+    try:
+        for batch in parts.batches(parts.narrow(scan, needed, where), limit):
+            rows = pl.DataFrame(batch)
+            if limit is not None:
+                rows = rows.head(limit)
+                limit -= rows.height
+            yield (rows if predicate is None else rows.filter(predicate))[columns]
+            if limit == 0:
+                return
+    except CorruptRecordError as error:
+        if not is_sample:
+            raise
+        hint = 'the fields were inferred from a sample; `topic.scan(envelope="auto").lazy()` uses all records'
+        raise CorruptRecordError(error.message, error.code, hint=hint) from None
+
+
+def _always(*_: object) -> bool:
+    return True
+
+
+def _condition(predicate: Any, schema: Any) -> parts.Condition:
+    names = set(predicate.meta.root_names())
+    if names == {"partition"}:
+        return lambda column, low, _: column != "partition" or _holds(predicate, schema, column, low)
+    if names.isdisjoint(SEARCHED):
+        return _always
+    inputs = predicate.meta.pop()[::-1]
+    if (simpler := _as_comparisons(predicate, inputs)) is not None:
+        return _condition(simpler, schema)
+    if len(inputs) != 2:
+        return _always
+    for join, combine in ((operator.and_, all), (operator.or_, any)):
+        if predicate.meta.eq(join(*inputs)):
+            return partial(_combined, combine, [_condition(each, schema) for each in inputs])
+    return _comparison(predicate, schema, *inputs)
+
+
+def _combined(combine: Any, conditions: list[parts.Condition], *question: Any) -> bool:
+    return bool(combine(condition(*question) for condition in conditions))
+
+
+def _as_comparisons(predicate: Any, inputs: list[Any]) -> Any:
+    """Returns a lower and an upper limit that follow from the predicate, or None."""
+    if not inputs or not any(map(_keeps_order, inputs[:2])):
+        return None
+    value, *others = inputs
+    if len(others) == 1 and predicate.meta.eq(value == others[0]):
+        return (value >= others[0]) & (value <= others[0])
+    if len(others) == 1 and predicate.meta.eq(value.is_in(others[0])) and not others[0].meta.root_names():
+        items = pl.select(others[0]).to_series()
+        items = pl.lit(items[0] if items.dtype == pl.List else items)
+        return (value >= items.min()) & (value <= items.max())
+    for closed, (above, below) in BETWEEN.items():
+        if len(others) == 2 and predicate.meta.eq(value.is_between(*others, closed=closed)):
+            return above(value, others[0]) & below(value, others[1])
+    return None
+
+
+def _comparison(predicate: Any, schema: Any, left: Any, right: Any) -> parts.Condition:
+    is_greater = predicate.meta.eq(left > right) or predicate.meta.eq(left >= right)
+    if not (is_greater or predicate.meta.eq(left < right) or predicate.meta.eq(left <= right)):
+        return _always
+    if not left.meta.root_names():
+        left, right, is_greater = right, left, not is_greater
+    if right.meta.root_names() or not _keeps_order(left):
+        return _always
+    (name,) = left.meta.root_names()
+    return lambda column, low, high: column != name or _holds(predicate, schema, name, high if is_greater else low)
+
+
+def _keeps_order(value: Any) -> bool:
+    """Returns whether an expression grows with the offset or the timestamp."""
+    time = pl.col("timestamp")
+    units = [time.cast(pl.Datetime(unit, "UTC"), strict=strict) for unit in ("ms", "us") for strict in (True, False)]
+    return any(map(value.meta.eq, [pl.col("offset"), time, time.dt.date(), time.dt.cast_time_unit("us"), *units]))
+
+
+def _holds(predicate: Any, schema: Any, column: str, value: int | None) -> bool:
+    if value is None:
+        return True
+    values = pl.Series(column, [value], pl.Datetime("ms", "UTC") if column == "timestamp" else pl.Int64)
+    return bool(values.cast(schema[column]).to_frame().select(predicate).to_series().any())

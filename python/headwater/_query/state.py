@@ -1,0 +1,235 @@
+"""The current state of a topic. A `Scan` with `current_state=True` passes its calls here.
+
+It reads the history once, in any order, and regularly drops all rows but the last one of each key and partition.
+Deleted keys stay until the end, because an older row may still follow from a table or another partition.
+
+Only the columns of a query narrow the read. A condition on offsets or times would bring back replaced rows, and one on
+partitions would hide a key that has moved.
+"""
+
+from __future__ import annotations
+
+import copy
+import warnings
+from collections.abc import Iterator, Sequence
+from functools import cached_property, reduce
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headwater._headwater import Scan, scan
+from headwater._query import parts
+from headwater._types import Offsets
+from headwater.errors import HeadwaterError, MisuseError, OffsetError
+from headwater.lake._scan import Projection
+
+# New rows are collected until they are as large as the state, but at least this large.
+PENDING_BYTES_MIN = 8 << 20
+OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
+OPTIONAL_COLUMNS = ("__key", "__value", TOMBSTONE, "__schema_id", "__type")
+UNAVAILABLE = "__debezium_unavailable_value"
+
+
+def of_arguments(
+    topic: str, target: Any, bounds: tuple[Any, Any], table: tuple[Any, Any], options: Any
+) -> CurrentState:
+    columns = options.pop("columns")
+    history = scan(topic, target, start=bounds[0], end=bounds[1], lake=table[0], catalog=table[1], **options)
+    return CurrentState(history, columns, options["batch_size"])
+
+
+def of_scan(history: Scan) -> Scan:
+    return history if isinstance(history._delegate, CurrentState) else history._delegating(CurrentState(history))
+
+
+class CurrentState:
+    can_split = False
+
+    def __init__(self, history: Scan, columns: Sequence[str] | None = None, batch_size: int = 65_536) -> None:
+        self.failure: HeadwaterError | None = None
+        self._history, self._columns, self._batch_size = history, columns, batch_size
+        self._topic = history._topic
+        # The number of rows and the sum of their offsets in the first read. Narrowed copies share the list.
+        self._first_read: list[int] = []
+
+    @cached_property
+    def _projection(self) -> Projection:
+        optional = [name for name in self._columns or () if name in OPTIONAL_COLUMNS]
+        columns = None if self._columns is None else list(self._columns)
+        return Projection(pa.schema(self._part([*self._history.columns, *optional])), columns, self._history.columns)
+
+    @property
+    def schema(self) -> pa.Schema:
+        return self._projection.schema
+
+    def _part(self, columns: list[str]) -> Scan:
+        """Returns the history with these columns. Those of a topic can include optional ones."""
+        history, columns = self._history, list(dict.fromkeys(columns))
+        if history._delegate:
+            return parts.narrow(history, columns)
+        decoded = parts.narrow(history, [name for name in columns if name in history.columns])
+        own = decoded._options["columns"] or decoded.columns
+        added = [name for name in columns if name not in decoded.columns]
+        return history._part(history._records(), [*own, *added], history._inference())
+
+    @property
+    def _has_events(self) -> bool:
+        return bool(self.tail()._options["envelope"] == "debezium")
+
+    @cached_property
+    def _markers(self) -> list[str]:
+        """The columns that show a deletion."""
+        names = self._history.columns
+        errors = [name for name in names if name == "value_error"]
+        if self._has_events:
+            return [OPERATION, *errors, *(name for name in names if name == SOURCE_TIME)]
+        if TOMBSTONE in names or not self._history._delegate:
+            return [TOMBSTONE]
+        return [name for name in names if name not in (*parts.RECORD_COLUMNS, *parts.KEY_COLUMNS, "__key")] or ["value"]
+
+    def _rows(self, columns: list[str]) -> pa.Table:
+        needed = ["key", "partition", "offset", *self._markers]
+        if missing := set(needed) - {TOMBSTONE, *self._history.columns}:
+            raise MisuseError(
+                f"the current state of `{self._topic}` needs the column `{min(missing)}`",
+                hint="add it to `columns` or `value_schema`, also in an export",
+            )
+        part = self._part([*needed, *columns])
+        state = truncations = pa.Table.from_batches([], pa.schema(part))
+        pending, pending_bytes = [], 0
+        for batch in parts.batches(part):
+            rows = pa.table(pa.record_batch(batch))
+            if self._has_events and pc.any(is_truncation := _is(rows[OPERATION], "t")).as_py():
+                truncations = _last(pa.concat_tables([truncations, rows.filter(is_truncation)]), by_key=False)
+                rows = rows.filter(pc.invert(is_truncation))
+            self._check_keys(rows)
+            pending.append(rows)
+            pending_bytes += rows.nbytes
+            if pending_bytes > PENDING_BYTES_MIN and pending_bytes > state.nbytes:
+                state, pending, pending_bytes = _last(pa.concat_tables([state, *pending])), [], 0
+        state = self._after(truncations.to_pylist(), _last(pa.concat_tables([state, *pending])))
+        is_live = pc.invert(self._is_deleted(state))
+        self._check_moves(state, is_live)
+        state = state.filter(is_live)
+        self._check_complete(state)
+        return state
+
+    def _check_keys(self, rows: pa.Table) -> None:
+        is_missing = rows["key"].is_null()
+        if "key_error" in rows.column_names:
+            is_missing = pc.or_(is_missing, rows["key_error"].is_valid())
+        if (at := pc.index(is_missing, True).as_py()) >= 0:
+            raise MisuseError(
+                f"{self._topic}-{rows['partition'][at]}: the record at offset {rows['offset'][at]} has no valid key",
+                hint="the current state needs keys, so start after this record or query the topic itself",
+            )
+
+    def _after(self, truncations: list[dict[str, Any]], state: pa.Table) -> pa.Table:
+        """Drops the rows from before a truncation. In other partitions, only the database's time tells the order."""
+        for event in sorted(truncations, key=lambda event: event.get(SOURCE_TIME) or 0, reverse=True):
+            time = event.get(SOURCE_TIME)
+            copies = [other["partition"] for other in truncations if other.get(SOURCE_TIME) == time]
+            state = state.filter((pc.field("partition") != event["partition"]) | (pc.field("offset") > event["offset"]))
+            has_copy, own_time = pc.field("partition").isin(copies), pc.field(SOURCE_TIME)
+            if len(state.filter(~has_copy if time is None else ~has_copy & (own_time.is_null() | (own_time == time)))):
+                raise MisuseError(
+                    f"{self._topic}-{event['partition']}: the table was truncated at offset {event['offset']}, and "
+                    f"`{SOURCE_TIME}` does not tell which rows of the other partitions are older",
+                    hint="give the first offset after the truncation for each partition as `start`",
+                    arguments={"start": None},
+                )
+            state = state if time is None else state.filter(has_copy | (own_time > time))
+        return state
+
+    def _is_deleted(self, state: pa.Table) -> pa.ChunkedArray:
+        if self._markers == [TOMBSTONE]:
+            return state[TOMBSTONE].fill_null(False)
+        is_empty = reduce(pc.and_, (state[name].is_null() for name in self._markers))
+        if self._has_events:
+            return pc.or_(is_empty, _is(state[OPERATION], "d"))
+        if not {"value", "__value"} & {*self._markers} and (count := pc.sum(is_empty).as_py()):
+            _warn(
+                f"keys of `{self._topic}` that count as deleted because all their fields are null: {count}; export "
+                f"the column `{TOMBSTONE}` to tell deletions from empty values"
+            )
+        return is_empty
+
+    def _check_moves(self, state: pa.Table, is_live: pa.ChunkedArray) -> None:
+        keys = _keys(state["key"])
+        rows = pa.table({**keys, "live": is_live, "at": state["partition"], "row": pa.arange(0, len(state))})
+        groups = rows.group_by(list(keys)).aggregate([("live", "any"), ("at", "min"), ("at", "max"), ("row", "min")])
+        for moved in groups.filter(pc.field("live_any") & (pc.field("at_min") != pc.field("at_max")))[:1].to_pylist():
+            raise MisuseError(
+                f"the key {state['key'][moved['row_min']].as_py()!r:.100} of `{self._topic}` is in the partitions "
+                f"{moved['at_min']} and {moved['at_max']}, so offsets do not tell which of its records is the last",
+                hint="choose the order in a query of the topic itself, as in "
+                "`QUALIFY row_number() OVER (PARTITION BY key ORDER BY timestamp DESC) = 1`",
+            )
+
+    def _check_complete(self, state: pa.Table) -> None:
+        read = [len(state), pc.sum(state["offset"]).as_py()]
+        self._first_read[:] = self._first_read or read
+        if read != self._first_read:
+            raise OffsetError(f"compaction has removed rows of `{self._topic}` since the scan began", hint="scan again")
+        for field in state.schema if self._has_events else ():
+            if field.type in (pa.string(), pa.binary()) and pc.any(_is(state[field.name], UNAVAILABLE)).as_py():
+                _warn(
+                    f"`{field.name}` of `{self._topic}` has `{UNAVAILABLE}` where an update left out a large value; "
+                    "`REPLICA IDENTITY FULL` makes PostgreSQL send it"
+                )
+
+    def batches(self) -> Iterator[pa.RecordBatch]:
+        try:
+            yield from map(self._projection.apply, self._rows(self._projection.sources).to_batches(self._batch_size))
+        except HeadwaterError as error:
+            self.failure = error
+            raise
+
+    def stream(self, requested_schema: object | None) -> object:
+        return pa.RecordBatchReader.from_batches(self.schema, self.batches()).__arrow_c_stream__(requested_schema)
+
+    def narrow(self, columns: Sequence[str] | None, _: parts.Where) -> CurrentState:
+        part = copy.copy(self)
+        part._projection = self._projection.only(columns)
+        return part
+
+    def partitions(self) -> list[int]:
+        return parts.partitions(self._history)
+
+    def tail(self) -> Scan:
+        return self._history._delegate.tail() if self._history._delegate else self._history
+
+    def count(self) -> int:
+        return len(self._rows([]))
+
+    def end_offsets(self) -> Offsets:
+        return self._history.end_offsets
+
+
+def _warn(message: str) -> None:
+    warnings.warn(message, RuntimeWarning, stacklevel=1)
+
+
+def _is(column: pa.ChunkedArray, text: str) -> pa.ChunkedArray:
+    return pc.equal(column, pa.scalar(text, column.type)).fill_null(False)
+
+
+def _keys(key: pa.ChunkedArray, name: str = "key") -> dict[str, pa.ChunkedArray]:
+    """Returns the fields of a key, because pyarrow cannot group by nested types."""
+    if pa.types.is_struct(key.type):
+        inner = (_keys(field, f"{name}_{index}") for index, field in enumerate(key.flatten()))
+        return reduce(dict.__or__, inner, {name: key.is_valid()})
+    if pa.types.is_nested(key.type):
+        raise MisuseError("the current state cannot compare keys with lists or maps", hint="omit `key_format`")
+    return {name: key}
+
+
+def _last(rows: pa.Table, *, by_key: bool = True) -> pa.Table:
+    """Returns the row with the highest offset of each key and partition."""
+    keys = {"partition": rows["partition"], **(_keys(rows["key"]) if by_key else {})}
+    rank = pc.rank(rows["offset"], tiebreaker="first")
+    last = pa.table({**keys, "rank": rank}).group_by(list(keys), use_threads=False).aggregate([("rank", "max")])
+    # `take` would join the chunks, and fail for more than 2 GiB of text.
+    kept = rows.filter(pc.is_in(rank, last["rank_max"].combine_chunks()))
+    return kept.combine_chunks() if kept.nbytes < PENDING_BYTES_MIN else kept

@@ -1,0 +1,88 @@
+//! The arguments of `headwater sql`, with the names of `headwater.sql`, which does the work.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use headwater_arrow::{OnDataLoss, ScanBound};
+use headwater_client::IsolationLevel;
+use serde::Serialize;
+
+use crate::client_flags::ClientFlags;
+use crate::failure::Failure;
+use crate::options::{examples, key_value};
+use crate::python::PythonCommand;
+use crate::values::ValueFlags;
+
+/// Query topics with SQL
+///
+/// Each topic is a table, and `current_state('TOPIC')` has the last row of each key. Write names with dots or dashes,
+/// and the column "offset", in double quotes. JSON, the formats of the schema registry and Debezium's change events are
+/// recognized, unless you give `--value-format`, `--envelope` or `--raw`.
+///
+/// DuckDB runs the query in this process. It needs the wheel's extra `sql`.
+#[derive(Debug, Args, Serialize)]
+#[command(after_help = examples!(
+    "headwater sql \"SELECT carrier, avg(dep_delay) FROM flights GROUP BY 1\"",
+    "headwater sql \"FROM flights WHERE timestamp > now() - INTERVAL 1 MINUTE\" --json",
+    "headwater sql \"FROM flights JOIN 'airlines.csv' USING (carrier)\" --to flights.parquet",
+    "headwater sql \"FROM current_state('shop.public.orders')\" --lake lake/orders",
+))]
+#[command(mut_arg("sample", |sample| sample.help(
+    "Infer the fields from only this many records; a later value that does not fit is bad [default: as many as the \
+     query needs]"
+)))]
+pub(crate) struct Sql {
+    /// Statements in DuckDB's SQL, separated by `;` [default: a prompt, or the statements from stdin]
+    query: Option<String>,
+    /// `table`, `csv`, `json` (one object per line) or `parquet` [default: by the name of `--to`, or `table`]
+    #[arg(long, value_name = "FORMAT", value_parser = ["table", "csv", "json", "parquet"], hide_possible_values = true)]
+    format: Option<String>,
+    /// Print each row as a JSON object, like `--format json`
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+    /// Write the result of the last statement to this file, replacing it
+    #[arg(short = 'o', long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// An exported table that holds the history of its topic; may be repeated
+    #[arg(long, value_name = "DIR")]
+    lake: Vec<String>,
+    /// Iceberg catalog from `.pyiceberg.yaml`; `--lake` is then `NAMESPACE.TABLE`
+    #[arg(long, value_name = "NAME", requires = "lake")]
+    catalog: Option<String>,
+    /// Where each topic starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition
+    /// (`0:17,1:4`), a date and time (UTC by default), or `@MILLISECONDS` [default: earliest]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    start: Option<Vec<ScanBound>>,
+    /// Where each topic ends (exclusive), in the same forms [default: latest]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    end: Option<Vec<ScanBound>>,
+    /// What to do if a topic lacks offsets that `--start`, `--end` or `--lake` need: `fail`, or `warn` and read the
+    /// records that exist
+    #[arg(long, value_name = "HOW", default_value = "fail")]
+    on_data_loss: OnDataLoss,
+    /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
+    /// read_committed]
+    #[arg(long, value_name = "LEVEL")]
+    isolation_level: Option<IsolationLevel>,
+    /// Leave the values as bytes, in the column `value`
+    #[arg(long, conflicts_with = "decoded")]
+    raw: bool,
+    /// An option for one topic only, such as `orders:envelope=debezium` or `logs:raw=true`; may be repeated
+    #[arg(long, value_name = "TOPIC:OPTION=VALUE", value_parser = key_value)]
+    topic_option: Vec<(String, String)>,
+    /// Read the data directory of a stopped server instead of connecting to a running one
+    #[arg(short, long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    values: ValueFlags,
+    #[command(flatten)]
+    #[serde(flatten)]
+    client: ClientFlags,
+}
+
+impl Sql {
+    pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
+        PythonCommand::new("headwater sql", "headwater._query.cli", self)
+    }
+}
