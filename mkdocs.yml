@@ -127,6 +127,7 @@ nav:
       - Move data from and to databases: guides/connect.md
       - Connect to a secured cluster: guides/secured-clusters.md
       - Read topics as tables: guides/tables.md
+      - Query topics with SQL: guides/sql.md
       - Read Avro, Protobuf and change events: guides/formats.md
       - Export to Parquet, Iceberg or Delta: guides/export.md
       - Use the web console: guides/console.md
@@ -164,6 +165,7 @@ nav:
       - Records in the console and REST: reference/records.md
       - REST API: reference/rest.md
       - Types and schemas: reference/types.md
+      - SQL and lazy frames: reference/sql.md
       - Stream processing: reference/streams.md
       - Configuration: configuration.md
       - Security settings: reference/security.md
