@@ -16,6 +16,7 @@ import tempfile
 import uuid
 import weakref
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from difflib import get_close_matches
 from os import PathLike
 from pathlib import Path
@@ -135,9 +136,12 @@ class Session:
         self.connection: duckdb.DuckDBPyConnection = self.engine.connect(config={"temp_directory": spill})
         weakref.finalize(self.connection, shutil.rmtree, spill, ignore_errors=True)
         self.connection.execute(f"""
-            SET python_enable_replacements = false; SET enable_progress_bar = false; SET TimeZone = 'UTC';
+            SET python_enable_replacements = false; SET TimeZone = 'UTC';
             ATTACH ':memory:' AS headwater_result;
             CREATE TEMP MACRO current_state(topic) AS TABLE FROM query_table('"{STATE}' || topic || '"')""")
+        # The bar would be printed to stdout. Jupyter without ipywidgets has none, and rejects the setting.
+        with suppress(self.engine.InvalidInputException):
+            self.connection.execute("SET enable_progress_bar = false")
         self._given, self._has_run = list(tables), False
         self._scans = {name: table for name, table in tables.items() if isinstance(table, Scan | Topic)}
         for name in tables.keys() - self._scans.keys():
