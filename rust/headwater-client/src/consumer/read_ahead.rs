@@ -175,7 +175,11 @@ impl<F: RecordFormat> ReadAhead<F> {
         if !self.state().buffer.unread().is_empty() {
             return Ok(());
         }
-        let records = poll()?;
+        poll().map(|records| self.extend(records))
+    }
+
+    /// Adds the records of a poll to the unread ones.
+    pub fn extend(&self, records: Vec<F::Record>) {
         let mut state = self.state();
         if state.buffer.unread().is_empty() {
             let old = std::mem::replace(&mut state.buffer, Buffer { records, processed: 0, returned: 0 });
@@ -185,7 +189,6 @@ impl<F: RecordFormat> ReadAhead<F> {
             // Another thread has read ahead during the poll.
             state.buffer.records.extend(records);
         }
-        Ok(())
     }
 
     /// Frees the records of the last poll, which must all have been returned and now count as processed.
@@ -217,9 +220,29 @@ impl<F: RecordFormat> ReadAhead<F> {
         first: FirstOffsets,
         decode: impl FnOnce() -> Result<T, E>,
     ) -> Result<Result<Option<T>, E>, ClientError> {
+        let first = self.begin_decoding(first);
+        self.end_decoding(first, decode())
+    }
+
+    /// The first half of [`while_decoding`](Self::while_decoding), for decoding on another thread. The consumer must
+    /// not be polled before [`end_decoding`](Self::end_decoding) or [`rewind_unread`](Self::rewind_unread).
+    pub fn begin_decoding(&self, first: FirstOffsets) -> Arc<FirstOffsets> {
         let first = Arc::new(first);
         self.state().decoding.push(Arc::clone(&first));
-        let decoded = decode();
+        first
+    }
+
+    /// Returns whether the records of this poll are still to be returned.
+    pub fn is_decoding(&self, first: &Arc<FirstOffsets>) -> bool {
+        self.state().decoding.iter().any(|other| Arc::ptr_eq(other, first))
+    }
+
+    /// The second half of [`while_decoding`](Self::while_decoding), with the same result.
+    pub fn end_decoding<T, E>(
+        &self,
+        first: Arc<FirstOffsets>,
+        decoded: Result<T, E>,
+    ) -> Result<Result<Option<T>, E>, ClientError> {
         let is_current = self.state().decoding.extract_if(.., |other| Arc::ptr_eq(other, &first)).count() > 0;
         if is_current && decoded.is_err() {
             self.rewind(&first)?;

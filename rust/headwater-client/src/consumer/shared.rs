@@ -152,7 +152,7 @@ impl Shared {
         }
         let (shared, committer, offsets) = (Arc::clone(self), committer.clone(), offsets.clone());
         let (mut done, outcome) = oneshot::channel();
-        self.client.env().spawn("client-commit", async move {
+        let mut task = Box::pin(async move {
             let commit = async {
                 let (_in_order, left) = shared.wait_for_earlier_commits(limit).await?;
                 offsets::commit(&shared.client, &group, &committer, &offsets, left).await?;
@@ -165,6 +165,10 @@ impl Shared {
                 result = commit => drop(done.send(result)),
             }
         });
+        // The first poll queues for the lock. Spawned tasks could start in another order than their calls.
+        if futures_util::future::poll_immediate(&mut task).await.is_none() {
+            self.client.env().spawn("client-commit", task);
+        }
         outcome.await.unwrap_or(Err(ClientError::Closed))
     }
 

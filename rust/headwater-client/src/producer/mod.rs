@@ -186,7 +186,8 @@ impl Producer {
         self.ready_within(topic, record, Duration::from_millis(self.config().max_block_ms)).await
     }
 
-    async fn ready_within(
+    /// Like [`ready`](Self::ready), for a caller that has only `limit` of `max.block.ms` left.
+    pub async fn ready_within(
         &self,
         topic: &TopicHandle,
         record: &ProduceRecord<'_>,
