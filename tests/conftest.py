@@ -2,6 +2,8 @@
 
 The latter have the marker `external`, which a test also gets from its folder or from one of its fixtures. A test
 without it fails if it starts another program, so a missing marker is noticed on machines that have the program, too.
+
+Also loads our own pytest plug-in for all tests.
 """
 
 from __future__ import annotations
@@ -30,8 +32,10 @@ def _note_program(event: str, arguments: tuple[Any, ...]) -> None:
             _other_programs.add(program.name)
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     sys.addaudithook(_note_program)
+    # For a source tree without an installed wheel. Does nothing if the entry point has loaded it.
+    config.pluginmanager.import_plugin("pytest_headwater")
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
@@ -51,3 +55,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     yield
     if _other_programs and not (item.get_closest_marker("external") or item.get_closest_marker("slow")):
         pytest.fail(f"the test starts {sorted(_other_programs)}, so it needs `@pytest.mark.external`", pytrace=False)
+
+
+@pytest.fixture(scope="module")
+def broker(headwater_broker: Any) -> Any:
+    """The broker of the plug-in, unless a test module defines its own."""
+    return headwater_broker

@@ -18,9 +18,8 @@ _numbers = itertools.count()
 
 
 @pytest.fixture(scope="session")
-def broker() -> Iterator[headwater.Broker]:
-    with headwater.Broker(config=QUICK_GROUPS) as broker:
-        yield broker
+def headwater_broker_config() -> dict[str, object]:
+    return dict(QUICK_GROUPS)
 
 
 @pytest.fixture(scope="session")

@@ -15,10 +15,9 @@ from server import QUICK_GROUPS
 _numbers = itertools.count()
 
 
-@pytest.fixture(scope="module")
-def broker() -> Iterator[headwater.Broker]:
-    with headwater.Broker(config=QUICK_GROUPS) as broker:
-        yield broker
+@pytest.fixture(scope="session")
+def headwater_broker_config() -> dict[str, object]:
+    return dict(QUICK_GROUPS)
 
 
 @pytest.fixture(scope="module")

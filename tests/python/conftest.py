@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import gc
-import itertools
 import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import headwater
 import pytest
+from headwater.testing import fresh_topic, wait_for_records
 from server import QUICK_GROUPS
-
-_numbers = itertools.count()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -32,11 +30,9 @@ def _without_earlier_garbage() -> None:
         gc.collect()
 
 
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[headwater.Broker]:
-    data: Path = tmp_path_factory.mktemp("broker") / "data"
-    with headwater.Broker(data, config=QUICK_GROUPS) as broker:
-        yield broker
+@pytest.fixture(scope="session")
+def headwater_broker_config() -> dict[str, object]:
+    return {**QUICK_GROUPS, "headwater.flush": "fsync"}
 
 
 @pytest.fixture(params=["memory", "tcp"])
@@ -48,22 +44,12 @@ def target(request: pytest.FixtureRequest, broker: headwater.Broker) -> headwate
 
 
 @pytest.fixture
-def topic(broker: headwater.Broker) -> str:
+def topic(broker: headwater.Broker) -> Iterator[str]:
     """A new topic with three partitions and unlimited retention."""
-    name = f"topic-{next(_numbers)}"
-    headwater.Admin(broker).create_topic(name, partitions=3, config={"retention.ms": "-1"})
-    return name
+    with fresh_topic(broker, partitions=3) as name:
+        yield name
 
 
 @pytest.fixture
 def read_all() -> Callable[..., list[headwater.Record]]:
-    def read(target: object, topic: str, count: int) -> list[headwater.Record]:
-        records: list[headwater.Record] = []
-        with headwater.Consumer(target, [topic]) as consumer:  # type: ignore[arg-type]
-            while len(records) < count:
-                more = consumer.poll(max_records=10_000, timeout=60)
-                assert more, f"{len(records)} of {count} records after 60 s"
-                records += more
-        return records
-
-    return read
+    return lambda target, topic, count: wait_for_records(topic, target, count, timeout=60)

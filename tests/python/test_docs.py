@@ -63,11 +63,15 @@ def test_example(example: Path) -> None:
     run_example(example)
 
 
-def test_the_example_for_pytest() -> None:
+def test_the_examples_for_pytest(tmp_path: Path) -> None:
     command = [sys.executable, "-W", "ignore", "-m", "pytest", "-q", "-c", "/dev/null", "-p", "no:cacheprovider"]
     example = EXAMPLES / "test_with_a_broker.py"
-    done = subprocess.run([*command, example], capture_output=True, text=True, timeout=60, check=False)
-    assert "2 passed" in done.stdout, done.stdout + done.stderr
+    guide = tmp_path / "test_guide.py"
+    blocks = snippets(ROOT / "docs/guides/testing.md")
+    guide.write_text("\n".join(block.code for block in blocks if block.language == "python"))
+    command += ["--disable-plugin-autoload", "-p", "pytest_headwater", "--rootdir", str(tmp_path)]
+    done = subprocess.run([*command, example, guide], capture_output=True, text=True, timeout=200, check=False)
+    assert "6 passed in" in done.stdout, done.stdout + done.stderr
 
 
 def test_the_example_of_the_package(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,0 +1,148 @@
+"""Functions for tests, with any test framework and any Kafka cluster. The fixtures are in `pytest_headwater`."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from difflib import get_close_matches
+from typing import Any
+
+from headwater._durations import Duration, seconds
+from headwater._headwater import Admin, Consumer, Record
+from headwater._runtime.clients import Clients
+from headwater._types import Records, Target
+from headwater.errors import BrokerError, ClosedError, MisuseError, TimedOutError
+
+__all__ = ["fresh_topic", "wait_for_records"]
+
+_RECORDS_SHOWN = 3
+_POLL_SECONDS = 0.01
+_REQUEST_SECONDS_MIN = 5
+
+
+@contextmanager
+def fresh_topic(
+    target: Target,
+    *,
+    partitions: int | None = None,
+    topic_config: Mapping[str, Any] | None = None,
+    config: Mapping[str, Any] | None = None,
+) -> Iterator[str]:
+    """Creates a topic with a random name for a `with` block, and deletes it afterwards.
+
+    Args:
+        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        partitions: by default the broker's `num.partitions`.
+        topic_config: settings of the topic. `retention.ms` is -1, so that records with old timestamps stay.
+        config: client settings, such as those for TLS and SASL.
+    """
+    name = f"topic-{secrets.token_hex(6)}"
+    with Clients(target, config).admin() as admin:
+        admin.create_topic(name, partitions=partitions, config={"retention.ms": -1, **(topic_config or {})})
+    try:
+        yield name
+    finally:
+        # The test may have deleted the topic, or stopped the broker.
+        with suppress(BrokerError, ClosedError), Clients(target, config).admin() as admin:
+            admin.delete_topics(name)
+
+
+def wait_for_records(
+    topic: str,
+    target: Target,
+    count: int = 1,
+    *,
+    where: Callable[[Record], object] | None = None,
+    timeout: Duration = 10,
+    config: Mapping[str, Any] | None = None,
+) -> Records:
+    """Waits until a topic has at least `count` records, and returns all that it has then, by partition and offset.
+
+    So a comparison with the expected records also finds duplicates. Reads from the beginning, without a group, and
+    leaves out the records of open and aborted transactions.
+
+    Args:
+        topic: it need not exist yet.
+        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        count: 0 returns the records that are there.
+        where: only records for which it returns true are counted and returned.
+        timeout: seconds, text such as `"30s"`, or a `timedelta`.
+        config: client settings, such as those for TLS and SASL.
+
+    Raises:
+        TimedOutError: there are too few records. The message says what was found, and the likely reason.
+        ConnectionFailedError: the cluster cannot be reached.
+    """
+    __tracebackhide__ = True
+    if count < 0:
+        raise MisuseError(f"`count` expects a number ≥ 0, got {count}")
+    limit = seconds("timeout", timeout)
+    deadline = time.monotonic() + limit
+    request_ms = round(1000 * max(limit, _REQUEST_SECONDS_MIN))
+    clients = Clients(target, {"default_api_timeout_ms": request_ms, **(config or {})})
+    found: list[Record] = []
+    last: deque[Record] = deque(maxlen=_RECORDS_SHOWN)
+    read = 0
+    with clients.consumer() as consumer:
+        while True:
+            is_last_attempt = time.monotonic() >= deadline
+            for record in _read_to_end(consumer, topic, request_ms / 1000):
+                read += 1
+                last.append(record)
+                if where is None or where(record):
+                    found.append(record)
+            if len(found) >= count:
+                return Records(sorted(found, key=lambda record: (record.partition, record.offset)))
+            if is_last_attempt:
+                break
+            time.sleep(_POLL_SECONDS)
+    message = f"found {len(found)} of {count} records in `{topic}` after {limit:g} s"
+    if read > len(found):
+        message += f", and {read - len(found)} that `where` rejected"
+    if last:
+        message += ", the last ones read:" + "".join(f"\n  {record!r}" for record in last)
+    with clients.admin() as admin:
+        raise TimedOutError(message, retriable=True, hint=_likely_reason(admin, topic, read, count))
+
+
+def _read_to_end(consumer: Consumer, topic: str, timeout: float) -> Iterator[Record]:
+    """Yields the records from the consumer's position to the current end, also of new partitions."""
+    partitions = [(topic, number) for number in consumer.partitions_for(topic) or []]
+    if not partitions:
+        return
+    consumer.assign(partitions)
+    deadline = time.monotonic() + timeout
+    for partition, end in consumer.end_offsets(partitions).items():
+        while (position := consumer.position(partition)) < end:
+            if time.monotonic() > deadline:
+                raise TimedOutError(
+                    f"read only to offset {position} of {end} in {topic}-{partition.partition} within {timeout:g} s",
+                    hint="allow more time, or check that the partition has a leader",
+                )
+            yield from consumer.poll(timeout=_POLL_SECONDS)
+
+
+def _likely_reason(admin: Admin, topic: str, read: int, count: int) -> str:
+    if topic not in (topics := admin.list_topics(internal=True)):
+        similar = "".join(f" (did you mean `{name}`?)" for name in get_close_matches(topic, topics, 1))
+        return f"the topic does not exist{similar}: check the name, and the address that the producer uses"
+    partitions = [(topic, one.partition) for one in admin.describe_topic(topic).partitions]
+    ends = admin.list_offsets(partitions)
+    stable = admin.find_offsets(dict.fromkeys(partitions, "latest"), isolation_level="read_committed")
+    if any(end and end.offset < (ends[partition] or 0) for partition, end in stable.items()):
+        return "an open transaction hides more records: commit it"
+    if read >= count:
+        return "compare `where` with these records, whose keys and values are bytes"
+    if any(admin.list_offsets(partitions, at="earliest").values()):
+        return "earlier records were deleted: those with old timestamps need `retention.ms=-1`"
+    if (hidden := sum(end or 0 for end in ends.values()) - read) > 0:
+        return f"{hidden} more offsets hold aborted, compacted or late records, or the ends of transactions"
+    hint = "check that the producer has run, writes to this topic, and was flushed"
+    with suppress(RuntimeError):
+        asyncio.get_running_loop()
+        hint = "this call has blocked the event loop: use `await asyncio.to_thread(wait_for_records, ...)`"
+    return hint
