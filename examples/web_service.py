@@ -1,83 +1,93 @@
-"""Use Kafka from an asyncio web service.
+"""Use Kafka from a FastAPI service.
 
-Each POST request is stored in a topic before it is answered. A background task
-follows the topic and keeps a total. The server is Python's own, so that the
-example needs no other package. In FastAPI, `add_order` would be an endpoint,
-and `follow_orders` a task that the `lifespan` function starts.
+Each order is stored in a topic before its request is answered. A background
+task follows the topic and keeps a total. This program starts a broker and the
+service, and sends two orders. To run only the service, with your own cluster:
+
+    KAFKA=localhost:9092 uvicorn --app-dir examples web_service:app
 
 Prints:
 
-    stored at offset 0
-    stored at offset 1
-    total: 42
+    {'offset': 0}
+    {'offset': 1}
+    {'total': 42}
 """
 
 import asyncio
 import json
+import os
+import socket
+import threading
+import time
+from contextlib import asynccontextmanager, suppress
+from urllib.request import Request, urlopen
 
 import headwater
+import uvicorn
+from fastapi import FastAPI
+from headwater import aio
+from pydantic import BaseModel
 
 
-class Service:
-    def __init__(self, target: headwater.Broker | str) -> None:
-        self.producer = headwater.Producer(target, linger_ms=0)
-        self.consumer = headwater.Consumer(target, "orders")
-        self.total = 0
-
-    async def add_order(self, body: bytes) -> dict[str, int]:
-        # Waits for this record without blocking other requests.
-        metadata = await self.producer.send("orders", body)
-        return {"offset": metadata.offset}
-
-    async def follow_orders(self) -> None:
-        while True:
-            # `poll` blocks, so it runs in a thread.
-            for record in await asyncio.to_thread(self.consumer.poll, timeout=0.2):
-                self.total += json.loads(record.value)["price"]
-
-    async def answer(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> None:
-        head = (await reader.readuntil(b"\r\n\r\n")).decode()
-        length = int(head.partition("Content-Length:")[2].split()[0])
-        reply = await self.add_order(await reader.readexactly(length))
-        writer.write(
-            b"HTTP/1.1 201 Created\r\nConnection: close\r\n\r\n"
-            + json.dumps(reply).encode()
-        )
-        await writer.drain()
-        writer.close()
+class Order(BaseModel):
+    price: int
 
 
-async def post(port: int, order: dict[str, int]) -> dict[str, int]:
-    """A client for the demonstration."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    body = json.dumps(order).encode()
-    writer.write(
-        b"POST /orders HTTP/1.1\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
-    )
-    reply = await reader.read()
-    writer.close()
-    return json.loads(reply.partition(b"\r\n\r\n")[2])
+async def follow_orders(app: FastAPI) -> None:
+    # Without a group, it reads from the beginning, which restores the total.
+    async with aio.Consumer(app.state.kafka, "orders") as consumer:
+        async for record in consumer:
+            app.state.total += Order.model_validate_json(record.value).price
 
 
-async def main() -> None:
-    with headwater.Broker() as broker:
+@asynccontextmanager
+async def lifespan(app: FastAPI):
+    app.state.total = 0
+    async with aio.Producer(app.state.kafka, linger_ms=0) as app.state.producer:
+        app.state.follower = asyncio.create_task(follow_orders(app))
+        yield
+        app.state.follower.cancel()
+        with suppress(asyncio.CancelledError):
+            await app.state.follower
+
+
+app = FastAPI(lifespan=lifespan)
+app.state.kafka = os.environ.get("KAFKA", "localhost:9092")
+
+
+@app.post("/orders", status_code=201)
+async def add_order(order: Order) -> dict[str, int]:
+    delivery = await app.state.producer.send("orders", order.model_dump_json())
+    return {"offset": (await delivery).offset}
+
+
+@app.get("/total")
+async def total() -> dict[str, int]:
+    if app.state.follower.done():
+        # Raises its error, instead of returning an outdated total.
+        app.state.follower.result()
+    return {"total": app.state.total}
+
+
+# The rest is the demonstration.
+def request(url: str, body: object = None) -> dict[str, int]:
+    data = json.dumps(body).encode() if body else None
+    with urlopen(Request(url, data, {"Content-Type": "application/json"})) as reply:
+        return json.load(reply)
+
+
+if __name__ == "__main__":
+    with headwater.Broker() as broker, socket.create_server(("127.0.0.1", 0)) as port:
         headwater.Admin(broker).create_topic("orders")
-        service = Service(broker)
-        follower = asyncio.create_task(service.follow_orders())
-        async with await asyncio.start_server(service.answer, "127.0.0.1", 0) as server:
-            port = server.sockets[0].getsockname()[1]
-            for price in (12, 30):
-                print(
-                    "stored at offset", (await post(port, {"price": price}))["offset"]
-                )
-        while service.total < 42:
-            await asyncio.sleep(0.01)
-        print("total:", service.total)
-        follower.cancel()
-        service.producer.close()
-        service.consumer.close()
-
-
-asyncio.run(main())
+        app.state.kafka = broker.bootstrap_servers
+        url = f"http://127.0.0.1:{port.getsockname()[1]}"
+        server = uvicorn.Server(uvicorn.Config(app, log_config=None, ws="none"))
+        thread = threading.Thread(target=server.run, args=([port],), daemon=True)
+        thread.start()
+        for price in (12, 30):
+            print(request(f"{url}/orders", {"price": price}))
+        while (reply := request(f"{url}/total"))["total"] < 42:
+            time.sleep(0.01)
+        print(reply)
+        server.should_exit = True
+        thread.join()

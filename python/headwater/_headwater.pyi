@@ -41,8 +41,8 @@ __all__ = [
     "ConsoleServer",
     "Consumer",
     "Delivery",
-    "DeliveryNotifier",
     "InferredSchema",
+    "Operation",
     "Producer",
     "Record",
     "RecordMetadata",
@@ -52,6 +52,7 @@ __all__ = [
     "TableFile",
     "TableReader",
     "TableRows",
+    "Wakeups",
     "__version__",
     "connection_settings",
     "deliver_at_exit",
@@ -301,7 +302,7 @@ class Producer:
         partition: int | None = None,
         timestamp: int | datetime | None = None,
     ) -> Delivery:
-        """Like `produce`, but returns a `Delivery` to wait for with `result()` or `await`.
+        """Like `produce`, but returns a `Delivery` to wait for with `result()`, or in `headwater.aio` with `await`.
 
         If you drop the `Delivery` without doing so, `flush` and `close` report the failure of the record.
         """
@@ -448,6 +449,15 @@ class Producer:
     @property
     def _reported(self) -> int:
         """The number of records with a callback that have a result. Internal, for `headwater.kafka`."""
+    def _use_asyncio(self) -> None: ...
+    def _produce(
+        self, topic: str, value: Any, key: Any, headers: Any, partition: Any, timestamp: Any, on_delivery: Any
+    ) -> Operation | None: ...
+    def _send(
+        self, topic: str, value: Any, key: Any, headers: Any, partition: Any, timestamp: Any
+    ) -> Operation | Delivery: ...
+    def _end_block(self, commit: bool) -> None:
+        """Ends the block of `transaction`. A failed commit is aborted."""
     def _run_callbacks_in_poll_only(self) -> None:
         """From now on, no other call runs callbacks or waits for them. Internal, for `headwater.kafka`."""
     def partitions_for(self, topic: str) -> list[int]:
@@ -478,9 +488,13 @@ class RecordMetadata:
 
 @final
 class Delivery:
-    """The pending delivery of one record; `await` it or call `result`."""
+    """The pending delivery of one record. Call `result`, or `await` it if it comes from `aio.Producer`."""
     def result(self, timeout: Duration | None = None) -> RecordMetadata:
-        """Waits for the delivery and returns the record's metadata, or raises the error if it failed."""
+        """Waits for the delivery and returns the record's metadata, or raises the error if it failed.
+
+        Raises:
+            MisuseError: it comes from `aio.Producer` and is not done, so the call would block the event loop.
+        """
     def done(self) -> bool:
         """Whether the record is delivered or has failed."""
     @property
@@ -488,12 +502,20 @@ class Delivery:
     @property
     def partition(self) -> int: ...
     def __await__(self) -> Generator[Any, None, RecordMetadata]: ...
+    def _wait(self) -> Operation: ...
 
 @final
-class DeliveryNotifier:
-    """Wakes an event loop when deliveries complete. Internal, for `headwater._aio`."""
-    def __new__(cls, descriptor: int) -> Self: ...
-    def watch(self, delivery: Delivery, number: int) -> None: ...
+class Operation:
+    """What a method returns instead of waiting, after `_use_asyncio`. Internal, for `headwater.aio`."""
+    def step(self, wakeups: Wakeups, number: int) -> Any:
+        """Continues the call and returns its result; or returns `self`, and `wakeups` reports `number` later."""
+    def cancel(self) -> None: ...
+
+@final
+class Wakeups:
+    """A socket that is readable while operations can continue. Internal, for `headwater.aio`."""
+    def __new__(cls) -> Self: ...
+    def fileno(self) -> int: ...
     def drain(self) -> list[int]: ...
 
 @final
@@ -642,6 +664,10 @@ class Consumer:
 
         Returns whether the buffer has records.
         """
+    def _use_asyncio(self, is_callback_running: Callable[[], bool]) -> None: ...
+    def _callback_ended(self) -> None: ...
+    def _next_ready(self) -> Record | None:
+        """Returns the next record that was read ahead; None if there is none, or other tasks should run first."""
     def _take_ahead(self) -> Any:
         """Returns the next converted record that was read ahead; None if there is none."""
     def position(self, partition: _Partition, *, timeout: Duration | None = None) -> int:
@@ -930,6 +956,7 @@ class Admin:
         """
     def close(self) -> None:
         """Closes all connections."""
+    def _use_asyncio(self) -> None: ...
     def __enter__(self) -> Self: ...
     def __exit__(
         self,

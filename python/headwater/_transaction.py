@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from headwater.errors import HeadwaterError, TransactionError
+from headwater.errors import HeadwaterError
 
 if TYPE_CHECKING:
     from headwater._headwater import Producer
@@ -22,14 +22,6 @@ def transaction(producer: Producer) -> Iterator[Producer]:
     except BaseException:
         # An error of the abort must not hide the original exception.
         with suppress(HeadwaterError):
-            producer.abort_transaction()
+            producer._end_block(commit=False)
         raise
-    try:
-        producer.commit_transaction()
-    except TransactionError as failed:
-        try:
-            producer.abort_transaction()
-        except HeadwaterError as error:
-            if error.fatal:
-                raise error from failed
-        raise
+    producer._end_block(commit=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import datetime as dt
 import threading
@@ -174,15 +173,6 @@ def test_callbacks_on_two_threads_can_both_flush(broker: headwater.Broker, topic
         for thread in threads:
             thread.join()
     assert sorted(flushed) == [0, 1]
-
-
-def test_deliveries_are_awaitable(target: Target, topic: str) -> None:
-    async def run() -> list[headwater.RecordMetadata]:
-        with headwater.Producer(target) as producer:
-            deliveries = [producer.send(topic, f"{n}", partition=0) for n in range(500)]
-            return [await delivery for delivery in deliveries]
-
-    assert [metadata.offset for metadata in asyncio.run(run())] == list(range(500))
 
 
 def test_produce_many(target: Target, topic: str, read_all: Read) -> None:

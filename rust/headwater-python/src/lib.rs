@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  Python thread ── one call per batch ──► headwater-client / -broker / -arrow
+//!     call.rs  runs a method of a client in either style: blocking, or for asyncio
 //!     wait.rs  the only place that releases the GIL, handles Ctrl-C and converts errors
 //!     runtime.rs  one tokio runtime per process, created lazily, fork-aware
 //! ```
@@ -12,10 +13,12 @@
 
 mod admin;
 mod broker;
+mod call;
 mod cli;
 mod consumer;
 mod convert;
 mod display;
+mod dropped;
 mod errors;
 mod hints;
 mod producer;
@@ -38,6 +41,8 @@ mod _headwater {
     #[pymodule_export]
     use super::broker::secure::{prepare_secrets, write_client_file};
     #[pymodule_export]
+    use super::call::{Operation, Wakeups};
+    #[pymodule_export]
     use super::cli::run_cli;
     #[pymodule_export]
     use super::consumer::Consumer;
@@ -54,7 +59,7 @@ mod _headwater {
     #[pymodule_export]
     use super::errors::error_codes;
     #[pymodule_export]
-    use super::producer::delivery::{Delivery, DeliveryNotifier, RecordMetadata};
+    use super::producer::delivery::{Delivery, RecordMetadata};
     #[pymodule_export]
     use super::producer::open_producers::{deliver_at_exit, deliver_on_sigterm};
     #[pymodule_export]

@@ -18,6 +18,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 
 use crate::admin::settings::{config_value, read_changes};
+use crate::call::{Client, Outcome, Style, call};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::config::text_map;
 use crate::convert::duration::Timeout;
@@ -27,13 +28,13 @@ use crate::convert::tuples::{self, by_partition, make, read_partition, read_part
 use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{OwnerProcess, env};
-use crate::wait::wait;
 
 /// Administers a cluster; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Admin {
     inner: headwater_client::Admin,
     target: Py<PyAny>,
+    style: Style,
     owner: OwnerProcess,
 }
 
@@ -52,199 +53,223 @@ impl Admin {
         let inner = headwater_client::Admin::new(env()?, target::bootstrap(target)?, settings)
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
-        Ok(Self { inner, target: target.clone().unbind(), owner: OwnerProcess::current() })
+        Ok(Self {
+            inner,
+            target: target.clone().unbind(),
+            style: Style::default(),
+            owner: OwnerProcess::current(),
+        })
     }
 
     #[pyo3(signature = (
         name, *, partitions=None, replication_factor=None, assignment=None, config=None, validate_only=false
     ))]
-    #[expect(clippy::too_many_arguments, reason = "the options of a topic")]
     fn create_topic(
-        &self,
-        py: Python<'_>,
-        name: &str,
+        slf: &Bound<'_, Self>,
+
+        name: String,
         partitions: Option<i32>,
         replication_factor: Option<i16>,
         assignment: Option<BTreeMap<i32, Vec<i32>>>,
         config: Option<&Bound<'_, PyDict>>,
         validate_only: bool,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    ) -> Outcome {
         let topic = NewTopic {
-            name: name.to_owned(),
+            name,
             partitions,
             replication_factor,
             assignment: assignment.unwrap_or_default(),
             configs: text_map(config)?,
         };
-        let created = wait(py, self.inner.create_topics(&[topic], validate_only))?;
-        all_or_error(py, created).map(|_| ())
+        call(slf, async move |py, this| {
+            let created = this.style.wait(py, this.inner.create_topics(&[topic], validate_only)).await?;
+            all_or_error(py, created).map(|_| ())
+        })
     }
 
-    fn delete_topics(&self, py: Python<'_>, names: &Bound<'_, PyAny>) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    fn delete_topics(slf: &Bound<'_, Self>, names: &Bound<'_, PyAny>) -> Outcome {
         let names = one_or_many(names)?;
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        all_or_error(py, wait(py, self.inner.delete_topics(&names))?).map(|_| ())
+        call(slf, async move |py, this| {
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            all_or_error(py, this.style.wait(py, this.inner.delete_topics(&names)).await?).map(|_| ())
+        })
     }
 
     #[pyo3(signature = (*, internal=false))]
-    fn list_topics(&self, py: Python<'_>, internal: bool) -> PyResult<Vec<String>> {
-        self.owner.check("Admin")?;
-        let topics = wait(py, self.inner.list_topics(internal))?;
-        Ok(topics.into_iter().map(|topic| topic.name).collect())
+    fn list_topics(slf: &Bound<'_, Self>, internal: bool) -> Outcome {
+        call(slf, async move |py, this| {
+            let topics = this.style.wait(py, this.inner.list_topics(internal)).await?;
+            Ok(topics.into_iter().map(|topic| topic.name).collect::<Vec<_>>())
+        })
     }
 
-    fn describe_topic<'py>(&self, py: Python<'py>, name: &str) -> PyResult<Bound<'py, PyAny>> {
-        self.owner.check("Admin")?;
-        let described = all_or_error(py, wait(py, self.inner.describe_topics(&[name]))?)?;
-        topic_description(py, only(py, described)?)
+    fn describe_topic(slf: &Bound<'_, Self>, name: String) -> Outcome {
+        call(slf, async move |py, this| {
+            let described =
+                all_or_error(py, this.style.wait(py, this.inner.describe_topics(&[&name])).await?)?;
+            topic_description(py, only(py, described)?)
+        })
     }
 
     #[pyo3(signature = (topic, count, *, assignment=None, validate_only=false))]
     fn create_partitions(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
+
         topic: String,
         count: i32,
         assignment: Option<Vec<Vec<i32>>>,
         validate_only: bool,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    ) -> Outcome {
         let additions = BTreeMap::from([(topic, NewPartitions { count, assignment })]);
-        all_or_error(py, wait(py, self.inner.create_partitions(&additions, validate_only))?).map(|_| ())
+        call(slf, async move |py, this| {
+            all_or_error(
+                py,
+                this.style.wait(py, this.inner.create_partitions(&additions, validate_only)).await?,
+            )
+            .map(|_| ())
+        })
     }
 
-    fn delete_records<'py>(
-        &self,
-        py: Python<'py>,
-        before: &Bound<'_, PyDict>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.owner.check("Admin")?;
+    fn delete_records(slf: &Bound<'_, Self>, before: &Bound<'_, PyDict>) -> Outcome {
         let before = before
             .iter()
             .map(|(partition, offset)| Ok((read_partition(&partition)?, offset.extract()?)))
             .collect::<PyResult<BTreeMap<TopicPartition, i64>>>()?;
-        let starts = all_or_error(py, wait(py, self.inner.delete_records(&before))?)?;
-        by_partition(py, starts, |start| Ok(start.into_pyobject(py)?.into_any()))
+        call(slf, async move |py, this| {
+            let starts = all_or_error(py, this.style.wait(py, this.inner.delete_records(&before)).await?)?;
+            by_partition(py, starts, |start| Ok(start.into_pyobject(py)?.into_any()))
+        })
     }
 
-    fn describe_config<'py>(&self, py: Python<'py>, topic: String) -> PyResult<Bound<'py, PyDict>> {
-        self.describe(py, ConfigResource::Topic(topic))
+    fn describe_config(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+        call(slf, async move |py, this| this.describe(py, ConfigResource::Topic(topic)).await)
     }
 
     #[pyo3(signature = (node=None))]
-    fn describe_broker_config<'py>(
-        &self,
-        py: Python<'py>,
-        node: Option<i32>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.owner.check("Admin")?;
-        let node = match node {
-            Some(node) => node,
-            None => wait(py, self.inner.describe_cluster())?.controller_id,
-        };
-        self.describe(py, ConfigResource::Broker(Some(node)))
+    fn describe_broker_config(slf: &Bound<'_, Self>, node: Option<i32>) -> Outcome {
+        call(slf, async move |py, this| {
+            let node = match node {
+                Some(node) => node,
+                None => this.style.wait(py, this.inner.describe_cluster()).await?.controller_id,
+            };
+            this.describe(py, ConfigResource::Broker(Some(node))).await
+        })
     }
 
-    fn describe_group_config<'py>(&self, py: Python<'py>, group: String) -> PyResult<Bound<'py, PyDict>> {
-        self.describe(py, ConfigResource::Group(group))
+    fn describe_group_config(slf: &Bound<'_, Self>, group: String) -> Outcome {
+        call(slf, async move |py, this| this.describe(py, ConfigResource::Group(group)).await)
     }
 
     #[pyo3(signature = (topic, changes=None, *, append=None, subtract=None, validate_only=false))]
     fn alter_config(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
+
         topic: String,
         changes: Option<&Bound<'_, PyDict>>,
         append: Option<&Bound<'_, PyDict>>,
         subtract: Option<&Bound<'_, PyDict>>,
         validate_only: bool,
-    ) -> PyResult<()> {
-        self.alter(py, ConfigResource::Topic(topic), read_changes(changes, append, subtract)?, validate_only)
+    ) -> Outcome {
+        let changes = read_changes(changes, append, subtract)?;
+        call(slf, async move |py, this| {
+            this.alter(py, ConfigResource::Topic(topic), changes, validate_only).await
+        })
     }
 
     #[pyo3(signature = (changes=None, *, node=None, append=None, subtract=None, validate_only=false))]
     fn alter_broker_config(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
+
         changes: Option<&Bound<'_, PyDict>>,
         node: Option<i32>,
         append: Option<&Bound<'_, PyDict>>,
         subtract: Option<&Bound<'_, PyDict>>,
         validate_only: bool,
-    ) -> PyResult<()> {
-        self.alter(py, ConfigResource::Broker(node), read_changes(changes, append, subtract)?, validate_only)
+    ) -> Outcome {
+        let changes = read_changes(changes, append, subtract)?;
+        call(slf, async move |py, this| {
+            this.alter(py, ConfigResource::Broker(node), changes, validate_only).await
+        })
     }
 
     #[pyo3(signature = (group, changes=None, *, append=None, subtract=None, validate_only=false))]
     fn alter_group_config(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
+
         group: String,
         changes: Option<&Bound<'_, PyDict>>,
         append: Option<&Bound<'_, PyDict>>,
         subtract: Option<&Bound<'_, PyDict>>,
         validate_only: bool,
-    ) -> PyResult<()> {
-        self.alter(py, ConfigResource::Group(group), read_changes(changes, append, subtract)?, validate_only)
+    ) -> Outcome {
+        let changes = read_changes(changes, append, subtract)?;
+        call(slf, async move |py, this| {
+            this.alter(py, ConfigResource::Group(group), changes, validate_only).await
+        })
     }
 
-    fn describe_cluster<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.owner.check("Admin")?;
-        let cluster = wait(py, self.inner.describe_cluster())?;
-        let nodes = cluster.nodes.iter().map(|found| node(py, found)).collect::<PyResult<Vec<_>>>()?;
-        make(py, "ClusterDescription", (cluster.cluster_id, cluster.controller_id, nodes))
+    fn describe_cluster(slf: &Bound<'_, Self>) -> Outcome {
+        call(slf, async move |py, this| {
+            let cluster = this.style.wait(py, this.inner.describe_cluster()).await?;
+            let nodes = cluster.nodes.iter().map(|found| node(py, found)).collect::<PyResult<Vec<_>>>()?;
+            make(py, "ClusterDescription", (cluster.cluster_id, cluster.controller_id, nodes))
+        })
     }
 
-    fn list_groups<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.owner.check("Admin")?;
-        let groups = wait(py, self.inner.list_groups())?;
-        let groups = groups
-            .into_iter()
-            .map(|group| {
-                let fields = (group.group_id, group.protocol_type, group.state, group.group_type);
-                make(py, "GroupListing", fields)
-            })
-            .collect::<PyResult<Vec<_>>>()?;
-        make(py, "Groups", (groups,))
+    fn list_groups(slf: &Bound<'_, Self>) -> Outcome {
+        call(slf, async move |py, this| {
+            let groups = this.style.wait(py, this.inner.list_groups()).await?;
+            let groups = groups
+                .into_iter()
+                .map(|group| {
+                    let fields = (group.group_id, group.protocol_type, group.state, group.group_type);
+                    make(py, "GroupListing", fields)
+                })
+                .collect::<PyResult<Vec<_>>>()?;
+            make(py, "Groups", (groups,))
+        })
     }
 
-    fn lag<'py>(&self, py: Python<'py>, group: &str) -> PyResult<Bound<'py, PyAny>> {
-        self.owner.check("Admin")?;
-        let (group, _) = wait(py, self.inner.group_lag(group))?;
-        let mut rows = Vec::new();
-        for (TopicPartition { topic, partition }, row) in &group.partitions {
-            let fields = (&**topic, *partition, row.committed, row.end(), row.lag(), row.member.as_deref());
-            rows.push(make(py, "PartitionLag", fields)?);
-        }
-        let total = group.total();
-        make(py, "GroupLag", (&group.id, group.state(), rows, total.lag, total.is_exact))
+    fn lag(slf: &Bound<'_, Self>, group: String) -> Outcome {
+        call(slf, async move |py, this| {
+            let (group, _) = this.style.wait(py, this.inner.group_lag(&group)).await?;
+            let mut rows = Vec::new();
+            for (TopicPartition { topic, partition }, row) in &group.partitions {
+                let fields =
+                    (&**topic, *partition, row.committed, row.end(), row.lag(), row.member.as_deref());
+                rows.push(make(py, "PartitionLag", fields)?);
+            }
+            let total = group.total();
+            make(py, "GroupLag", (&group.id, group.state(), rows, total.lag, total.is_exact))
+        })
     }
 
-    fn describe_group<'py>(&self, py: Python<'py>, group: &str) -> PyResult<Bound<'py, PyAny>> {
-        self.owner.check("Admin")?;
-        let described = all_or_error(py, wait(py, self.inner.describe_groups(&[group]))?)?;
-        group_description(py, only(py, described)?)
+    fn describe_group(slf: &Bound<'_, Self>, group: String) -> Outcome {
+        call(slf, async move |py, this| {
+            let described =
+                all_or_error(py, this.style.wait(py, this.inner.describe_groups(&[&group])).await?)?;
+            group_description(py, only(py, described)?)
+        })
     }
 
-    fn delete_groups(&self, py: Python<'_>, groups: &Bound<'_, PyAny>) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    fn delete_groups(slf: &Bound<'_, Self>, groups: &Bound<'_, PyAny>) -> Outcome {
         let groups = one_or_many(groups)?;
-        let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
-        all_or_error(py, wait(py, self.inner.delete_groups(&groups))?).map(|_| ())
+        call(slf, async move |py, this| {
+            let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
+            all_or_error(py, this.style.wait(py, this.inner.delete_groups(&groups)).await?).map(|_| ())
+        })
     }
 
     #[pyo3(signature = (group, members=None, *, instances=None, reason="removed by an administrator"))]
     fn remove_group_members(
-        &self,
-        py: Python<'_>,
-        group: &str,
+        slf: &Bound<'_, Self>,
+
+        group: String,
         members: Option<&Bound<'_, PyAny>>,
         instances: Option<&Bound<'_, PyAny>>,
         reason: &str,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    ) -> Outcome {
+        let reason = reason.to_owned();
         let ids = members.map(one_or_many).transpose()?.unwrap_or_default();
         let instances = instances.map(one_or_many).transpose()?.unwrap_or_default();
         let names: Vec<MemberName> = ids
@@ -253,221 +278,261 @@ impl Admin {
             .chain(instances.into_iter().map(MemberName::Instance))
             .collect();
         if names.is_empty() {
-            return Err(misuse(py, "remove_group_members expects members or instances"));
+            return Err(misuse(slf.py(), "remove_group_members expects members or instances"));
         }
-        all_or_error(py, wait(py, self.inner.remove_group_members(group, &names, reason))?).map(|_| ())
-    }
-
-    #[pyo3(signature = (group, partitions=None))]
-    fn list_group_offsets<'py>(
-        &self,
-        py: Python<'py>,
-        group: &str,
-        partitions: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.owner.check("Admin")?;
-        let partitions = partitions.map(read_partitions).transpose()?;
-        let offsets = wait(py, self.inner.list_group_offsets(group, partitions.as_deref()))?;
-        by_partition(py, offsets, |offset| match offset {
-            Some(offset) => tuples::offset_and_metadata(py, &offset),
-            None => Ok(py.None().into_bound(py)),
+        call(slf, async move |py, this| {
+            all_or_error(
+                py,
+                this.style.wait(py, this.inner.remove_group_members(&group, &names, &reason)).await?,
+            )
+            .map(|_| ())
         })
     }
 
-    fn alter_group_offsets(&self, py: Python<'_>, group: &str, offsets: &Bound<'_, PyDict>) -> PyResult<()> {
-        self.owner.check("Admin")?;
-        let offsets: BTreeMap<TopicPartition, OffsetAndMetadata> = tuples::read_offsets(offsets)?;
-        let outcomes = wait(py, self.inner.alter_group_offsets(group, &offsets))?;
-        let is_busy = |outcome: &Result<(), ClientError>| {
-            let code = outcome.as_ref().err().and_then(ClientError::code);
-            code == Some(ErrorCode::UnknownMemberId)
-        };
-        if outcomes.values().any(is_busy) {
-            let message = format!(
-                "group {group} has members, which own its offsets; close its consumers first \
-                 (Admin.describe_group() shows them)"
-            );
-            return Err(ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_MEMBER_ID"), false, false));
-        }
-        all_or_error(py, outcomes).map(|_| ())
+    #[pyo3(signature = (group, partitions=None))]
+    fn list_group_offsets(
+        slf: &Bound<'_, Self>,
+
+        group: String,
+        partitions: Option<&Bound<'_, PyAny>>,
+    ) -> Outcome {
+        let partitions = partitions.map(read_partitions).transpose()?;
+        call(slf, async move |py, this| {
+            let offsets =
+                this.style.wait(py, this.inner.list_group_offsets(&group, partitions.as_deref())).await?;
+            by_partition(py, offsets, |offset| match offset {
+                Some(offset) => tuples::offset_and_metadata(py, &offset),
+                None => Ok(py.None().into_bound(py)),
+            })
+        })
     }
 
-    fn delete_group_offsets(
-        &self,
-        py: Python<'_>,
-        group: &str,
-        partitions: &Bound<'_, PyAny>,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    fn alter_group_offsets(slf: &Bound<'_, Self>, group: String, offsets: &Bound<'_, PyDict>) -> Outcome {
+        let offsets: BTreeMap<TopicPartition, OffsetAndMetadata> = tuples::read_offsets(offsets)?;
+        call(slf, async move |py, this| {
+            let outcomes = this.style.wait(py, this.inner.alter_group_offsets(&group, &offsets)).await?;
+            let is_busy = |outcome: &Result<(), ClientError>| {
+                let code = outcome.as_ref().err().and_then(ClientError::code);
+                code == Some(ErrorCode::UnknownMemberId)
+            };
+            if outcomes.values().any(is_busy) {
+                let message = format!(
+                    "group {group} has members, which own its offsets; close its consumers first \
+                 (Admin.describe_group() shows them)"
+                );
+                return Err(ExceptionClass::Broker.error(
+                    py,
+                    &message,
+                    Some("UNKNOWN_MEMBER_ID"),
+                    false,
+                    false,
+                ));
+            }
+            all_or_error(py, outcomes).map(|_| ())
+        })
+    }
+
+    fn delete_group_offsets(slf: &Bound<'_, Self>, group: String, partitions: &Bound<'_, PyAny>) -> Outcome {
         let partitions = read_partitions(partitions)?;
-        all_or_error(py, wait(py, self.inner.delete_group_offsets(group, &partitions))?).map(|_| ())
+        call(slf, async move |py, this| {
+            all_or_error(py, this.style.wait(py, this.inner.delete_group_offsets(&group, &partitions)).await?)
+                .map(|_| ())
+        })
     }
 
     #[pyo3(signature = (partitions, *, at=None), text_signature = "(self, partitions, *, at='latest')")]
-    fn list_offsets<'py>(
-        &self,
-        py: Python<'py>,
+    fn list_offsets(
+        slf: &Bound<'_, Self>,
+
         partitions: &Bound<'_, PyAny>,
         at: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.owner.check("Admin")?;
+    ) -> Outcome {
         let spec = at.map_or(Ok(OffsetSpec::Latest), |at| read_offset_spec("at", at))?;
         let specs = read_partitions(partitions)?.into_iter().map(|partition| (partition, spec)).collect();
-        let offsets =
-            all_or_error(py, wait(py, self.inner.list_offsets(&specs, IsolationLevel::ReadUncommitted))?)?;
-        by_partition(py, offsets, |found| Ok(found.map(|found| found.offset).into_pyobject(py)?.into_any()))
+        call(slf, async move |py, this| {
+            let offsets = all_or_error(
+                py,
+                this.style.wait(py, this.inner.list_offsets(&specs, IsolationLevel::ReadUncommitted)).await?,
+            )?;
+            by_partition(py, offsets, |found| {
+                Ok(found.map(|found| found.offset).into_pyobject(py)?.into_any())
+            })
+        })
     }
 
     #[pyo3(signature = (specs, *, isolation_level="read_uncommitted", timeout=None))]
-    fn find_offsets<'py>(
-        &self,
-        py: Python<'py>,
+    fn find_offsets(
+        slf: &Bound<'_, Self>,
+
         specs: &Bound<'_, PyDict>,
         isolation_level: &str,
         timeout: Option<Timeout>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.owner.check("Admin")?;
-        let isolation = choice(py, "isolation_level", isolation_level)?;
+    ) -> Outcome {
+        let isolation = choice(slf.py(), "isolation_level", isolation_level)?;
         let specs = specs
             .iter()
             .map(|(partition, spec)| Ok((read_partition(&partition)?, read_offset_spec("specs", &spec)?)))
             .collect::<PyResult<BTreeMap<TopicPartition, OffsetSpec>>>()?;
-        let limited = timeout.map(|Timeout(limit)| self.inner.within(limit));
-        let admin = limited.as_ref().unwrap_or(&self.inner);
-        let found = all_or_error(py, wait(py, admin.list_offsets(&specs, isolation))?)?;
-        by_partition(py, found, |found| match found {
-            Some(found) => tuples::offset_and_timestamp(py, &found),
-            None => Ok(py.None().into_bound(py)),
+        call(slf, async move |py, this| {
+            let limited = timeout.map(|Timeout(limit)| this.inner.within(limit));
+            let admin = limited.as_ref().unwrap_or(&this.inner);
+            let found = all_or_error(py, this.style.wait(py, admin.list_offsets(&specs, isolation)).await?)?;
+            by_partition(py, found, |found| match found {
+                Some(found) => tuples::offset_and_timestamp(py, &found),
+                None => Ok(py.None().into_bound(py)),
+            })
         })
     }
 
-    fn create_acls(&self, py: Python<'_>, acls: &Bound<'_, PyAny>) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    fn create_acls(slf: &Bound<'_, Self>, acls: &Bound<'_, PyAny>) -> Outcome {
         let acls = access::read_each(acls, access::read_acl)?;
-        all_or_error(py, wait(py, self.inner.create_acls(&acls))?).map(|_| ())
+        call(slf, async move |py, this| {
+            all_or_error(py, this.style.wait(py, this.inner.create_acls(&acls)).await?).map(|_| ())
+        })
     }
 
     #[pyo3(signature = (matching=None))]
-    fn describe_acls<'py>(
-        &self,
-        py: Python<'py>,
-        matching: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Vec<Bound<'py, PyAny>>> {
-        self.owner.check("Admin")?;
+    fn describe_acls(slf: &Bound<'_, Self>, matching: Option<&Bound<'_, PyAny>>) -> Outcome {
         let filter = matching.map_or_else(|| Ok(AclFilter::default()), access::read_acl_filter)?;
-        access::acls(py, wait(py, self.inner.describe_acls(&filter))?)
+        call(slf, async move |py, this| {
+            access::acls(py, this.style.wait(py, this.inner.describe_acls(&filter)).await?)
+        })
     }
 
-    fn delete_acls<'py>(
-        &self,
-        py: Python<'py>,
-        matching: &Bound<'_, PyAny>,
-    ) -> PyResult<Vec<Bound<'py, PyAny>>> {
-        self.owner.check("Admin")?;
+    fn delete_acls(slf: &Bound<'_, Self>, matching: &Bound<'_, PyAny>) -> Outcome {
         let filters = access::read_each(matching, access::read_acl_filter)?;
-        let outcomes = wait(py, self.inner.delete_acls(&filters))?.into_iter().enumerate().collect();
-        access::acls(py, all_or_error(py, outcomes)?.into_values().flatten().collect())
+        call(slf, async move |py, this| {
+            let outcomes = this
+                .style
+                .wait(py, this.inner.delete_acls(&filters))
+                .await?
+                .into_iter()
+                .enumerate()
+                .collect();
+            access::acls(py, all_or_error(py, outcomes)?.into_values().flatten().collect())
+        })
     }
 
     #[pyo3(signature = (users=None))]
-    fn describe_scram_credentials(
-        &self,
-        py: Python<'_>,
-        users: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<BTreeMap<String, BTreeMap<&'static str, i32>>> {
-        self.owner.check("Admin")?;
+    fn describe_scram_credentials(slf: &Bound<'_, Self>, users: Option<&Bound<'_, PyAny>>) -> Outcome {
         let users = users.map(one_or_many).transpose()?;
-        let users: Option<Vec<&str>> = users.as_ref().map(|users| users.iter().map(String::as_str).collect());
-        let found = all_or_error(py, wait(py, self.inner.describe_scram_credentials(users.as_deref()))?)?;
-        let named = |(mechanism, iterations): (ScramMechanism, i32)| (mechanism.name(), iterations);
-        Ok(found.into_iter().map(|(user, found)| (user, found.into_iter().map(named).collect())).collect())
+        call(slf, async move |py, this| {
+            let users: Option<Vec<&str>> =
+                users.as_ref().map(|users| users.iter().map(String::as_str).collect());
+            let found = all_or_error(
+                py,
+                this.style.wait(py, this.inner.describe_scram_credentials(users.as_deref())).await?,
+            )?;
+            let named = |(mechanism, iterations): (ScramMechanism, i32)| (mechanism.name(), iterations);
+            Ok(found
+                .into_iter()
+                .map(|(user, found)| (user, found.into_iter().map(named).collect()))
+                .collect::<BTreeMap<_, BTreeMap<_, _>>>())
+        })
     }
 
     #[pyo3(signature = (user, password, *, mechanisms=None, iterations=4096, salt=None))]
     fn set_scram_credentials(
-        &self,
-        py: Python<'_>,
-        user: &str,
+        slf: &Bound<'_, Self>,
+
+        user: String,
         password: &Bound<'_, PyAny>,
         mechanisms: Option<&Bound<'_, PyAny>>,
         iterations: u32,
         salt: Option<Vec<u8>>,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    ) -> Outcome {
         let password = ScramPassword { password: access::read_password(password)?, iterations, salt };
         let mechanisms =
             mechanisms.map_or_else(|| Ok(ScramMechanism::ALL.into()), access::read_mechanisms)?;
         let changes = mechanisms.into_iter().map(|mechanism| (mechanism, Some(password.clone()))).collect();
-        wait(py, self.inner.alter_scram_credentials(user, &changes))
+        call(slf, async move |py, this| {
+            this.style.wait(py, this.inner.alter_scram_credentials(&user, &changes)).await
+        })
     }
 
     #[pyo3(signature = (user, *, mechanisms=None))]
     fn delete_scram_credentials(
-        &self,
-        py: Python<'_>,
-        user: &str,
+        slf: &Bound<'_, Self>,
+
+        user: String,
         mechanisms: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
-        let mechanisms = match mechanisms {
-            Some(names) => access::read_mechanisms(names)?,
-            None => {
-                let found =
-                    all_or_error(py, wait(py, self.inner.describe_scram_credentials(Some(&[user])))?)?;
-                only(py, found)?.into_keys().collect()
-            }
-        };
-        let changes = mechanisms.into_iter().map(|mechanism| (mechanism, None)).collect();
-        wait(py, self.inner.alter_scram_credentials(user, &changes))
+    ) -> Outcome {
+        let mechanisms = mechanisms.map(access::read_mechanisms).transpose()?;
+        call(slf, async move |py, this| {
+            let mechanisms = match mechanisms {
+                Some(mechanisms) => mechanisms,
+                None => {
+                    let found = all_or_error(
+                        py,
+                        this.style.wait(py, this.inner.describe_scram_credentials(Some(&[&user]))).await?,
+                    )?;
+                    only(py, found)?.into_keys().collect()
+                }
+            };
+            let changes = mechanisms.into_iter().map(|mechanism| (mechanism, None)).collect();
+            this.style.wait(py, this.inner.alter_scram_credentials(&user, &changes)).await
+        })
     }
 
     #[pyo3(signature = (entity=None))]
-    fn describe_client_quotas<'py>(
-        &self,
-        py: Python<'py>,
-        entity: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Vec<Bound<'py, PyAny>>> {
-        self.owner.check("Admin")?;
+    fn describe_client_quotas(slf: &Bound<'_, Self>, entity: Option<&Bound<'_, PyAny>>) -> Outcome {
         let filter = entity.map_or_else(|| Ok(QuotaEntity::default()), access::read_entity)?;
-        let found = wait(py, self.inner.describe_client_quotas(&filter))?;
-        found.into_iter().map(|(entity, quotas)| make(py, "ClientQuotas", (entity.0, quotas))).collect()
+        call(slf, async move |py, this| {
+            let found = this.style.wait(py, this.inner.describe_client_quotas(&filter)).await?;
+            found
+                .into_iter()
+                .map(|(entity, quotas)| make(py, "ClientQuotas", (entity.0, quotas)))
+                .collect::<PyResult<Vec<_>>>()
+        })
     }
 
     #[pyo3(signature = (entity, changes, *, validate_only=false))]
     fn alter_client_quotas(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
+
         entity: &Bound<'_, PyAny>,
         changes: QuotaChanges,
         validate_only: bool,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
+    ) -> Outcome {
         let changes = BTreeMap::from([(access::read_entity(entity)?, changes)]);
-        all_or_error(py, wait(py, self.inner.alter_client_quotas(&changes, validate_only))?).map(|_| ())
+        call(slf, async move |py, this| {
+            all_or_error(
+                py,
+                this.style.wait(py, this.inner.alter_client_quotas(&changes, validate_only)).await?,
+            )
+            .map(|_| ())
+        })
     }
 
     #[pyo3(signature = (node=None))]
-    fn describe_features<'py>(&self, py: Python<'py>, node: Option<i32>) -> PyResult<Bound<'py, PyDict>> {
-        self.owner.check("Admin")?;
-        access::features(py, wait(py, self.inner.describe_features(node))?)
+    fn describe_features(slf: &Bound<'_, Self>, node: Option<i32>) -> Outcome {
+        call(slf, async move |py, this| {
+            access::features(py, this.style.wait(py, this.inner.describe_features(node)).await?)
+        })
     }
 
     #[pyo3(signature = (levels, *, downgrade=None, validate_only=false))]
     fn update_features(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
+
         levels: BTreeMap<String, i16>,
         downgrade: Option<&str>,
         validate_only: bool,
-    ) -> PyResult<()> {
-        self.owner.check("Admin")?;
-        let kind = access::read_upgrade_type(py, downgrade)?;
+    ) -> Outcome {
+        let kind = access::read_upgrade_type(slf.py(), downgrade)?;
         let levels = levels.into_iter().map(|(name, level)| (name, (level, kind))).collect();
-        all_or_error(py, wait(py, self.inner.update_features(&levels, validate_only))?).map(|_| ())
+        call(slf, async move |py, this| {
+            all_or_error(py, this.style.wait(py, this.inner.update_features(&levels, validate_only)).await?)
+                .map(|_| ())
+        })
     }
 
     fn close(&self) {
         self.inner.close();
+    }
+
+    fn _use_asyncio(&self) {
+        self.style.use_asyncio();
     }
 
     fn __enter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
@@ -485,27 +550,33 @@ impl Admin {
 }
 
 impl Admin {
-    fn alter(
+    async fn alter(
         &self,
         py: Python<'_>,
         resource: ConfigResource,
         changes: Vec<ConfigChange>,
         validate_only: bool,
     ) -> PyResult<()> {
-        self.owner.check("Admin")?;
         let changes = BTreeMap::from([(resource, changes)]);
-        all_or_error(py, wait(py, self.inner.alter_configs(&changes, validate_only))?).map(|_| ())
+        all_or_error(py, self.style.wait(py, self.inner.alter_configs(&changes, validate_only)).await?)
+            .map(|_| ())
     }
 
-    fn describe<'py>(&self, py: Python<'py>, resource: ConfigResource) -> PyResult<Bound<'py, PyDict>> {
-        self.owner.check("Admin")?;
-        let described = all_or_error(py, wait(py, self.inner.describe_configs(&[resource]))?)?;
+    async fn describe<'py>(&self, py: Python<'py>, resource: ConfigResource) -> PyResult<Bound<'py, PyDict>> {
+        let described =
+            all_or_error(py, self.style.wait(py, self.inner.describe_configs(&[resource])).await?)?;
         let values = PyDict::new(py);
         for entry in only(py, described)? {
             let name = entry.name.clone();
             values.set_item(name, config_value(py, entry)?)?;
         }
         Ok(values)
+    }
+}
+
+impl Client for Admin {
+    fn style(&self) -> PyResult<&Style> {
+        self.owner.check("Admin").map(|()| &self.style)
     }
 }
 

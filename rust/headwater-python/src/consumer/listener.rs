@@ -13,10 +13,14 @@ pub(crate) struct Listener {
     on_assign: Option<Arc<Py<PyAny>>>,
     on_revoke: Option<Arc<Py<PyAny>>>,
     on_lost: Option<Arc<Py<PyAny>>>,
+    /// For asyncio, whose callbacks start tasks: returns whether the last one still runs, or raises its exception.
+    pub(super) is_running: Option<Arc<Py<PyAny>>>,
 }
 
 impl Listener {
-    pub(crate) fn new(
+    /// Replaces the callbacks.
+    pub(crate) fn with(
+        self,
         on_assign: Option<Py<PyAny>>,
         on_revoke: Option<Py<PyAny>>,
         on_lost: Option<Py<PyAny>>,
@@ -25,12 +29,13 @@ impl Listener {
             on_assign: on_assign.map(Arc::new),
             on_revoke: on_revoke.map(Arc::new),
             on_lost: on_lost.map(Arc::new),
+            ..self
         }
     }
 
     /// Shows the callbacks to the garbage collector.
     pub(crate) fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
-        let callbacks = [&self.on_assign, &self.on_revoke, &self.on_lost];
+        let callbacks = [&self.on_assign, &self.on_revoke, &self.on_lost, &self.is_running];
         callbacks.into_iter().try_for_each(|callback| visit.call(callback.as_deref()))
     }
 

@@ -4,47 +4,46 @@
 //! of them the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
 
 pub(crate) mod listener;
+mod poll;
 pub(crate) mod poll_arrow;
 pub(crate) mod poll_warning;
 pub(crate) mod record;
 pub(crate) mod rows;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use headwater_arrow::{DecodeLimit, Inferred};
-use headwater_client::{
-    ClientError, ConsumerConfig, DecodeStop, FetchedPartition, GroupMetadata, PollLimits, Polled, ReadAhead,
-};
+use headwater_client::{ClientError, ConsumerConfig, GroupMetadata, ReadAhead, RebalanceEvent};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_record::TopicPartition;
-use pyo3::exceptions::{PyBaseException, PyException};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
-use pyo3::{PyTraverseError, PyVisit};
+use pyo3::{IntoPyObjectExt, PyTraverseError, PyVisit};
+use tokio::sync::Notify;
 
+use crate::call::{Client, Outcome, Style, call, run_blocking};
 use crate::consumer::listener::Listener;
-use crate::consumer::poll_arrow::{ArrowBatch, poll_arrow};
-use crate::consumer::poll_warning::{CHECK_INTERVAL, PollWarning};
-use crate::consumer::record::{Deserializers, Record, decode};
+use crate::consumer::poll::{Turn, deadline};
+use crate::consumer::poll_arrow::{Decoding, poll_arrow};
+use crate::consumer::poll_warning::PollWarning;
+use crate::consumer::record::{Deserializers, Record};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
 use crate::convert::target;
 use crate::convert::tuples::{self, by_partition, read_offsets, read_partition, read_partitions};
+use crate::dropped;
 use crate::errors::{IntoPyErr, misuse};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::tables::schema_registry::LastRegistry;
 use crate::tables::values::TableArguments;
-use crate::wait::wait;
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
 const RECORDS_MAX: usize = 500;
-/// Maximum bytes of batches that one poll decodes.
-const BYTES_MAX: usize = 64 << 20;
 /// Default time that `close` waits for the last commit and for leaving the group.
 const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(30));
 
@@ -62,6 +61,10 @@ pub(crate) struct Consumer {
     /// Shared by all calls of `poll_arrow`, so that each warning is issued once.
     decoding_warnings: headwater_arrow::Warnings,
     warning: PollWarning,
+    style: Style,
+    /// Held by the asyncio task that polls.
+    polling: tokio::sync::Mutex<Option<Decoding>>,
+    callback_ended: Notify,
     closed: AtomicBool,
     owner: OwnerProcess,
 }
@@ -70,6 +73,8 @@ pub(crate) struct Consumer {
 struct State {
     topics: HashMap<Arc<str>, Py<PyString>>,
     listener: Listener,
+    /// The events that were polled, and that the listener has not received yet.
+    events: VecDeque<RebalanceEvent>,
     /// What `poll_arrow` has inferred from the values so far.
     inferred: Inferred,
 }
@@ -110,6 +115,9 @@ impl Consumer {
             registry: LastRegistry::default(),
             decoding_warnings: Default::default(),
             warning: PollWarning::default(),
+            style: Style::default(),
+            polling: Default::default(),
+            callback_ended: Notify::new(),
             closed: AtomicBool::new(false),
             owner: OwnerProcess::current(),
         };
@@ -133,7 +141,8 @@ impl Consumer {
     ) -> PyResult<()> {
         self.check_open(py)?;
         self.rewind_unread(py)?;
-        let listener = Listener::new(on_assign, on_revoke, on_lost);
+        let listener = self.state().listener.clone();
+        let listener = listener.with(on_assign, on_revoke, on_lost);
         let grouped = self.has_group();
         if pattern.is_some() && !grouped {
             return Err(misuse(
@@ -152,16 +161,21 @@ impl Consumer {
         Ok(())
     }
 
-    fn unsubscribe(&self, py: Python<'_>) -> PyResult<()> {
-        self.check_open(py)?;
-        self.rewind_unread(py)?;
-        wait(py, self.inner.unsubscribe())
+    fn unsubscribe(slf: &Bound<'_, Self>) -> Outcome {
+        call(slf, async move |py, this| {
+            this.check_open(py)?;
+            this.rewind_unread(py)?;
+            this.state().events.clear();
+            this.style.wait(py, this.inner.unsubscribe()).await
+        })
     }
 
     fn assign(&self, py: Python<'_>, partitions: &Bound<'_, PyAny>) -> PyResult<()> {
         self.check_open(py)?;
         self.rewind_unread(py)?;
-        self.inner.assign(&read_partitions(partitions)?).map_err(|error| error.into_py_err(py))
+        self.inner.assign(&read_partitions(partitions)?).map_err(|error| error.into_py_err(py))?;
+        self.state().events.clear();
+        Ok(())
     }
 
     fn assignment<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyAny>>> {
@@ -177,21 +191,20 @@ impl Consumer {
     }
 
     #[pyo3(signature = (*, max_records=500, timeout=None))]
-    fn poll<'py>(
-        &self,
-        py: Python<'py>,
-        max_records: usize,
-        timeout: Option<Timeout>,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        self.check_open(py)?;
-        if max_records == 0 {
-            return Err(misuse(py, "max_records expects a number ≥ 1"));
-        }
-        let mut records = self.ahead.take(max_records, |record| record.clone_ref(py));
-        if records.is_empty() {
-            records = self.poll_records(py, max_records, timeout.map(Into::into), None)?;
-        }
-        tuples::records(py, records)
+    fn poll(slf: &Bound<'_, Self>, max_records: usize, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| {
+            this.check_open(py)?;
+            if max_records == 0 {
+                return Err(misuse(py, "max_records expects a number ≥ 1"));
+            }
+            let deadline = deadline(timeout);
+            let Some(turn) = this.turn(py, deadline).await? else { return tuples::records(py, Vec::new()) };
+            let mut records = this.ahead.take(max_records, |record| record.clone_ref(py));
+            if records.is_empty() {
+                records = this.poll_records(py, turn, max_records, deadline, None).await?;
+            }
+            tuples::records(py, records)
+        })
     }
 
     #[pyo3(signature = (
@@ -201,7 +214,7 @@ impl Consumer {
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
     fn poll_arrow(
-        &self,
+        slf: &Bound<'_, Self>,
         py: Python<'_>,
         max_records: Option<usize>,
         timeout: Option<Timeout>,
@@ -213,29 +226,48 @@ impl Consumer {
         key_schema: Option<&Bound<'_, PyAny>>,
         envelope: Option<&str>,
         schema_registry: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<ArrowBatch> {
-        self.check_open(py)?;
+    ) -> Outcome {
+        let this = slf.get();
+        this.check_open(py)?;
         let (key, value) = ((key_format, key_schema), (value_format, value_schema));
+        let arguments =
+            (max_records, &columns, key, value, envelope, schema_registry, bad_rows).into_py_any(py)?;
         let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
-        let mut table = table.read(py, |given| self.registry.get(given, self.inner.client()).map(Some))?;
-        table.decoding.warnings = self.decoding_warnings.clone();
-        table.decoding.limit = self.limit();
-        poll_arrow(self, py, max_records, timeout, &table)
+        let mut table = table.read(py, |given| this.registry.get(given, this.inner.client()).map(Some))?;
+        table.decoding.warnings = this.decoding_warnings.clone();
+        table.decoding.limit = this.limit();
+        call(slf, async move |py, this| poll_arrow(this, py, max_records, timeout, table, arguments).await)
     }
 
     fn __iter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
         slf
     }
 
-    fn __next__(&self, py: Python<'_>) -> PyResult<Option<Py<Record>>> {
-        self.check_open(py)?;
-        loop {
-            let next = self.ahead.take_one(|record| record.clone_ref(py));
-            if next.is_some() {
-                return Ok(next);
-            }
-            self.ahead.fill(|| self.poll_records(py, RECORDS_MAX, None, None))?;
+    fn __next__(slf: &Bound<'_, Self>) -> Outcome {
+        if let Some(record) = slf.get()._next_ready(slf.py())? {
+            return Ok(record.into_any());
         }
+        call(slf, async move |py, this| {
+            loop {
+                let Some(turn) = this.turn(py, deadline(None)).await? else { continue };
+                let take = || this.ahead.take_one(|record| record.clone_ref(py));
+                if let Some(record) = take() {
+                    return Ok(record);
+                }
+                this.ahead.extend(this.poll_records(py, turn, RECORDS_MAX, deadline(None), None).await?);
+                if let Some(record) = take() {
+                    return Ok(record);
+                }
+            }
+        })
+    }
+
+    fn _next_ready(&self, py: Python<'_>) -> PyResult<Option<Py<Record>>> {
+        self.check_open(py)?;
+        if self.style.should_yield() {
+            return Ok(None);
+        }
+        Ok(self.ahead.take_one(|record| record.clone_ref(py)))
     }
 
     #[pyo3(name = "_read_ahead")]
@@ -249,8 +281,8 @@ impl Consumer {
         self.check_open(py)?;
         let mut has_records = true;
         self.ahead.fill(|| {
-            let polled = self.poll_records(py, max_records, timeout.map(Into::into), Some(convert));
-            polled.inspect(|records| has_records = !records.is_empty())
+            let polled = self.poll_records(py, Turn(None), max_records, deadline(timeout), Some(convert));
+            run_blocking(polled).inspect(|records| has_records = !records.is_empty())
         })?;
         Ok(has_records)
     }
@@ -261,18 +293,17 @@ impl Consumer {
     }
 
     #[pyo3(signature = (partition, *, timeout=None))]
-    fn position(
-        &self,
-        py: Python<'_>,
-        partition: &Bound<'_, PyAny>,
-        timeout: Option<Timeout>,
-    ) -> PyResult<i64> {
-        self.find_partitions(py, timeout)?;
+    fn position(slf: &Bound<'_, Self>, partition: &Bound<'_, PyAny>, timeout: Option<Timeout>) -> Outcome {
         let partition = read_partition(partition)?;
-        match self.ahead.unread_position(&partition) {
-            Some(offset) => Ok(offset),
-            None => wait(py, self.within(timeout).position(&partition)),
-        }
+        call(slf, async move |py, this| {
+            this.find_partitions(py, timeout).await?;
+            if let Some(offset) = this.ahead.unread_position(&partition) {
+                return Ok(offset);
+            }
+            let position = this.style.wait(py, this.within(timeout).position(&partition)).await?;
+            // Another task may have read ahead in the meantime.
+            Ok(this.ahead.unread_position(&partition).unwrap_or(position))
+        })
     }
 
     fn positions<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
@@ -280,30 +311,47 @@ impl Consumer {
         by_partition(py, self.ahead.positions(), |position| tuples::offset_and_metadata(py, &position))
     }
 
-    fn seek(&self, py: Python<'_>, partition: &Bound<'_, PyAny>, offset: i64) -> PyResult<()> {
-        self.find_partitions(py, None)?;
-        self.ahead.seek(&read_partition(partition)?, offset).map_err(|error| error.into_py_err(py))
+    fn seek(slf: &Bound<'_, Self>, partition: &Bound<'_, PyAny>, offset: i64) -> Outcome {
+        let partition = read_partition(partition)?;
+        call(slf, async move |py, this| {
+            this.find_partitions(py, None).await?;
+            this.ahead.seek(&partition, offset).map_err(|error| error.into_py_err(py))
+        })
     }
 
     #[pyo3(signature = (partitions=None))]
-    fn seek_to_beginning(&self, py: Python<'_>, partitions: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
-        self.seek_to(py, partitions, headwater_client::Consumer::seek_to_beginning)
+    fn seek_to_beginning(slf: &Bound<'_, Self>, partitions: Option<&Bound<'_, PyAny>>) -> Outcome {
+        let partitions = partitions.map(read_partitions).transpose()?;
+        call(slf, async move |py, this| {
+            this.find_partitions(py, None).await?;
+            this.seek_to(py, partitions.as_deref(), headwater_client::Consumer::seek_to_beginning)
+        })
     }
 
     #[pyo3(signature = (partitions=None))]
-    fn seek_to_end(&self, py: Python<'_>, partitions: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
-        self.seek_to(py, partitions, headwater_client::Consumer::seek_to_end)
+    fn seek_to_end(slf: &Bound<'_, Self>, partitions: Option<&Bound<'_, PyAny>>) -> Outcome {
+        let partitions = partitions.map(read_partitions).transpose()?;
+        call(slf, async move |py, this| {
+            this.find_partitions(py, None).await?;
+            this.seek_to(py, partitions.as_deref(), headwater_client::Consumer::seek_to_end)
+        })
     }
 
-    fn pause(&self, py: Python<'_>, partitions: &Bound<'_, PyAny>) -> PyResult<()> {
-        self.find_partitions(py, None)?;
-        self.rewind_unread(py)?;
-        self.inner.pause(&read_partitions(partitions)?).map_err(|error| error.into_py_err(py))
+    fn pause(slf: &Bound<'_, Self>, partitions: &Bound<'_, PyAny>) -> Outcome {
+        let partitions = read_partitions(partitions)?;
+        call(slf, async move |py, this| {
+            this.find_partitions(py, None).await?;
+            this.rewind_unread(py)?;
+            this.inner.pause(&partitions).map_err(|error| error.into_py_err(py))
+        })
     }
 
-    fn resume(&self, py: Python<'_>, partitions: &Bound<'_, PyAny>) -> PyResult<()> {
-        self.find_partitions(py, None)?;
-        self.inner.resume(&read_partitions(partitions)?).map_err(|error| error.into_py_err(py))
+    fn resume(slf: &Bound<'_, Self>, partitions: &Bound<'_, PyAny>) -> Outcome {
+        let partitions = read_partitions(partitions)?;
+        call(slf, async move |py, this| {
+            this.find_partitions(py, None).await?;
+            this.inner.resume(&partitions).map_err(|error| error.into_py_err(py))
+        })
     }
 
     fn paused<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyAny>>> {
@@ -311,85 +359,90 @@ impl Consumer {
     }
 
     #[pyo3(signature = (offsets=None, *, timeout=None))]
-    fn commit<'py>(
-        &self,
-        py: Python<'py>,
+    fn commit(
+        slf: &Bound<'_, Self>,
+
         offsets: Option<&Bound<'_, PyDict>>,
         timeout: Option<Timeout>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.check_open(py)?;
-        self.require_group(py, "commit()")?;
+    ) -> Outcome {
+        slf.get().check_open(slf.py())?;
+        slf.get().require_group(slf.py(), "commit()")?;
         let committed = match offsets {
             Some(offsets) => read_offsets(offsets)?,
-            None => self.ahead.positions(),
+            None => slf.get().ahead.positions(),
         };
-        wait(py, self.within(timeout).commit_offsets(&committed))?;
-        self.ahead.mark_committed(&committed);
-        by_partition(py, committed, |offset| tuples::offset_and_metadata(py, &offset))
+        call(slf, async move |py, this| {
+            this.style.wait(py, this.within(timeout).commit_offsets(&committed)).await?;
+            this.ahead.mark_committed(&committed);
+            by_partition(py, committed, |offset| tuples::offset_and_metadata(py, &offset))
+        })
     }
 
     #[pyo3(signature = (partitions, *, timeout=None))]
-    fn committed<'py>(
-        &self,
-        py: Python<'py>,
-        partitions: &Bound<'_, PyAny>,
-        timeout: Option<Timeout>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.check_open(py)?;
-        self.require_group(py, "committed()")?;
+    fn committed(slf: &Bound<'_, Self>, partitions: &Bound<'_, PyAny>, timeout: Option<Timeout>) -> Outcome {
+        slf.get().check_open(slf.py())?;
+        slf.get().require_group(slf.py(), "committed()")?;
         let partitions = read_partitions(partitions)?;
-        let committed = wait(py, self.within(timeout).committed(&partitions))?;
-        by_partition(py, committed, |offset| match offset {
-            Some(offset) => tuples::offset_and_metadata(py, &offset),
-            None => Ok(py.None().into_bound(py)),
+        call(slf, async move |py, this| {
+            let committed = this.style.wait(py, this.within(timeout).committed(&partitions)).await?;
+            by_partition(py, committed, |offset| match offset {
+                Some(offset) => tuples::offset_and_metadata(py, &offset),
+                None => Ok(py.None().into_bound(py)),
+            })
         })
     }
 
     #[pyo3(signature = (times, *, timeout=None))]
-    fn offsets_for_times<'py>(
-        &self,
-        py: Python<'py>,
+    fn offsets_for_times(
+        slf: &Bound<'_, Self>,
+
         times: HashMap<(String, i32), Bound<'_, PyAny>>,
         timeout: Option<Timeout>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.check_open(py)?;
+    ) -> Outcome {
+        slf.get().check_open(slf.py())?;
         let times = times
             .into_iter()
             .map(|((topic, partition), time)| {
                 Ok((TopicPartition { topic: topic.into(), partition }, read_timestamp("times", &time)?))
             })
             .collect::<PyResult<_>>()?;
-        let found = wait(py, self.within(timeout).offsets_for_times(&times))?;
-        by_partition(py, found, |offset| match offset {
-            Some(offset) => tuples::offset_and_timestamp(py, &offset),
-            None => Ok(py.None().into_bound(py)),
+        call(slf, async move |py, this| {
+            let found = this.style.wait(py, this.within(timeout).offsets_for_times(&times)).await?;
+            by_partition(py, found, |offset| match offset {
+                Some(offset) => tuples::offset_and_timestamp(py, &offset),
+                None => Ok(py.None().into_bound(py)),
+            })
         })
     }
 
     #[pyo3(signature = (partitions, *, timeout=None))]
-    fn beginning_offsets<'py>(
-        &self,
-        py: Python<'py>,
+    fn beginning_offsets(
+        slf: &Bound<'_, Self>,
+
         partitions: &Bound<'_, PyAny>,
         timeout: Option<Timeout>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.check_open(py)?;
+    ) -> Outcome {
+        slf.get().check_open(slf.py())?;
         let partitions = read_partitions(partitions)?;
-        let offsets = wait(py, self.within(timeout).beginning_offsets(&partitions))?;
-        by_partition(py, offsets, |offset| Ok(offset.into_pyobject(py)?.into_any()))
+        call(slf, async move |py, this| {
+            let offsets = this.style.wait(py, this.within(timeout).beginning_offsets(&partitions)).await?;
+            by_partition(py, offsets, |offset| Ok(offset.into_pyobject(py)?.into_any()))
+        })
     }
 
     #[pyo3(signature = (partitions, *, timeout=None))]
-    fn end_offsets<'py>(
-        &self,
-        py: Python<'py>,
+    fn end_offsets(
+        slf: &Bound<'_, Self>,
+
         partitions: &Bound<'_, PyAny>,
         timeout: Option<Timeout>,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        self.check_open(py)?;
+    ) -> Outcome {
+        slf.get().check_open(slf.py())?;
         let partitions = read_partitions(partitions)?;
-        let offsets = wait(py, self.within(timeout).end_offsets(&partitions))?;
-        by_partition(py, offsets, |offset| Ok(offset.into_pyobject(py)?.into_any()))
+        call(slf, async move |py, this| {
+            let offsets = this.style.wait(py, this.within(timeout).end_offsets(&partitions)).await?;
+            by_partition(py, offsets, |offset| Ok(offset.into_pyobject(py)?.into_any()))
+        })
     }
 
     fn lag(&self, partition: &Bound<'_, PyAny>) -> PyResult<Option<i64>> {
@@ -400,10 +453,13 @@ impl Consumer {
         Ok(self.inner.high_watermark(&read_partition(partition)?))
     }
 
-    fn partitions_for(&self, py: Python<'_>, topic: &str) -> PyResult<Option<Vec<i32>>> {
-        self.check_open(py)?;
-        let partitions = wait(py, self.inner.partitions_for(topic))?;
-        Ok(partitions.map(|partitions| partitions.iter().map(|partition| partition.partition).collect()))
+    fn partitions_for(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+        slf.get().check_open(slf.py())?;
+        call(slf, async move |py, this| {
+            let partitions = this.style.wait(py, this.inner.partitions_for(&topic)).await?;
+            Ok(partitions
+                .map(|partitions| partitions.iter().map(|partition| partition.partition).collect::<Vec<_>>()))
+        })
     }
 
     #[getter]
@@ -424,14 +480,17 @@ impl Consumer {
     }
 
     #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=30.0)")]
-    fn close(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
-        self.owner.check("Consumer")?;
-        if self.closed.swap(true, Ordering::SeqCst) {
-            return Ok(());
-        }
-        self.rewind_unread(py)?;
-        let timeout = timeout.unwrap_or(CLOSE_TIMEOUT).0;
-        wait(py, self.inner.close(timeout))
+    fn close(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| this.shut_down(py, timeout.unwrap_or(CLOSE_TIMEOUT).0).await)
+    }
+
+    fn _use_asyncio(&self, is_callback_running: Py<PyAny>) {
+        self.style.use_asyncio();
+        self.state().listener.is_running = Some(Arc::new(is_callback_running));
+    }
+
+    fn _callback_ended(&self) {
+        self.callback_ended.notify_one();
     }
 
     fn __enter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
@@ -440,21 +499,27 @@ impl Consumer {
 
     #[pyo3(signature = (kind=None, _error=None, _traceback=None))]
     fn __exit__(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
+
         kind: Option<Py<PyAny>>,
         _error: Option<Py<PyAny>>,
         _traceback: Option<Py<PyAny>>,
-    ) -> PyResult<()> {
-        if kind.is_none() {
-            return self.close(py, Some(CLOSE_TIMEOUT));
+    ) -> Outcome {
+        // A forked child leaves the block with `SystemExit`.
+        if kind.is_some() && !slf.get().owner.is_current() {
+            return Ok(slf.py().None());
         }
-        // An error here must not hide the original exception.
-        if !self.closed.load(Ordering::Relaxed) {
-            self.ahead.rewind_last_returned().ok();
-            self.close(py, Some(CLOSE_TIMEOUT)).ok();
-        }
-        Ok(())
+        call(slf, async move |py, this| {
+            if kind.is_none() {
+                return this.shut_down(py, CLOSE_TIMEOUT.0).await;
+            }
+            // An error here must not hide the original exception.
+            if !this.closed.load(Ordering::Relaxed) {
+                this.ahead.rewind_last_returned().ok();
+            }
+            this.shut_down(py, CLOSE_TIMEOUT.0).await.ok();
+            Ok(())
+        })
     }
 
     /// Lets Python collect a consumer that its callbacks, its deserializers or a traceback refer to.
@@ -484,6 +549,15 @@ impl Consumer {
 impl Consumer {
     pub(crate) fn check_open(&self, py: Python<'_>) -> PyResult<()> {
         self.owner.check_open(py, "Consumer", &self.closed)
+    }
+
+    /// Commits and leaves the group. That continues if an asyncio task is cancelled, and another call waits for it.
+    async fn shut_down(&self, py: Python<'_>, timeout: Duration) -> PyResult<()> {
+        if self.closed.swap(true, Ordering::SeqCst) && !self.style.is_asyncio() {
+            return Ok(());
+        }
+        self.rewind_unread(py)?;
+        self.style.wait(py, self.inner.close(timeout)).await
     }
 
     /// Fails if the consumer has no group, which `call` needs.
@@ -521,46 +595,9 @@ impl Consumer {
         self.state.lock()
     }
 
-    /// Returns what earlier polls have inferred about the values.
-    pub(crate) fn inferred(&self) -> Inferred {
-        self.state().inferred.clone()
-    }
-
-    /// Stores it for later polls.
-    pub(crate) fn keep_inferred(&self, inferred: Inferred) {
-        self.state().inferred = inferred;
-    }
-
     fn subscribe_or_assign(&self, topics: &[String], grouped: bool) -> Result<(), ClientError> {
         let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
         if grouped { self.inner.subscribe(&topics) } else { self.inner.assign_topics(&topics) }
-    }
-
-    /// Polls after all records that were read ahead have been returned.
-    fn poll_records(
-        &self,
-        py: Python<'_>,
-        records: usize,
-        timeout: Option<Duration>,
-        convert: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Vec<Py<Record>>> {
-        let raise = |error: Py<PyBaseException>| PyErr::from_value(error.into_bound(py).into_any());
-        self.ahead.begin_poll().map_err(raise)?;
-        let DecodeLimit(mut bytes_left) = self.limit();
-        let fetched =
-            self.poll_fetched(py, PollLimits { records, bytes: BYTES_MAX.min(bytes_left / 4) }, timeout)?;
-        let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
-            let topic = self.topic_name(py, &piece.topic);
-            match decode(py, piece, &topic, &self.deserializers, convert, into, &mut bytes_left) {
-                Ok(true) => Ok(()),
-                Ok(false) => Err(DecodeStop::Full),
-                Err(error) if error.is_instance_of::<PyException>(py) => {
-                    Err(DecodeStop::BadRecord(error.into_value(py)))
-                }
-                Err(error) => Err(DecodeStop::Interrupted(error.into_value(py))),
-            }
-        });
-        decoded.map_err(|error| error.into_py_err(py))?.map_err(raise)
     }
 
     pub(crate) fn rewind_unread(&self, py: Python<'_>) -> PyResult<()> {
@@ -568,23 +605,19 @@ impl Consumer {
     }
 
     /// Waits until the partitions of a consumer without a group are known, which otherwise happens in the background.
-    fn find_partitions(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
+    async fn find_partitions(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.check_open(py)?;
-        wait(py, self.within(timeout).partitions_found())
+        self.style.wait(py, self.within(timeout).partitions_found()).await
     }
 
     /// Seeks in these partitions, by default in all assigned ones.
     fn seek_to(
         &self,
         py: Python<'_>,
-        partitions: Option<&Bound<'_, PyAny>>,
+        partitions: Option<&[TopicPartition]>,
         seek: impl FnOnce(&headwater_client::Consumer, &[TopicPartition]) -> Result<(), ClientError>,
     ) -> PyResult<()> {
-        self.find_partitions(py, None)?;
-        let chosen = match partitions {
-            Some(partitions) => read_partitions(partitions)?,
-            None => self.inner.assignment(),
-        };
+        let chosen = partitions.map_or_else(|| self.inner.assignment(), <[_]>::to_vec);
         self.ahead.seek_with(&chosen, seek).map_err(|error| error.into_py_err(py))?;
         if !chosen.is_empty() {
             return Ok(());
@@ -598,51 +631,16 @@ impl Consumer {
         Err(misuse(py, message))
     }
 
-    /// Waits for records of any partition. Calls the rebalance listener on the way; polling again afterwards also
-    /// acknowledges the new assignment.
-    pub(crate) fn poll_fetched(
-        &self,
-        py: Python<'_>,
-        limits: PollLimits,
-        timeout: Option<Duration>,
-    ) -> PyResult<Vec<FetchedPartition>> {
-        const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
-        if self.inner.reads_nothing() {
-            let message = "the consumer has nothing to read: pass topics to Consumer(), or call subscribe() or assign()";
-            return Err(misuse(py, message));
-        }
-        #[expect(clippy::disallowed_methods, reason = "a deadline on the caller's own thread")]
-        let began = Instant::now();
-        let deadline = began + timeout.unwrap_or(FOREVER);
-        self.ahead.set_polled(&[]);
-        let mut polled = self.inner.try_poll(limits).map_err(|error| error.into_py_err(py))?;
-        loop {
-            let Polled { partitions, events } = polled;
-            for event in &events {
-                let listener = self.state().listener.clone();
-                listener.notify(py, event)?;
-            }
-            if !partitions.is_empty() {
-                self.warning.end();
-                self.ahead.set_polled(&partitions);
-                return Ok(partitions);
-            }
-            #[expect(clippy::disallowed_methods, reason = "a deadline on the caller's own thread")]
-            let now = Instant::now();
-            self.warning.begin(began);
-            self.warning.warn(py, &self.inner, now)?;
-            let left = deadline.saturating_duration_since(now);
-            if left.is_zero() {
-                return Ok(partitions);
-            }
-            polled = wait(py, self.inner.poll(limits, left.min(CHECK_INTERVAL)))?;
-        }
-    }
-
     fn topic_name(&self, py: Python<'_>, topic: &Arc<str>) -> Py<PyString> {
         let mut state = self.state();
         let name = state.topics.entry(Arc::clone(topic)).or_insert_with(|| PyString::new(py, topic).unbind());
         name.clone_ref(py)
+    }
+}
+
+impl Client for Consumer {
+    fn style(&self) -> PyResult<&Style> {
+        self.owner.check("Consumer").map(|()| &self.style)
     }
 }
 
@@ -654,16 +652,27 @@ impl Drop for Consumer {
             std::mem::forget(self.inner.clone());
             return;
         }
-        if *self.closed.get_mut() || self.inner.config().group_id.is_none() {
+        let was_closed = *self.closed.get_mut();
+        // With asyncio, `close` may have been cancelled.
+        if (was_closed && !self.style.is_asyncio()) || self.inner.config().group_id.is_none() {
             return;
         }
         // Leave the group; otherwise its next member waits until the session expires. Clear the assignment first,
-        // so that `close` does not commit unprocessed records. Waiting with the GIL held cannot deadlock, because
-        // runtime threads never need it.
-        if let (Ok(()), Ok(runtime)) = (self.inner.assign(&[]), runtime())
-            && let Err(error) = runtime.block_on(self.inner.close(DROP_TIMEOUT))
-        {
-            tracing::debug!(%error, "consumer dropped without leaving its group");
+        // so that `close` does not commit unprocessed records.
+        if !was_closed && self.inner.assign(&[]).is_err() {
+            return;
+        }
+        let consumer = self.inner.clone();
+        let close = Box::pin(async move {
+            if let Err(error) = consumer.close(DROP_TIMEOUT).await {
+                tracing::debug!(%error, "consumer dropped without leaving its group");
+            }
+        });
+        if self.style.is_asyncio() && dropped::can_close_in_background() {
+            dropped::close_in_background(close);
+        } else if let Ok(runtime) = runtime() {
+            // Waiting with the GIL held cannot deadlock, because runtime threads never need it.
+            runtime.block_on(close);
         }
     }
 }

@@ -1,20 +1,25 @@
 //! `Consumer.poll_arrow`, and the batches that it returns.
 
+use std::sync::Arc;
+
 use arrow_array::{RecordBatch, RecordBatchIterator};
 use arrow_ipc::reader::StreamReader;
 use arrow_ipc::writer::StreamWriter;
-use arrow_schema::{Schema, SchemaRef};
+use arrow_schema::SchemaRef;
 use headwater_arrow::{
-    BatchLimits, Coverage, Projection, ScanError, TableOptions, Unread, as_requested, cast_batch,
+    BatchLimits, Coverage, Inferred, Projection, ScanError, TableOptions, as_requested, cast_batch,
     decode_fetched,
 };
 use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple, PyType};
+use tokio::task::JoinHandle;
 
 use crate::consumer::Consumer;
+use crate::consumer::poll::{Turn, deadline};
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
+use crate::runtime::runtime;
 use crate::tables::capsule;
 use crate::tables::scan::ROWS;
 use crate::tables::values;
@@ -110,72 +115,152 @@ impl ArrowBatch {
     }
 }
 
+/// A poll that is being decoded outside the event loop. Its records count as unread.
+///
+/// If the task is cancelled, the next call with the same arguments continues it. Starting again would never end in a
+/// program whose timeout is shorter than the decoding.
+pub(super) struct Decoding {
+    arguments: Py<PyAny>,
+    first: Arc<FirstOffsets>,
+    task: JoinHandle<Result<Decoded, Failure>>,
+}
+
+struct Decoded {
+    schema: SchemaRef,
+    batches: Result<Vec<RecordBatch>, ScanError>,
+    /// The topic, and the inferred schema that includes its new records.
+    widened: Option<(Arc<str>, Inferred)>,
+    /// Where the rest of the poll begins. Inference and decoding can each end early, if the records are large.
+    unread: FirstOffsets,
+}
+
+/// An error of the inference, which becomes an exception on the polling thread.
+type Failure = Box<dyn FnOnce(Python<'_>) -> PyErr + Send>;
+
+fn failure(error: impl IntoPyErr + Send + 'static) -> Failure {
+    Box::new(|py| error.into_py_err(py))
+}
+
 /// Implements `Consumer.poll_arrow`.
-pub(crate) fn poll_arrow(
+pub(super) async fn poll_arrow(
     consumer: &Consumer,
     py: Python<'_>,
     max_records: Option<usize>,
     timeout: Option<Timeout>,
-    table: &TableOptions,
+    table: TableOptions,
+    arguments: Py<PyAny>,
 ) -> PyResult<ArrowBatch> {
-    let max_records = max_records.unwrap_or(ROWS);
-    if max_records == 0 || max_records > ROWS {
-        return Err(misuse(py, &format!("max_records expects a number from 1 to {ROWS}, got {max_records}")));
+    let rows = max_records.unwrap_or(ROWS);
+    if rows == 0 || rows > ROWS {
+        return Err(misuse(py, &format!("max_records expects a number from 1 to {ROWS}, got {rows}")));
     }
     let known = table.known().map_err(|error| error.into_py_err(py))?;
-    consumer.rewind_unread(py)?;
-    let limits = PollLimits { records: max_records, bytes: POLL_BYTES.min(table.decoding.limit.0 / 4) };
-    let mut fetched = consumer.poll_fetched(py, limits, timeout.map(Into::into))?;
-    let starts = FirstOffsets::of_poll(&fetched);
-    let mut schema = SchemaRef::new(Schema::empty());
-    // Inference and decoding can each end early, if the records are large.
-    let mut unread = Vec::new();
-    let decode = || {
-        let (projection, end) =
-            known.map_or_else(|| infer(py, consumer, &fetched, table), |known| Ok((known, None)))?;
-        unread.extend(end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
-        let limits =
-            BatchLimits { rows: max_records, decompressed: table.decoding.limit.0, ..BatchLimits::default() };
-        let decoded = without_gil(py, || decode_fetched(&projection, limits, fetched.iter().cloned()));
-        schema = projection.schema().clone();
-        values::warn(py, &table.decoding.warnings.take())?;
-        let (batches, end) = decoded.map_err(|error| ScanError::from(error).into_py_err(py))?;
-        unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
-        PyResult::Ok(batches)
+    let decoder = |fetched| {
+        let (table, known) = (table.clone(), known.clone());
+        let inferred = if known.is_none() { consumer.state().inferred.clone() } else { Inferred::default() };
+        move || decode(&table, known, inferred, rows, fetched)
     };
-    let batches = consumer.ahead.while_decoding(starts, decode).map_err(|error| error.into_py_err(py))??;
-    if batches.is_some() {
-        consumer.ahead.rewind(&FirstOffsets::of_poll(&unread)).map_err(|error| error.into_py_err(py))?;
+    let deadline = deadline(timeout);
+    let Some(Turn(mut turn)) = consumer.turn(py, deadline).await? else {
+        return report(py, consumer, &table, decoder(Vec::new())());
+    };
+    loop {
+        let (first, mut decoded) = match turn.as_deref_mut() {
+            Some(Some(decoding))
+                if consumer.ahead.is_decoding(&decoding.first)
+                    && arguments.bind(py).eq(&decoding.arguments).unwrap_or(false) =>
+            {
+                let decoded = (&mut decoding.task).await;
+                let panicked = |error| Err(failure(PyErr::from(std::io::Error::from(error))));
+                (Arc::clone(&decoding.first), decoded.unwrap_or_else(panicked))
+            }
+            slot => {
+                consumer.rewind_unread(py)?;
+                let limits = PollLimits { records: rows, bytes: POLL_BYTES.min(table.decoding.limit.0 / 4) };
+                let fetched = consumer.poll_fetched(py, limits, deadline).await?;
+                let first = consumer.ahead.begin_decoding(FirstOffsets::of_poll(&fetched));
+                if let Some(slot) = slot.filter(|_| !fetched.is_empty()) {
+                    let task = runtime()?.spawn_blocking(decoder(fetched));
+                    *slot = Some(Decoding { arguments: arguments.clone_ref(py), first, task });
+                    continue;
+                }
+                (first, without_gil(py, decoder(fetched)))
+            }
+        };
+        if let Some(slot) = turn.as_deref_mut() {
+            *slot = None;
+        }
+        let unread = decoded.as_mut().map(|decoded| std::mem::take(&mut decoded.unread)).unwrap_or_default();
+        let batch = report(py, consumer, &table, decoded);
+        let ended =
+            consumer.ahead.end_decoding(first, batch.as_ref()).map_err(|error| error.into_py_err(py))?;
+        if !matches!(ended, Ok(None)) {
+            let batch = batch?;
+            consumer.ahead.rewind(&unread).map_err(|error| error.into_py_err(py))?;
+            return Ok(batch);
+        }
+        // A seek or a close has dropped the records.
+        if turn.is_none() {
+            return batch.map(|batch| ArrowBatch { batches: Vec::new(), ..batch });
+        }
     }
-    Ok(ArrowBatch { schema, batches: batches.unwrap_or_default() })
 }
 
-/// Widens the consumer's inferred schema for the records of this poll, and reports what has changed.
-fn infer(
+/// Decodes the records of a poll, without Python. Unless the columns are `known`, widens `inferred` for them first.
+fn decode(
+    table: &TableOptions,
+    known: Option<Projection>,
+    mut inferred: Inferred,
+    rows: usize,
+    mut fetched: Vec<FetchedPartition>,
+) -> Result<Decoded, Failure> {
+    let mut unread = Vec::new();
+    let (projection, widened) = match known {
+        Some(projection) => (projection, None),
+        None => {
+            let end = inferred.add_fetched(table, fetched.iter().cloned()).map_err(failure)?;
+            unread.extend(end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
+            let mut projection = table.inferred(&inferred, Coverage::SoFar);
+            if projection.is_err() && fetched.is_empty() {
+                // Selected fields may only be unknown because no record has arrived yet.
+                projection =
+                    TableOptions { columns: None, ..table.clone() }.inferred(&inferred, Coverage::SoFar);
+            }
+            (projection.map_err(failure)?, fetched.first().map(|first| (Arc::clone(&first.topic), inferred)))
+        }
+    };
+    let limits = BatchLimits { rows, decompressed: table.decoding.limit.0, ..BatchLimits::default() };
+    let decoded = decode_fetched(&projection, limits, fetched.iter().cloned()).map_err(ScanError::from);
+    let batches = decoded.map(|(batches, end)| {
+        unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
+        batches
+    });
+    Ok(Decoded {
+        schema: projection.schema().clone(),
+        batches,
+        widened,
+        unread: FirstOffsets::of_poll(&unread),
+    })
+}
+
+/// Reports changes of the inferred schema, warnings and errors, and keeps the schema for later polls.
+fn report(
     py: Python<'_>,
     consumer: &Consumer,
-    fetched: &[FetchedPartition],
     table: &TableOptions,
-) -> PyResult<(Projection, Option<Unread>)> {
-    let mut before = consumer.inferred();
-    let Some(first) = fetched.first() else {
-        before.add_fetched(table, fetched.iter().cloned()).map_err(|error| error.into_py_err(py))?;
-        // Selected fields may only be unknown because no record has arrived yet.
-        let all = TableOptions { columns: None, ..table.clone() };
-        let projection =
-            table.inferred(&before, Coverage::SoFar).or_else(|_| all.inferred(&before, Coverage::SoFar));
-        return Ok((projection.map_err(|error| error.into_py_err(py))?, None));
-    };
-    let mut after = before.clone();
-    let unread = without_gil(py, || after.add_fetched(table, fetched.iter().cloned()))
-        .map_err(|error| error.into_py_err(py))?;
-    let projection = table.inferred(&after, Coverage::SoFar).map_err(|error| error.into_py_err(py))?;
-    if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {
-        values::print_schema(py, &first.topic, &after, Coverage::SoFar)?;
+    decoded: Result<Decoded, Failure>,
+) -> PyResult<ArrowBatch> {
+    let Decoded { schema, batches, widened, .. } = decoded.map_err(|failure| failure(py))?;
+    if let Some((topic, after)) = widened {
+        let before = consumer.state().inferred.clone();
+        if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {
+            values::print_schema(py, &topic, &after, Coverage::SoFar)?;
+        }
+        let (issued, mut warnings) = (table.warnings(&before), table.warnings(&after));
+        warnings.retain(|warning| !issued.contains(warning));
+        values::warn(py, &warnings)?;
+        consumer.state().inferred = after;
     }
-    let (issued, mut warnings) = (table.warnings(&before), table.warnings(&after));
-    warnings.retain(|warning| !issued.contains(warning));
-    values::warn(py, &warnings)?;
-    consumer.keep_inferred(after);
-    Ok((projection, unread))
+    values::warn(py, &table.decoding.warnings.take())?;
+    Ok(ArrowBatch { schema, batches: batches.map_err(|error| error.into_py_err(py))? })
 }

@@ -12,8 +12,8 @@ use headwater_env::sync::Mutex;
 use pyo3::exceptions::{PyException, PyRuntimeWarning};
 use pyo3::prelude::*;
 
+use crate::call::Style;
 use crate::hints;
-use crate::wait::wait;
 
 /// How long polls may return nothing before the warning about unreachable brokers.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(900);
@@ -55,34 +55,40 @@ impl PollWarning {
     }
 
     /// A poll has returned no records: warns if there is a known reason, once per reason.
-    pub(crate) fn warn(&self, py: Python<'_>, consumer: &Consumer, now: Instant) -> PyResult<()> {
+    pub(crate) async fn warn(
+        &self,
+        py: Python<'_>,
+        style: &Style,
+        consumer: &Consumer,
+        now: Instant,
+    ) -> PyResult<()> {
         let reason = {
-            let mut state = self.state.lock();
+            let state = self.state.lock();
             let Some(since) = state.since else { return Ok(()) };
             let Some(reason) = reason(consumer, now.saturating_duration_since(since)) else { return Ok(()) };
             if state.last.as_ref() == Some(&reason) {
                 return Ok(());
             }
-            state.last = Some(reason.clone());
             reason
         };
-        let message = match reason {
+        let message = match reason.clone() {
             Reason::Unreachable(error) => format!("no records yet, still retrying: {error}"),
             Reason::MissingTopic(topic) => {
-                let suggestion = hints::did_you_mean(py, &topic, &topics(py, consumer)?)?;
+                let suggestion = hints::did_you_mean(py, &topic, &topics(py, style, consumer).await?)?;
                 let hint = hints::UNKNOWN_TOPIC;
                 format!(
                     "no records yet, still waiting: topic {topic:?} does not exist{suggestion}\nhint: {hint}"
                 )
             }
         };
+        self.state.lock().last = Some(reason);
         PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &CString::new(message)?, 1)
     }
 }
 
 /// Returns the names of the existing topics; none if the broker does not answer soon.
-fn topics(py: Python<'_>, consumer: &Consumer) -> PyResult<Vec<String>> {
-    match wait(py, consumer.within(TOPICS_TIMEOUT).topics()) {
+async fn topics(py: Python<'_>, style: &Style, consumer: &Consumer) -> PyResult<Vec<String>> {
+    match style.wait(py, consumer.within(TOPICS_TIMEOUT).topics()).await {
         Err(error) if error.is_instance_of::<PyException>(py) => Ok(Vec::new()),
         listed => listed,
     }

@@ -1,8 +1,6 @@
 //! Reports delivered and failed records to Python: by callbacks on the polling thread, or by a `Delivery` to wait for.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::Write;
-use std::os::fd::{FromRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, ThreadId};
@@ -10,14 +8,16 @@ use std::time::Duration;
 
 use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink, Producer, ReportedRecord};
 use headwater_env::sync::{Mutex, MutexGuard};
-use pyo3::exceptions::{PyException, PyRuntimeError};
+use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use pyo3::types::PyType;
 use tokio::sync::{Notify, watch};
 
+use crate::call::{Client, Outcome, Style, call};
 use crate::convert::duration::Timeout;
-use crate::errors::IntoPyErr;
-use crate::runtime::{OwnerProcess, runtime};
+use crate::errors::{IntoPyErr, misuse};
+use crate::runtime::OwnerProcess;
 use crate::wait::wait;
 
 /// Topic, partition, offset and timestamp of a delivered record.
@@ -237,7 +237,12 @@ impl Reports {
     /// Waits for the callbacks that other threads are running now, but not for those that start later.
     ///
     /// Returns at once inside a callback: two callbacks that both flush would otherwise wait for each other.
-    pub(crate) fn wait_for_other_threads(&self, py: Python<'_>, timeout: Option<Duration>) -> PyResult<()> {
+    pub(crate) async fn wait_for_other_threads(
+        &self,
+        py: Python<'_>,
+        style: &Style,
+        timeout: Option<Duration>,
+    ) -> PyResult<()> {
         let last = {
             let running = self.running.borrow();
             running.threads.keys().next_back().copied().filter(|_| !running.includes_current_thread())
@@ -245,12 +250,13 @@ impl Reports {
         let Some(last) = last else { return Ok(()) };
         let mut changes = self.running.subscribe();
         let after = timeout.unwrap_or(Duration::MAX);
-        wait(py, async move {
+        let finished = async move {
             let finished = changes.wait_for(|running| running.threads.range(..=last).next().is_none());
             let timed_out =
                 |_| ClientError::TimedOut { operation: "waiting for delivery callbacks".into(), after };
             tokio::time::timeout(after, finished).await.map(drop).map_err(timed_out)
-        })
+        };
+        style.wait(py, finished).await
     }
 
     /// Runs pending callbacks, unless this thread is inside one: callbacks run one after the other.
@@ -312,12 +318,25 @@ pub(crate) struct Delivery {
     reports: Arc<Reports>,
     /// Whether the program has asked for the result.
     is_claimed: AtomicBool,
+    style: Style,
     owner: OwnerProcess,
 }
 
 impl Delivery {
-    pub(crate) fn new(handle: DeliveryHandle, reports: Arc<Reports>) -> Self {
-        Self { handle, reports, is_claimed: AtomicBool::new(false), owner: OwnerProcess::current() }
+    pub(crate) fn new(handle: DeliveryHandle, reports: Arc<Reports>, style: &Style) -> Self {
+        Self {
+            handle,
+            reports,
+            is_claimed: AtomicBool::new(false),
+            style: Style::new(style.is_asyncio()),
+            owner: OwnerProcess::current(),
+        }
+    }
+}
+
+impl Client for Delivery {
+    fn style(&self) -> PyResult<&Style> {
+        self.owner.check("Delivery").map(|()| &self.style)
     }
 }
 
@@ -335,6 +354,9 @@ impl Drop for Delivery {
 impl Delivery {
     #[pyo3(signature = (timeout=None))]
     fn result(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<RecordMetadata> {
+        if self.style.is_asyncio() && !self.done() {
+            return Err(misuse(py, "result() would block the event loop; use `await delivery`"));
+        }
         self.is_claimed.store(true, Ordering::Relaxed);
         if let Some(result) = self.handle.peek() {
             return result.map(Into::into).map_err(|error| error.into_py_err(py));
@@ -366,7 +388,19 @@ impl Delivery {
     }
 
     fn __await__<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        slf.py().import("headwater._aio")?.call_method1("wait_for", (slf,))
+        static DELIVERED: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        if !slf.get().style.is_asyncio() {
+            let message = "cannot await the delivery of a blocking producer; use headwater.aio.Producer";
+            return Err(misuse(slf.py(), message));
+        }
+        DELIVERED.import(slf.py(), "headwater.aio._producer", "delivered")?.call1((slf,))
+    }
+
+    fn _wait(slf: &Bound<'_, Self>) -> Outcome {
+        call(slf, async |py, this| {
+            this.handle.wait().await.ok();
+            this.result(py, None)
+        })
     }
 
     fn __repr__(&self) -> String {
@@ -376,58 +410,5 @@ impl Delivery {
             Some(Err(error)) => format!("failed: {error}"),
         };
         format!("Delivery({}-{}, {state})", self.handle.topic(), self.handle.partition())
-    }
-}
-
-/// Wakes an event loop when deliveries complete: the runtime adds their number to a list and writes a byte to a socket
-/// that the loop watches. No runtime thread touches Python.
-#[pyclass(frozen, module = "headwater")]
-pub(crate) struct DeliveryNotifier {
-    shared: Arc<Shared>,
-    owner: OwnerProcess,
-}
-
-struct Shared {
-    completed: Mutex<Vec<u64>>,
-    socket: Mutex<std::fs::File>,
-}
-
-#[pymethods]
-impl DeliveryNotifier {
-    /// Takes ownership of a descriptor, the writing end of a socket pair.
-    #[new]
-    fn new(descriptor: i32) -> PyResult<Self> {
-        if descriptor < 0 {
-            return Err(PyRuntimeError::new_err("a file descriptor must not be negative"));
-        }
-        // SAFETY: the caller detached the descriptor from its socket object and passes ownership.
-        let owned = unsafe { OwnedFd::from_raw_fd(descriptor) };
-        let shared = Shared { completed: Mutex::default(), socket: Mutex::new(owned.into()) };
-        Ok(Self { shared: Arc::new(shared), owner: OwnerProcess::current() })
-    }
-
-    /// Wakes the loop when `delivery` completes; `drain` then returns `number`.
-    fn watch(&self, delivery: &Delivery, number: u64) -> PyResult<()> {
-        self.owner.check("event loop")?;
-        let (shared, handle) = (Arc::clone(&self.shared), delivery.handle.clone());
-        let task = async move {
-            // Python reads the result itself after it is woken.
-            let _ = handle.wait().await;
-            let mut completed = shared.completed.lock();
-            completed.push(number);
-            if completed.len() == 1 {
-                // The list was empty, so no byte is pending and the write cannot block on a full socket.
-                let mut socket = shared.socket.lock();
-                // Fails if the loop has closed its end; then no task is waiting.
-                let _ = socket.write_all(&[1]);
-            }
-        };
-        drop(runtime()?.spawn(task));
-        Ok(())
-    }
-
-    /// Returns the numbers of the deliveries that completed since the last call.
-    fn drain(&self) -> Vec<u64> {
-        std::mem::take(&mut *self.shared.completed.lock())
     }
 }

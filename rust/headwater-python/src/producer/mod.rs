@@ -2,7 +2,9 @@
 
 pub(crate) mod delivery;
 pub(crate) mod open_producers;
+mod queue;
 pub(crate) mod send_arrow;
+mod transaction;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -14,9 +16,11 @@ use headwater_arrow::send::SendColumns;
 use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, TopicHandle};
 use headwater_env::sync::Mutex;
 use headwater_record::RecordHeader;
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyString};
 
+use crate::call::{Client, Outcome, Style, call, now};
 use crate::consumer::Consumer;
 use crate::convert::bytes_like::{OwnedHeaders, bytes_like, check_serialized, headers};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
@@ -25,15 +29,19 @@ use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
 use crate::convert::target;
 use crate::convert::tuples::{read_group_metadata, read_offsets};
+use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
 use crate::producer::delivery::{Delivery, Reports};
+use crate::producer::queue::{Place, SendQueue};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::tables::schema_registry::LastRegistry;
-use crate::wait::wait;
 
 /// Default time that `close` waits for records in flight.
 const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(120));
+
+/// How often `produce_many` checks whether other asyncio tasks should run.
+const RECORDS_PER_TIME_CHECK: usize = 64;
 
 /// Sends records; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
@@ -44,7 +52,15 @@ pub(crate) struct Producer {
     key_serializer: Option<Serializer>,
     value_serializer: Option<Serializer>,
     registry: LastRegistry,
+    style: Style,
+    queue: Arc<SendQueue>,
+    /// Held while a `transaction()` block commits or aborts.
+    ending: Arc<tokio::sync::Mutex<()>>,
+    /// Why such a commit has failed, until a call raises it.
+    commit_failure: Arc<Mutex<Option<ClientError>>>,
     closed: AtomicBool,
+    /// Whether `close` has returned. It does not if its asyncio task is cancelled.
+    close_returned: AtomicBool,
     owner: OwnerProcess,
 }
 
@@ -62,6 +78,12 @@ struct RecordArguments<'a> {
     headers: OwnedHeaders,
     partition: Option<i32>,
     timestamp: Option<i64>,
+}
+
+/// How the program learns the result of a record.
+enum Receipt {
+    Callback(Option<Py<PyAny>>),
+    Delivery,
 }
 
 #[pymethods]
@@ -94,7 +116,12 @@ impl Producer {
             key_serializer,
             value_serializer,
             registry: LastRegistry::default(),
+            style: Style::default(),
+            queue: Arc::default(),
+            ending: Arc::default(),
+            commit_failure: Arc::default(),
             closed: AtomicBool::new(false),
+            close_returned: AtomicBool::new(false),
             owner: OwnerProcess::current(),
         })
     }
@@ -102,8 +129,7 @@ impl Producer {
     #[pyo3(signature = (topic, value=None, *, key=None, headers=None, partition=None, timestamp=None, on_delivery=None))]
     #[expect(clippy::too_many_arguments, reason = "the arguments of one record")]
     fn produce(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
         topic: &Bound<'_, PyString>,
         value: Option<Bound<'_, PyAny>>,
         key: Option<Bound<'_, PyAny>>,
@@ -111,69 +137,102 @@ impl Producer {
         partition: Option<i32>,
         timestamp: Option<&Bound<'_, PyAny>>,
         on_delivery: Option<Py<PyAny>>,
-    ) -> PyResult<()> {
-        self.check_open(py)?;
-        let (name, topic) = (topic, self.topic(topic)?);
-        let [key, value, headers] = self.serialized(name, [key, value, headers.cloned()])?;
-        let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
-        let parts =
-            RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
-        self.append(py, &topic, &parts, on_delivery)?;
-        self.reports.run_while_sending(py)
+    ) -> Outcome {
+        Self::submit(
+            slf,
+            topic,
+            [key, value, headers.cloned()],
+            partition,
+            timestamp,
+            Receipt::Callback(on_delivery),
+        )
     }
 
     #[pyo3(signature = (topic, value=None, *, key=None, headers=None, partition=None, timestamp=None))]
-    #[expect(clippy::too_many_arguments, reason = "the arguments of one record")]
     fn send(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
         topic: &Bound<'_, PyString>,
         value: Option<Bound<'_, PyAny>>,
         key: Option<Bound<'_, PyAny>>,
         headers: Option<&Bound<'_, PyAny>>,
         partition: Option<i32>,
         timestamp: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Delivery> {
-        self.check_open(py)?;
-        let (name, topic) = (topic, self.topic(topic)?);
-        let [key, value, headers] = self.serialized(name, [key, value, headers.cloned()])?;
-        let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
-        let parts =
-            RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
-        let borrowed = parts.borrow_headers();
-        let record = parts.record(&borrowed, None);
-        let handle = self.retried(py, &topic, &record, || self.inner.produce_tracked(&topic, &record))?;
-        Ok(Delivery::new(handle, Arc::clone(&self.reports)))
+    ) -> Outcome {
+        Self::submit(slf, topic, [key, value, headers.cloned()], partition, timestamp, Receipt::Delivery)
+    }
+
+    /// `produce` without keywords, which take longer to pass on than the record takes to append.
+    #[expect(clippy::too_many_arguments, reason = "the arguments of one record")]
+    fn _produce(
+        slf: &Bound<'_, Self>,
+        topic: &Bound<'_, PyString>,
+        value: Option<Bound<'_, PyAny>>,
+        key: Option<Bound<'_, PyAny>>,
+        headers: Option<&Bound<'_, PyAny>>,
+        partition: Option<i32>,
+        timestamp: Option<&Bound<'_, PyAny>>,
+        on_delivery: Option<Py<PyAny>>,
+    ) -> Outcome {
+        Self::produce(slf, topic, value, key, headers, partition, timestamp, on_delivery)
+    }
+
+    /// `send` without keywords.
+    fn _send(
+        slf: &Bound<'_, Self>,
+        topic: &Bound<'_, PyString>,
+        value: Option<Bound<'_, PyAny>>,
+        key: Option<Bound<'_, PyAny>>,
+        headers: Option<&Bound<'_, PyAny>>,
+        partition: Option<i32>,
+        timestamp: Option<&Bound<'_, PyAny>>,
+    ) -> Outcome {
+        Self::send(slf, topic, value, key, headers, partition, timestamp)
     }
 
     #[pyo3(signature = (topic, values, keys=None, *, partition=None, timestamps=None))]
     fn produce_many(
-        &self,
-        py: Python<'_>,
-        topic: &Bound<'_, PyString>,
-        values: &Bound<'_, PyAny>,
-        keys: Option<&Bound<'_, PyAny>>,
+        slf: &Bound<'_, Self>,
+        topic: Py<PyString>,
+        values: Py<PyAny>,
+        keys: Option<Py<PyAny>>,
         partition: Option<i32>,
-        timestamps: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<usize> {
-        self.check_open(py)?;
-        let (name, topic) = (topic, self.topic(topic)?);
-        let mut keys = keys.map(|keys| keys.try_iter()).transpose()?;
-        let mut timestamps = timestamps.map(|timestamps| timestamps.try_iter()).transpose()?;
-        let mut count = 0;
-        for value in values.try_iter()? {
-            let key = next_of(py, keys.as_mut(), "keys", count)?;
-            let timestamp = match next_of(py, timestamps.as_mut(), "timestamps", count)? {
-                Some(timestamp) if !timestamp.is_none() => Some(read_timestamp("timestamps", &timestamp)?),
-                _ => None,
-            };
-            let [key, value, headers] = self.serialized(name, [key, Some(value?), None])?;
-            let parts =
-                RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
-            self.append(py, &topic, &parts, None)?;
-            count += 1;
-        }
-        Ok(count)
+        timestamps: Option<Py<PyAny>>,
+    ) -> Outcome {
+        call(slf, async move |py, this| {
+            this.check_open(py)?;
+            let (name, topic) = (topic.bind(py), this.topic(topic.bind(py))?);
+            let mut since = Some(now());
+            let _place = this.turn(topic.name()).await;
+            let mut keys = keys.map(|keys| keys.bind(py).try_iter()).transpose()?;
+            let mut timestamps = timestamps.map(|timestamps| timestamps.bind(py).try_iter()).transpose()?;
+            let mut count = 0;
+            for value in values.bind(py).try_iter()? {
+                let key = next_of(py, keys.as_mut(), "keys", count)?;
+                let timestamp = match next_of(py, timestamps.as_mut(), "timestamps", count)? {
+                    Some(timestamp) if !timestamp.is_none() => {
+                        Some(read_timestamp("timestamps", &timestamp)?)
+                    }
+                    _ => None,
+                };
+                let [key, value, headers] = this.serialized(name, [key, Some(value?), None])?;
+                let parts = RecordArguments::new(
+                    key.as_ref(),
+                    value.as_ref(),
+                    headers.as_ref(),
+                    partition,
+                    timestamp,
+                )?;
+                let (receipt, since) = (Receipt::Callback(None), since.take());
+                if this.try_append(py, &topic, &parts, &receipt)?.is_none() {
+                    this.append(py, &topic, &parts, &receipt, since.unwrap_or_else(now)).await?;
+                }
+                count += 1;
+                if count % RECORDS_PER_TIME_CHECK == 0 {
+                    this.style.yield_if_due().await;
+                }
+            }
+            Ok(count)
+        })
     }
 
     #[pyo3(signature = (
@@ -182,10 +241,10 @@ impl Producer {
     ))]
     #[expect(clippy::too_many_arguments, reason = "one argument per column role")]
     fn send_arrow(
-        &self,
+        slf: &Bound<'_, Self>,
         py: Python<'_>,
         topic: Option<String>,
-        data: &Bound<'_, PyAny>,
+        data: Py<PyAny>,
         key: Option<String>,
         value: Option<String>,
         headers: Option<String>,
@@ -193,42 +252,53 @@ impl Producer {
         timestamp: Option<String>,
         value_format: Option<&str>,
         schema_registry: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<u64> {
-        self.check_open(py)?;
+    ) -> Outcome {
+        let this = slf.get();
+        this.check_open(py)?;
         let value_format = send_arrow::value_format(py, value_format, schema_registry.is_some(), || {
-            self.registry.get(schema_registry, self.inner.client())
+            this.registry.get(schema_registry, this.inner.client())
         })?;
         let columns = SendColumns { topic, key, value, value_format, headers, partition, timestamp };
-        let sent = send_arrow::run(&self.inner, &self.reports, data, &columns)?;
-        self.reports.run_while_sending(py)?;
-        Ok(sent)
+        call(slf, async move |py, this| {
+            let sent = send_arrow::run(py, this, data, columns).await?;
+            this.reports.run_while_sending(py)?;
+            Ok(sent)
+        })
     }
 
     #[pyo3(signature = (timeout=Some(Timeout(Duration::ZERO))), text_signature = "($self, timeout=0.0)")]
-    fn poll(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<usize> {
-        self.owner.check("Producer")?;
-        let timeout = timeout.map(Into::into);
-        if !self.reports.waiting() && timeout != Some(Duration::ZERO) {
-            let reports = Arc::clone(&self.reports);
-            wait(py, async move {
-                let arrived = reports.arrived();
-                match timeout {
-                    Some(timeout) => tokio::time::timeout(timeout, arrived).await.unwrap_or(()),
-                    None => arrived.await,
-                }
-                Ok::<(), PyErr>(())
-            })?;
-        }
-        let count = self.reports.len();
-        self.reports.run_callbacks(py)?;
-        Ok(count)
+    fn poll(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| {
+            this.style.yield_if_due().await;
+            let timeout = timeout.map(Into::into);
+            if !this.reports.waiting() && timeout != Some(Duration::ZERO) {
+                let reports = Arc::clone(&this.reports);
+                this.style
+                    .wait(py, async move {
+                        let arrived = reports.arrived();
+                        match timeout {
+                            Some(timeout) => tokio::time::timeout(timeout, arrived).await.unwrap_or(()),
+                            None => arrived.await,
+                        }
+                        Ok::<(), PyErr>(())
+                    })
+                    .await?;
+            }
+            let count = this.reports.len();
+            this.reports.run_callbacks(py)?;
+            Ok(count)
+        })
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn flush(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
-        self.check_open(py)?;
-        let timeout = timeout.map(Into::into);
-        self.finish(py, timeout, self.inner.flush(timeout))
+    fn flush(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| {
+            this.check_open(py)?;
+            this.style.yield_if_due().await;
+            let mut left = timeout.map(Into::into);
+            this.wait_for_earlier_calls(py, &mut left).await?;
+            this.finish(py, left, this.inner.flush(left)).await
+        })
     }
 
     fn transaction<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
@@ -236,53 +306,59 @@ impl Producer {
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn init_transactions(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
-        self.transact(py, timeout, |timeout| self.inner.init_transactions(timeout))
+    fn init_transactions(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| {
+            this.transact(py, timeout, |left| Box::pin(this.inner.init_transactions(left))).await
+        })
+    }
+
+    fn _end_block(slf: &Bound<'_, Self>, commit: bool) -> Outcome {
+        call(slf, async move |py, this| this.end_block(py, commit).await)
     }
 
     fn begin_transaction(&self, py: Python<'_>) -> PyResult<()> {
         self.check_open(py)?;
+        self.raise_failed_commit(py)?;
         self.inner.begin_transaction().map_err(|error| error.into_py_err(py))
     }
 
     #[pyo3(signature = (offsets, consumer, timeout=None))]
     fn send_offsets_to_transaction(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
         offsets: &Bound<'_, PyDict>,
         consumer: &Bound<'_, PyAny>,
         timeout: Option<Timeout>,
-    ) -> PyResult<()> {
+    ) -> Outcome {
         let offsets = read_offsets(offsets)?;
         let group = match consumer.cast::<Consumer>() {
-            Ok(consumer) => consumer.get().for_transaction(py)?,
+            Ok(consumer) => consumer.get().for_transaction(slf.py())?,
             Err(_) => read_group_metadata(consumer)?,
         };
-        self.transact(py, timeout, |timeout| {
-            self.inner.send_offsets_to_transaction(&offsets, &group, timeout)
+        call(slf, async move |py, this| {
+            this.transact(py, timeout, |left| {
+                Box::pin(this.inner.send_offsets_to_transaction(&offsets, &group, left))
+            })
+            .await
         })
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn commit_transaction(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
-        self.transact(py, timeout, |timeout| self.inner.commit_transaction(timeout))
+    fn commit_transaction(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| {
+            this.transact(py, timeout, |left| Box::pin(this.inner.commit_transaction(left))).await
+        })
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn abort_transaction(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
-        self.transact(py, timeout, |timeout| self.inner.abort_transaction(timeout))
+    fn abort_transaction(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| {
+            this.transact(py, timeout, |left| Box::pin(this.inner.abort_transaction(left))).await
+        })
     }
 
     #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=120.0)")]
-    fn close(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
-        self.owner.check("Producer")?;
-        if self.closed.swap(true, Ordering::SeqCst) {
-            return Ok(());
-        }
-        let timeout = timeout.unwrap_or(CLOSE_TIMEOUT).0;
-        let closed = self.finish(py, Some(timeout), self.inner.close(timeout));
-        open_producers::remove(py, &self.inner);
-        closed
+    fn close(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
+        call(slf, async move |py, this| this.shut_down(py, timeout.unwrap_or(CLOSE_TIMEOUT).0).await)
     }
 
     #[getter]
@@ -304,10 +380,16 @@ impl Producer {
         self.reports.run_in_poll_only();
     }
 
-    fn partitions_for(&self, py: Python<'_>, topic: &str) -> PyResult<Vec<i32>> {
-        self.check_open(py)?;
-        let partitions = wait(py, self.inner.partitions_for(topic))?;
-        Ok(partitions.iter().map(|partition| partition.partition).collect())
+    fn partitions_for(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+        slf.get().check_open(slf.py())?;
+        call(slf, async move |py, this| {
+            let partitions = this.style.wait(py, this.inner.partitions_for(&topic)).await?;
+            Ok(partitions.iter().map(|partition| partition.partition).collect::<Vec<_>>())
+        })
+    }
+
+    fn _use_asyncio(&self) {
+        self.style.use_asyncio();
     }
 
     fn __enter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
@@ -316,15 +398,20 @@ impl Producer {
 
     #[pyo3(signature = (kind=None, _error=None, _traceback=None))]
     fn __exit__(
-        &self,
-        py: Python<'_>,
+        slf: &Bound<'_, Self>,
         kind: Option<Py<PyAny>>,
         _error: Option<Py<PyAny>>,
         _traceback: Option<Py<PyAny>>,
-    ) -> PyResult<()> {
-        let closed = self.close(py, Some(CLOSE_TIMEOUT));
-        // An error during the close must not hide the original exception.
-        if kind.is_some() { Ok(()) } else { closed }
+    ) -> Outcome {
+        // A forked child leaves the block with `SystemExit`.
+        if kind.is_some() && !slf.get().owner.is_current() {
+            return Ok(slf.py().None());
+        }
+        call(slf, async move |py, this| {
+            let closed = this.shut_down(py, CLOSE_TIMEOUT.0).await;
+            // An error during the close must not hide the original exception.
+            if kind.is_some() { Ok(()) } else { closed }
+        })
     }
 
     fn __repr__(&self) -> String {
@@ -384,86 +471,156 @@ impl Producer {
         ])
     }
 
-    fn append(
+    /// Implements `produce` and `send`. In both styles, it returns the result directly if it need not wait.
+    fn submit<'py>(
+        slf: &Bound<'_, Self>,
+        name: &Bound<'py, PyString>,
+        fields: [Option<Bound<'py, PyAny>>; 3],
+        partition: Option<i32>,
+        timestamp: Option<&Bound<'_, PyAny>>,
+        receipt: Receipt,
+    ) -> Outcome {
+        let (py, this) = (slf.py(), slf.get());
+        this.check_open(py)?;
+        let topic = this.topic(name)?;
+        let [key, value, headers] = this.serialized(name, fields)?;
+        let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
+        let parts =
+            RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
+        if !this.style.should_yield()
+            && !this.queue.has_calls_for(topic.name())
+            && let Some(result) = this.try_append(py, &topic, &parts, &receipt)?
+        {
+            return this.appended(py, &receipt, result);
+        }
+        let (parts, since) = (parts.into_owned(), now());
+        call(slf, async move |py, this| {
+            let _place = this.turn(topic.name()).await;
+            let result = this.append(py, &topic, &parts, &receipt, since).await?;
+            this.appended(py, &receipt, result)
+        })
+    }
+
+    fn appended(&self, py: Python<'_>, receipt: &Receipt, result: Py<PyAny>) -> Outcome {
+        if let Receipt::Callback(_) = receipt {
+            self.reports.run_while_sending(py)?;
+        }
+        Ok(result)
+    }
+
+    /// With asyncio, waits for the earlier sends to a topic. Later ones wait until the place is dropped.
+    async fn turn(&self, topic: &str) -> Option<Place> {
+        let place = self.style.is_asyncio().then(|| self.queue.join(topic))?.first().await;
+        self.style.yield_if_due().await;
+        Some(place)
+    }
+
+    /// Appends a record, and returns the result of the method. Returns `None` if it would have to wait.
+    #[inline]
+    fn try_append(
         &self,
         py: Python<'_>,
         topic: &TopicHandle,
         parts: &RecordArguments<'_>,
-        on_delivery: Option<Py<PyAny>>,
-    ) -> PyResult<()> {
-        let borrowed = parts.borrow_headers();
-        let token = on_delivery.map(Reports::token);
-        let record = parts.record(&borrowed, token);
-        let appended = self.retried(py, topic, &record, || self.inner.produce(topic, &record));
-        if appended.is_err()
-            && let Some(token) = token
-        {
-            Reports::forget(py, token);
+        receipt: &Receipt,
+    ) -> PyResult<Option<Py<PyAny>>> {
+        let headers = parts.borrow_headers();
+        let appended = match receipt {
+            Receipt::Callback(callback) => {
+                let token = callback.as_ref().map(|callback| Reports::token(callback.clone_ref(py)));
+                let appended = self.inner.produce(topic, &parts.record(&headers, token));
+                if let (Err(_), Some(token)) = (&appended, token) {
+                    Reports::forget(py, token);
+                }
+                appended.map(|_| None)
+            }
+            Receipt::Delivery => self.inner.produce_tracked(topic, &parts.record(&headers, None)).map(Some),
+        };
+        match appended {
+            Ok(None) => Ok(Some(py.None())),
+            Ok(Some(handle)) => {
+                Delivery::new(handle, Arc::clone(&self.reports), &self.style).into_py_any(py).map(Some)
+            }
+            Err(ProduceError::WouldBlock(_)) => Ok(None),
+            Err(error) => Err(error.into_py_err(py)),
         }
-        appended.map(|_| ())
     }
 
-    /// Calls `produce` until the buffer has room, for at most `max.block.ms`. Runs callbacks in between, because a
-    /// program that only produces never calls `poll`.
-    fn retried<T>(
+    /// Appends a record when the buffer has room, at most `max.block.ms` after `since`. Runs callbacks in between,
+    /// because a program that only produces never calls `poll`.
+    async fn append(
         &self,
         py: Python<'_>,
         topic: &TopicHandle,
-        record: &ProduceRecord<'_>,
-        mut produce: impl FnMut() -> Result<T, ProduceError>,
-    ) -> PyResult<T> {
+        parts: &RecordArguments<'_>,
+        receipt: &Receipt,
+        mut since: Instant,
+    ) -> Outcome {
+        let headers = parts.borrow_headers();
         loop {
-            match produce() {
-                Ok(done) => return Ok(done),
-                Err(ProduceError::WouldBlock(_)) => {
-                    wait(py, self.inner.ready(topic, record))?;
-                    self.reports.run_while_sending(py)?;
-                }
-                Err(error) => return Err(error.into_py_err(py)),
+            if let Some(result) = self.try_append(py, topic, parts, receipt)? {
+                return Ok(result);
             }
+            let left =
+                Duration::from_millis(self.inner.config().max_block_ms).saturating_sub(since.elapsed());
+            self.style.wait(py, self.inner.ready_within(topic, &parts.record(&headers, None), left)).await?;
+            self.reports.run_while_sending(py)?;
+            since = now();
         }
     }
 
+    /// Waits for the sends and the commit that asyncio tasks have started, and subtracts that time from `timeout`.
+    async fn wait_for_earlier_calls(&self, py: Python<'_>, timeout: &mut Option<Duration>) -> PyResult<()> {
+        if !self.style.is_asyncio() {
+            return Ok(());
+        }
+        let (started, after) = (now(), timeout.unwrap_or(Duration::MAX));
+        let earlier = async {
+            self.queue.earlier_calls().await;
+            drop(self.ending.lock().await);
+        };
+        let timed_out = |_| ClientError::TimedOut { operation: "waiting for earlier calls".into(), after };
+        let waited = self
+            .style
+            .wait(py, async { tokio::time::timeout(after, earlier).await.map_err(timed_out) })
+            .await;
+        // Whole milliseconds keep the timeout readable in an error message.
+        let elapsed = Duration::from_millis(started.elapsed().as_millis() as u64);
+        *timeout = timeout.map(|timeout| timeout.saturating_sub(elapsed));
+        waited
+    }
+
+    /// Flushes and closes. If an asyncio task is cancelled here, the next call or the drop of the producer continues.
+    async fn shut_down(&self, py: Python<'_>, timeout: Duration) -> PyResult<()> {
+        let was_closed = self.closed.swap(true, Ordering::SeqCst);
+        if self.close_returned.load(Ordering::Relaxed) || (was_closed && !self.style.is_asyncio()) {
+            return Ok(());
+        }
+        let mut left = Some(timeout);
+        let waited = self.wait_for_earlier_calls(py, &mut left).await;
+        let closed = self.finish(py, left, self.inner.close(left.unwrap_or_default())).await;
+        self.close_returned.store(true, Ordering::Relaxed);
+        open_producers::remove(py, &self.inner);
+        waited.and(closed).and(self.raise_failed_commit(py))
+    }
+
     /// Waits for a flush or a close, and then for the callbacks of its records, within one `timeout`.
-    fn finish(
+    async fn finish(
         &self,
         py: Python<'_>,
         timeout: Option<Duration>,
         call: impl Future<Output = Result<(), ClientError>> + Send,
     ) -> PyResult<()> {
-        #[expect(clippy::disallowed_methods, reason = "a deadline on the caller's own thread")]
-        let started = Instant::now();
-        let result = wait(py, call);
+        let started = now();
+        let result = self.style.wait(py, call).await;
         if self.reports.is_poll_only() {
             return result;
         }
         self.reports.run_callbacks(py)?;
         result?;
         let left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
-        self.reports.wait_for_other_threads(py, left)?;
+        self.reports.wait_for_other_threads(py, &self.style, left).await?;
         self.raise_unclaimed_failures(py)
-    }
-
-    /// Waits for a transaction call, then runs the callbacks of the records that it completed.
-    fn transact<F>(
-        &self,
-        py: Python<'_>,
-        timeout: Option<Timeout>,
-        call: impl FnOnce(Option<Duration>) -> F,
-    ) -> PyResult<()>
-    where
-        F: Future<Output = Result<(), ClientError>> + Send,
-    {
-        self.check_open(py)?;
-        let done = wait(py, call(timeout.map(Into::into)));
-        // An exception of a callback must not look like a failed commit: the program would repeat a committed
-        // transaction.
-        if !self.reports.is_poll_only()
-            && let Err(error) = self.reports.run_callbacks(py)
-        {
-            error.write_unraisable(py, None);
-        }
-        done
     }
 
     /// Reports failed records that have neither a callback nor a `Delivery` that the program has kept.
@@ -486,6 +643,12 @@ impl Producer {
     }
 }
 
+impl Client for Producer {
+    fn style(&self) -> PyResult<&Style> {
+        self.owner.check("Producer").map(|()| &self.style)
+    }
+}
+
 impl Drop for Producer {
     fn drop(&mut self) {
         if !self.owner.is_current() {
@@ -494,27 +657,45 @@ impl Drop for Producer {
             return;
         }
         // Without `close`, the remaining records are still sent and an open transaction is aborted, but no callbacks
-        // run. Waiting with the GIL held cannot deadlock, because runtime threads never need it.
-        let was_closed = *self.closed.get_mut();
+        // run.
+        let was_closed = *self.close_returned.get_mut();
+        let (producer, reports) = (Arc::clone(&self.inner), Arc::clone(&self.reports));
         let mut sent = Ok(());
         if !was_closed
-            && !self.inner.is_idle()
+            && !producer.is_idle()
             && let Ok(runtime) = runtime()
         {
-            sent = runtime.block_on(self.inner.close(open_producers::DELIVERY_TIMEOUT));
+            if self.style.is_asyncio() && dropped::can_close_in_background() {
+                return dropped::close_in_background(Box::pin(async move {
+                    let sent = producer.close(open_producers::DELIVERY_TIMEOUT).await;
+                    let release =
+                        move || Python::try_attach(|py| release(py, &producer, &reports, Some(sent)));
+                    runtime.spawn_blocking(release).await.ok();
+                }));
+            }
+            // Waiting with the GIL held cannot deadlock, because runtime threads never need it.
+            sent = runtime.block_on(producer.close(open_producers::DELIVERY_TIMEOUT));
         }
-        Python::attach(|py| {
-            // An exception may be leaving the function that owned this producer; Python code must not run with it set.
-            let raised = PyErr::take(py);
-            open_producers::remove(py, &self.inner);
-            if !was_closed && let Some(message) = open_producers::loss(&self.inner, &self.reports, sent) {
-                open_producers::warn(py, message);
-            }
-            self.reports.discard(py);
-            if let Some(raised) = raised {
-                raised.restore(py);
-            }
-        });
+        Python::attach(|py| release(py, &producer, &reports, (!was_closed).then_some(sent)));
+    }
+}
+
+/// Releases the callbacks of a dropped producer. `sent` is the result of the last wait, if it was not closed.
+fn release(
+    py: Python<'_>,
+    producer: &Arc<headwater_client::Producer>,
+    reports: &Reports,
+    sent: Option<Result<(), ClientError>>,
+) {
+    // An exception may be leaving the function that owned this producer; Python code must not run with it set.
+    let raised = PyErr::take(py);
+    open_producers::remove(py, producer);
+    if let Some(message) = sent.and_then(|sent| open_producers::loss(producer, reports, sent)) {
+        open_producers::warn(py, message);
+    }
+    reports.discard(py);
+    if let Some(raised) = raised {
+        raised.restore(py);
     }
 }
 
@@ -533,6 +714,12 @@ impl<'a> RecordArguments<'a> {
             partition,
             timestamp,
         })
+    }
+
+    fn into_owned(self) -> RecordArguments<'static> {
+        let Self { key, value, headers, partition, timestamp } = self;
+        let [key, value] = [key, value].map(|field| field.map(|field| field.into_owned().into()));
+        RecordArguments { key, value, headers, partition, timestamp }
     }
 
     fn borrow_headers(&self) -> Vec<RecordHeader<'_>> {

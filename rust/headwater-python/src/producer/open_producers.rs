@@ -112,6 +112,7 @@ async fn finish(open: Vec<(Arc<Producer>, Arc<Reports>)>) -> Vec<String> {
 /// Delivers the records of all open producers, or warns.
 #[pyfunction]
 pub(crate) fn deliver_at_exit(py: Python<'_>) -> PyResult<()> {
+    crate::dropped::finish_at_exit(py)?;
     let open = all();
     // Without this check, the wait would create a runtime.
     if !open.is_empty() {

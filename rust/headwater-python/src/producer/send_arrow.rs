@@ -1,19 +1,23 @@
 //! `Producer.send_arrow`: sends the rows of an Arrow table with the GIL released.
+//!
+//! Arrow streams can only be read by blocking, so with asyncio this runs in the runtime's pool for blocking work.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow_schema::ArrowError;
 use headwater_arrow::Schemas;
 use headwater_arrow::send::{RecordSink, RowProblem, SendColumns, SendError, ValueFormat, rows_before, send};
-use headwater_client::{ProduceError, ProduceRecord, Producer, TopicHandle};
+use headwater_client::{ClientError, ProduceError, ProduceRecord, Producer, TopicHandle};
 use headwater_env::Env;
 use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse};
 use crate::producer::delivery::Reports;
-use crate::runtime::env;
+use crate::runtime::{env, runtime};
 use crate::signals;
 use crate::tables::capsule;
 use crate::wait::{wait, without_gil};
@@ -40,9 +44,35 @@ pub(crate) fn value_format(
 }
 
 /// Sends every row of `data` and returns their number.
-pub(crate) fn run(
+pub(super) async fn run(
+    py: Python<'_>,
+    producer: &super::Producer,
+    data: Py<PyAny>,
+    columns: SendColumns,
+) -> PyResult<u64> {
+    let Some(place) = producer.turn(columns.topic.as_deref().unwrap_or_default()).await else {
+        return send_rows(&producer.inner, Caller::Thread(&producer.reports), data.bind(py), &columns);
+    };
+    let (inner, (task, _until_cancelled)) = (Arc::clone(&producer.inner), oneshot::channel());
+    let sending = runtime()?.spawn_blocking(move || {
+        // Later sends also wait for a cancelled call, until it has stopped.
+        let _place = place;
+        Python::try_attach(|py| send_rows(&inner, Caller::Task(task), &data.into_bound(py), &columns))
+    });
+    sending.await.map_err(std::io::Error::from)?.unwrap_or_else(|| Err(ClientError::Closed.into_py_err(py)))
+}
+
+/// Who waits for the rows to be sent.
+enum Caller<'a> {
+    /// This thread, which runs signal handlers and delivery callbacks in between.
+    Thread(&'a Reports),
+    /// An asyncio task. The channel closes when it is cancelled.
+    Task(oneshot::Sender<()>),
+}
+
+fn send_rows(
     producer: &Producer,
-    reports: &Reports,
+    caller: Caller<'_>,
     data: &Bound<'_, PyAny>,
     columns: &SendColumns,
 ) -> PyResult<u64> {
@@ -50,7 +80,7 @@ pub(crate) fn run(
     let reader = capsule::reader(data)?;
     let env = env()?;
     let attached = env.now();
-    let mut sink = Sink { producer, reports, env, attached };
+    let mut sink = Sink { producer, caller, env, attached };
     let sent = without_gil(py, || send(reader, columns, &mut sink));
     sent.map_err(|error| {
         let message = error.to_string();
@@ -95,7 +125,7 @@ fn unreadable(py: Python<'_>, message: &str, reason: &str) -> PyErr {
 /// Sends rows to the producer. Blocks like `produce`: up to `max.block.ms`, running callbacks in between.
 struct Sink<'a> {
     producer: &'a Producer,
-    reports: &'a Reports,
+    caller: Caller<'a>,
     env: Env,
     /// When signal handlers and callbacks last ran.
     attached: Instant,
@@ -112,11 +142,25 @@ impl RecordSink for Sink<'_> {
     #[inline]
     fn send(&mut self, topic: &TopicHandle, record: &ProduceRecord<'_>) -> PyResult<()> {
         loop {
+            if matches!(&self.caller, Caller::Task(task) if task.is_closed()) {
+                return Err(signals::interruption());
+            }
             match self.producer.produce(topic, record) {
                 Ok(_) => return Ok(()),
                 Err(ProduceError::WouldBlock(_)) => Python::attach(|py| {
-                    wait(py, self.producer.ready(topic, record))?;
-                    self.reports.run_unless_nested(py)
+                    let ready = self.producer.ready(topic, record);
+                    match &mut self.caller {
+                        Caller::Thread(reports) => {
+                            wait(py, ready).and_then(|()| reports.run_unless_nested(py))
+                        }
+                        Caller::Task(task) => wait(py, async {
+                            tokio::select! {
+                                biased;
+                                () = task.closed() => Ok(()),
+                                ready = ready => ready,
+                            }
+                        }),
+                    }
                 })?,
                 Err(error) => return Err(Python::attach(|py| error.into_py_err(py))),
             }
@@ -124,6 +168,7 @@ impl RecordSink for Sink<'_> {
     }
 
     fn check(&mut self) -> PyResult<()> {
+        let Caller::Thread(reports) = self.caller else { return Ok(()) };
         let now = self.env.now();
         if now - self.attached < ATTACH_EVERY {
             return Ok(());
@@ -131,7 +176,7 @@ impl RecordSink for Sink<'_> {
         self.attached = now;
         Python::attach(|py| {
             py.check_signals()?;
-            self.reports.run_unless_nested(py)
+            reports.run_unless_nested(py)
         })
     }
 }

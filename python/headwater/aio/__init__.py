@@ -1,0 +1,10 @@
+"""The producer, the consumer and the admin client for asyncio.
+
+They have the methods, arguments, results and errors of the blocking clients. Each method that can wait is a coroutine.
+"""
+
+from headwater.aio._admin import Admin
+from headwater.aio._consumer import Consumer
+from headwater.aio._producer import Producer
+
+__all__ = ["Admin", "Consumer", "Producer"]

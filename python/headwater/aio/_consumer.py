@@ -1,0 +1,176 @@
+"""`aio.Consumer`."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import time
+import weakref
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, cast
+
+from headwater._durations import Duration, seconds
+from headwater._headwater import Consumer as Native
+from headwater._headwater import Record
+from headwater._types import GroupMembership, GroupMetadata, Target, TopicPartition
+from headwater.aio._client import Client, awaited, immediate, serializers
+from headwater.aio._loop import run
+from headwater.errors import MisuseError
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+CLOSE_SECONDS = 30.0
+
+
+class Consumer(Client):
+    """[`headwater.Consumer`][headwater.Consumer] for asyncio. Read it with `async for`, `poll` or `poll_arrow`.
+
+    Several tasks can read it, and each record goes to one of them. A cancelled call has taken no records. The
+    callbacks of `subscribe` can be coroutine functions.
+    """
+
+    def __init__(
+        self,
+        target: Target,
+        topics: str | Sequence[str] | None = None,
+        *,
+        group: str | None = None,
+        key_deserializer: Callable[[bytes], Any] | None = None,
+        value_deserializer: Callable[[bytes], Any] | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Any,
+    ) -> None:
+        settings |= serializers(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
+        self._native = Native(target, topics, group=group, config=config, **settings)
+        self._callbacks = _Callbacks(self)
+        self._native._use_asyncio(self._callbacks.is_running)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    # Not an asynchronous generator, which a cancellation would end.
+    async def __anext__(self) -> Record:
+        record: Record | None = self._native._next_ready()
+        if record is not None:
+            return record
+        self._callbacks.forbid_poll()
+        return cast(Record, await run(next(self._native)))
+
+    def _subscribe(self, *args: Any, **keywords: Any) -> None:
+        for name in ("on_assign", "on_revoke", "on_lost"):
+            if keywords.get(name) is not None:
+                keywords[name] = functools.partial(self._callbacks.start, keywords[name])
+        self._native.subscribe(*args, **keywords)
+
+    async def _poll(self, **keywords: Any) -> Any:
+        self._callbacks.forbid_poll()
+        return await run(self._native.poll(**keywords))
+
+    async def _poll_arrow(self, **keywords: Any) -> Any:
+        self._callbacks.forbid_poll()
+        return await run(self._native.poll_arrow(**keywords))
+
+    async def _close(self, timeout: Duration | None = CLOSE_SECONDS) -> None:
+        left = await self._callbacks.finish(CLOSE_SECONDS if timeout is None else seconds("timeout", timeout))
+        await run(self._native.close(left))
+        self._callbacks.raise_failure()
+
+    async def _exit(self, kind: type[BaseException] | None) -> None:
+        if kind is None:
+            await self.close()
+        else:
+            await self._callbacks.finish(CLOSE_SECONDS)
+            await super()._exit(kind)
+
+    subscribe = immediate(Native.subscribe, _subscribe)
+    poll = awaited(Native.poll, _poll)
+    poll_arrow = awaited(Native.poll_arrow, _poll_arrow)
+    close = awaited(Native.close, _close)
+    unsubscribe = awaited(Native.unsubscribe)
+    position = awaited(Native.position)
+    seek = awaited(Native.seek)
+    seek_to_beginning = awaited(Native.seek_to_beginning)
+    seek_to_end = awaited(Native.seek_to_end)
+    pause = awaited(Native.pause)
+    resume = awaited(Native.resume)
+    commit = awaited(Native.commit)
+    committed = awaited(Native.committed)
+    offsets_for_times = awaited(Native.offsets_for_times)
+    beginning_offsets = awaited(Native.beginning_offsets)
+    end_offsets = awaited(Native.end_offsets)
+    partitions_for = awaited(Native.partitions_for)
+    assign = immediate(Native.assign)
+    assignment = immediate(Native.assignment)
+    subscription = immediate(Native.subscription)
+    positions = immediate(Native.positions)
+    paused = immediate(Native.paused)
+    lag = immediate(Native.lag)
+    high_watermark = immediate(Native.high_watermark)
+
+    @property
+    def member_id(self) -> str | None:
+        return cast(Native, self._native).member_id
+
+    @property
+    def membership(self) -> GroupMembership | None:
+        return cast(Native, self._native).membership
+
+    @property
+    def group_metadata(self) -> GroupMetadata:
+        return cast(Native, self._native).group_metadata
+
+
+class _Callbacks:
+    """Runs rebalance callbacks as tasks, one at a time.
+
+    As a part of the poll, a callback would be cancelled halfway by a timeout, and the rebalance would continue without
+    its commit or its seek. Instead, the next poll waits for it.
+    """
+
+    def __init__(self, consumer: Consumer) -> None:
+        self._consumer = weakref.ref(consumer)
+        self._task: asyncio.Future[object] | None = None
+
+    def start(self, callback: Callable[[list[TopicPartition]], object], partitions: list[TopicPartition]) -> None:
+        if inspect.isawaitable(result := callback(partitions)):
+            self._task = asyncio.ensure_future(result)
+            self._task.add_done_callback(self._ended)
+
+    def _ended(self, _: object) -> None:
+        if consumer := self._consumer():
+            consumer._native._callback_ended()
+
+    def _running(self) -> asyncio.Future[object] | None:
+        task = self._task
+        return task if task and not task.done() and not task.get_loop().is_closed() else None
+
+    def is_running(self) -> bool:
+        """Returns whether a poll must wait, or raises the exception of the last callback."""
+        self.raise_failure()
+        return self._task is not None
+
+    def raise_failure(self) -> None:
+        if self._task is None or self._running():
+            return
+        task, self._task = self._task, None
+        # A `CancelledError` would silently end the task that polls.
+        if task.cancelled() or not task.done():
+            raise MisuseError("a rebalance callback was cancelled", hint="check the positions before you poll again")
+        task.result()
+
+    def forbid_poll(self) -> None:
+        if self._task is not None and self._task is asyncio.current_task():
+            raise MisuseError("a rebalance callback cannot poll its consumer", hint="poll after it has returned")
+
+    async def finish(self, timeout: float) -> float:
+        """Waits for the callbacks, which may commit, and cancels one after `timeout`. Returns the time that is left."""
+        while (task := self._running()) and task is not asyncio.current_task():
+            started = time.monotonic()
+            await asyncio.wait([task], timeout=timeout)
+            if not task.done():
+                task.cancel()
+                return 0
+            timeout = max(0, timeout - (time.monotonic() - started))
+        return timeout

@@ -1,0 +1,55 @@
+"""Runs the operations of the extension module on an event loop. `call.rs` describes the design."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import weakref
+from typing import Any
+
+from headwater._headwater import Operation, Wakeups
+
+_numbers = itertools.count()
+_by_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _Waiting] = weakref.WeakKeyDictionary()
+
+
+class _Waiting:
+    """The suspended operations of one event loop, by number."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.wakeups = Wakeups()
+        self.operations: dict[int, tuple[Operation, asyncio.Future[None]]] = {}
+        loop.add_reader(self.wakeups.fileno(), self._wake)
+
+    def _wake(self) -> None:
+        for number in self.wakeups.drain():
+            if (found := self.operations.get(number)) and not found[1].done():
+                found[1].set_result(None)
+
+
+def _forget_closed_loops() -> None:
+    """Cancels the operations that will never continue, because other calls of their clients may wait for them."""
+    for reference in _by_loop.keyrefs():
+        if (loop := reference()) and loop.is_closed() and (waiting := _by_loop.pop(loop, None)):
+            for operation, _ in list(waiting.operations.values()):
+                operation.cancel()
+
+
+async def run(operation: Any) -> Any:
+    """Returns the result of a native method, which is either an `Operation` or already the result."""
+    if type(operation) is not Operation:
+        return operation
+    loop, number = asyncio.get_running_loop(), next(_numbers)
+    if len(_by_loop) > 1 or loop not in _by_loop:
+        _forget_closed_loops()
+    waiting = _by_loop.get(loop) or _by_loop.setdefault(loop, _Waiting(loop))
+    try:
+        while (result := operation.step(waiting.wakeups, number)) is operation:
+            woken = loop.create_future()
+            waiting.operations[number] = operation, woken
+            await woken
+        return result
+    finally:
+        waiting.operations.pop(number, None)
+        # A traceback would keep it alive, with its locks.
+        operation.cancel()

@@ -1,0 +1,165 @@
+"""`aio.Producer`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Generator, Mapping
+from contextlib import AbstractAsyncContextManager, suppress
+from types import TracebackType
+from typing import TYPE_CHECKING, Any
+
+from headwater._durations import Duration
+from headwater._headwater import Delivery, RecordMetadata
+from headwater._headwater import Producer as Native
+from headwater._types import GroupMetadata, OffsetAndMetadata, Target
+from headwater.aio._client import Client, awaited, can_wait, immediate, serializers
+from headwater.aio._consumer import Consumer
+from headwater.aio._loop import run
+from headwater.errors import HeadwaterError, MisuseError
+
+if TYPE_CHECKING:
+    from headwater._headwater import _PartitionKey
+
+
+class Producer(Client):
+    """[`headwater.Producer`][headwater.Producer] for asyncio. Any number of tasks can share it.
+
+    Records for a topic keep the order in which their calls started. A cancelled `produce` or `send` has sent nothing.
+    """
+
+    def __init__(
+        self,
+        target: Target,
+        *,
+        key_serializer: Callable[[Any], bytes] | None = None,
+        value_serializer: Callable[[Any], bytes] | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Any,
+    ) -> None:
+        settings |= serializers(key_serializer=key_serializer, value_serializer=value_serializer)
+        self._native = Native(target, config=config, **settings)
+        self._native._use_asyncio()
+        self._transactions: _Transactions | None = None
+
+    # These two run once per record. Python looks up each keyword-only default in a dict, which would double the cost
+    # of the coroutine. So `_` stands for the `*` of the public signature.
+
+    async def _produce(  # noqa: PLR0917
+        self,
+        topic: str,
+        value: Any = None,
+        _: Any = ...,
+        key: Any = None,
+        headers: Any = None,
+        partition: Any = None,
+        timestamp: Any = None,
+        on_delivery: Any = None,
+    ) -> None:
+        if _ is not ...:
+            raise TypeError("Producer.produce() takes only `topic` and `value` by position")
+        operation = self._native._produce(topic, value, key, headers, partition, timestamp, on_delivery)
+        if operation is not None:
+            await run(operation)
+
+    async def _send(  # noqa: PLR0917
+        self,
+        topic: str,
+        value: Any = None,
+        _: Any = ...,
+        key: Any = None,
+        headers: Any = None,
+        partition: Any = None,
+        timestamp: Any = None,
+    ) -> Any:
+        if _ is not ...:
+            raise TypeError("Producer.send() takes only `topic` and `value` by position")
+        result = self._native._send(topic, value, key, headers, partition, timestamp)
+        return result if type(result) is Delivery else await run(result)
+
+    produce = awaited(Native.produce, _produce)
+    send = awaited(Native.send, _send)
+    produce_many = awaited(Native.produce_many)
+    send_arrow = awaited(Native.send_arrow)
+    poll = awaited(Native.poll)
+    flush = awaited(Native.flush)
+    init_transactions = awaited(Native.init_transactions)
+    commit_transaction = awaited(Native.commit_transaction)
+    abort_transaction = awaited(Native.abort_transaction)
+    partitions_for = awaited(Native.partitions_for)
+    close = awaited(Native.close)
+    begin_transaction = immediate(Native.begin_transaction)
+
+    def transaction(self) -> AbstractAsyncContextManager[Producer]:
+        """Runs an `async with` block as a transaction. The blocks of several tasks run one after the other.
+
+        A cancellation inside the block aborts it. A commit that has begun continues, and if it fails, the next
+        transaction or `close` raises its error.
+        """
+        return _Block(self)
+
+    async def send_offsets_to_transaction(
+        self,
+        offsets: Mapping[_PartitionKey, int | OffsetAndMetadata],
+        consumer: Consumer | GroupMetadata,
+        timeout: Duration | None = None,
+    ) -> None:
+        """Commits offsets of a consumer's group together with the transaction."""
+        group = consumer._native if isinstance(consumer, Consumer) else consumer
+        await run(self._native.send_offsets_to_transaction(offsets, group, timeout))
+
+    @property
+    def buffered_bytes(self) -> int:
+        return int(self._native.buffered_bytes)
+
+
+class _Transactions:
+    """Lets the tasks of one event loop take turns, because a producer has one transaction at a time."""
+
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.lock = asyncio.Lock()
+        self.owner: asyncio.Task[Any] | None = None
+
+
+class _Block:
+    """Implements `async with producer.transaction()`."""
+
+    def __init__(self, producer: Producer) -> None:
+        self._producer = producer
+
+    async def __aenter__(self) -> Producer:
+        producer = self._producer
+        if producer._transactions is None or producer._transactions.loop is not asyncio.get_running_loop():
+            producer._transactions = _Transactions()
+        turns = self._turns = producer._transactions
+        if turns.owner is asyncio.current_task():
+            raise MisuseError("cannot begin a transaction: a transaction is open", hint="commit or abort it first")
+        await turns.lock.acquire()
+        try:
+            await producer.init_transactions()
+            producer.begin_transaction()
+        except BaseException:
+            turns.lock.release()
+            raise
+        turns.owner = asyncio.current_task()
+        return producer
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            if kind is None:
+                await run(self._producer._native._end_block(commit=True))
+            elif kind is not GeneratorExit or can_wait(traceback):
+                with suppress(HeadwaterError):
+                    await run(self._producer._native._end_block(commit=False))
+        finally:
+            self._turns.owner = None
+            self._turns.lock.release()
+
+
+def delivered(delivery: Delivery) -> Generator[Any, None, RecordMetadata]:
+    """Implements `await delivery`."""
+    if not delivery.done():
+        yield from run(delivery._wait()).__await__()
+    return delivery.result()

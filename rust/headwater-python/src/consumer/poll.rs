@@ -1,0 +1,139 @@
+//! Waits for records, and calls the rebalance listener on the way.
+//!
+//! An asyncio task can be cancelled at every `await`. So records are only taken after the last one, and what is
+//! unfinished stays in the consumer for the next poll: rebalance events, a running callback, or a [`Decoding`]. Tasks
+//! poll one at a time, because the start of a poll confirms the events and the records of the poll before it.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use headwater_arrow::DecodeLimit;
+use headwater_client::{ClientError, DecodeStop, FetchedPartition, PollLimits, Polled};
+use pyo3::exceptions::{PyBaseException, PyException};
+use pyo3::prelude::*;
+use tokio::sync::MutexGuard;
+
+use super::Consumer;
+use super::poll_arrow::Decoding;
+use super::poll_warning::CHECK_INTERVAL;
+use super::record::{Record, decode};
+use crate::call::now;
+use crate::convert::duration::Timeout;
+use crate::errors::{IntoPyErr, misuse};
+
+/// Maximum bytes of batches that one poll decodes.
+const BYTES_MAX: usize = 64 << 20;
+
+/// The right to poll. Blocking calls take no lock, because a callback or a signal handler may poll again.
+pub(super) struct Turn<'a>(pub(super) Option<MutexGuard<'a, Option<Decoding>>>);
+
+pub(super) fn deadline(timeout: Option<Timeout>) -> Instant {
+    const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
+    now() + timeout.map_or(FOREVER, |Timeout(limit)| limit.min(FOREVER))
+}
+
+impl Consumer {
+    /// Waits for the polls of other tasks. Returns `None` at the deadline.
+    pub(super) async fn turn(&self, py: Python<'_>, deadline: Instant) -> PyResult<Option<Turn<'_>>> {
+        if !self.style.is_asyncio() {
+            return Ok(Some(Turn(None)));
+        }
+        self.style.yield_if_due().await;
+        let locked =
+            async { Ok::<_, PyErr>(tokio::time::timeout_at(deadline.into(), self.polling.lock()).await) };
+        let locked = self.style.wait(py, locked).await?;
+        self.check_open(py)?;
+        Ok(locked.ok().map(|guard| Turn(Some(guard))))
+    }
+
+    /// Polls after all records that were read ahead have been returned.
+    pub(super) async fn poll_records(
+        &self,
+        py: Python<'_>,
+        mut turn: Turn<'_>,
+        records: usize,
+        deadline: Instant,
+        convert: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Vec<Py<Record>>> {
+        if turn.0.as_mut().and_then(|decoding| decoding.take()).is_some() {
+            self.rewind_unread(py)?;
+        }
+        let raise = |error: Py<PyBaseException>| PyErr::from_value(error.into_bound(py).into_any());
+        self.ahead.begin_poll().map_err(raise)?;
+        let DecodeLimit(mut bytes_left) = self.limit();
+        let fetched = self
+            .poll_fetched(py, PollLimits { records, bytes: BYTES_MAX.min(bytes_left / 4) }, deadline)
+            .await?;
+        let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
+            let topic = self.topic_name(py, &piece.topic);
+            match decode(py, piece, &topic, &self.deserializers, convert, into, &mut bytes_left) {
+                Ok(true) => Ok(()),
+                Ok(false) => Err(DecodeStop::Full),
+                Err(error) if error.is_instance_of::<PyException>(py) => {
+                    Err(DecodeStop::BadRecord(error.into_value(py)))
+                }
+                Err(error) => Err(DecodeStop::Interrupted(error.into_value(py))),
+            }
+        });
+        decoded.map_err(|error| error.into_py_err(py))?.map_err(raise)
+    }
+
+    /// Waits for records of any partition. Polling again after the listener acknowledges the new assignment.
+    pub(super) async fn poll_fetched(
+        &self,
+        py: Python<'_>,
+        limits: PollLimits,
+        deadline: Instant,
+    ) -> PyResult<Vec<FetchedPartition>> {
+        if self.inner.reads_nothing() {
+            let message = "the consumer has nothing to read: pass topics to Consumer(), or call subscribe() or assign()";
+            return Err(misuse(py, message));
+        }
+        let began = now();
+        self.ahead.set_polled(&[]);
+        self.notify_listener(py).await?;
+        let mut polled = self.inner.try_poll(limits).map_err(|error| error.into_py_err(py))?;
+        loop {
+            let Polled { partitions, events } = polled;
+            if !partitions.is_empty() {
+                self.warning.end();
+                self.ahead.set_polled(&partitions);
+                return Ok(partitions);
+            }
+            self.state().events.extend(events);
+            self.notify_listener(py).await?;
+            self.warning.begin(began);
+            self.warning.warn(py, &self.style, &self.inner, now()).await?;
+            let left = deadline.saturating_duration_since(now());
+            if left.is_zero() {
+                return Ok(partitions);
+            }
+            let mut poll = pin!(self.inner.poll(limits, left.min(CHECK_INTERVAL)));
+            // The last commit of a concurrent `close` would include the records.
+            let while_open = poll_fn(|context| match self.closed.load(Ordering::Relaxed) {
+                true => Poll::Ready(Err(ClientError::Closed)),
+                false => poll.as_mut().poll(context),
+            });
+            polled = self.style.wait(py, while_open).await?;
+        }
+    }
+
+    /// Calls the listener for each queued event, after the previous callback has ended.
+    async fn notify_listener(&self, py: Python<'_>) -> PyResult<()> {
+        loop {
+            let listener = self.state().listener.clone();
+            if let Some(is_running) = &listener.is_running
+                && is_running.bind(py).call0()?.is_truthy()?
+            {
+                self.callback_ended.notified().await;
+                self.check_open(py)?;
+                continue;
+            }
+            let Some(event) = self.state().events.pop_front() else { return Ok(()) };
+            listener.notify(py, &event)?;
+        }
+    }
+}
