@@ -211,6 +211,8 @@ release-check: .venv/release-tools.stamp licenses ## build the sdist and a porta
 bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, as ratios
 	@$(PY) benches/compare_python_clients.py $(BENCH_ARGS)
 	@$(PY) benches/abusive_user.py
+	@$(PY) benches/asyncio_clients.py
+	@$(PY) benches/pytest_fixtures.py
 	@$(PY) benches/follow_export.py
 	@$(PY) benches/decoding.py
 	@$(PY) benches/sql.py

@@ -155,6 +155,8 @@ nav:
           - Producer: reference/python/producer.md
           - Consumer: reference/python/consumer.md
           - Admin: reference/python/admin.md
+          - asyncio: reference/python/asyncio.md
+          - pytest: reference/python/testing.md
           - Topics and Arrow: reference/python/arrow.md
           - Exports: reference/python/lake.md
           - Streams: reference/python/streams.md
