@@ -5,10 +5,10 @@
 //! ```
 //!
 //! One rule applies to all of them: **a user may hold three times as much as it leaves free.** So one user gets three
-//! quarters, the next one three quarters of the rest, and nobody has to know how many users there are. Among those who
+//! quarters, the next one three quarters of the rest, and the number of users need not be known. Among those who
 //! wait, the one who would hold least goes first, and equal ones take turns.
 //!
-//! What exists already, such as state from a log, is charged even if it does not fit. So that this locks nobody out,
+//! What exists already, such as state from a log, is charged even if it does not fit. So that this locks no user out,
 //! each user may hold a small minimum until twice the budget is in use.
 //!
 //! Deliberately absent: taking a lease away. `docs/reference/budgets.md` lists the budgets of both ports.
@@ -287,7 +287,7 @@ impl Share {
         lease
     }
 
-    /// Takes `amount` if it fits, and nobody waits who comes first.
+    /// Takes `amount` if it fits, and no waiting user comes first.
     pub fn try_take(&self, amount: usize) -> Option<Lease> {
         let mut state = self.0.pool.state.lock();
         if !self.0.fits(amount) || state.next().is_some_and(|(_, total, _)| total <= self.held() + amount) {

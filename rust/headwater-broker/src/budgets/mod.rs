@@ -128,7 +128,7 @@ impl Budgets {
         }
     }
 
-    /// Creates the budgets of other nodes, which only ever wait for the memory of their own large requests.
+    /// Creates the budgets of other nodes, which wait only for memory for large requests.
     pub(crate) fn of_nodes(config: &BrokerConfig) -> Self {
         let clients = Self::of_clients(config);
         Budgets {

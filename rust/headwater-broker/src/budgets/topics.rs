@@ -1,15 +1,11 @@
 //! Charges the memory of topics to the budget for state: their partitions, their configs and their producer ids.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use headwater_controller::{ConfigResourceKind, MetadataImage, NewTopic, PARTITIONS_PER_REQUEST_MAX};
 use headwater_env::sync::Mutex;
 use headwater_record::BatchHeader;
 
 use super::{Budget, Ledger, OverBudget, User};
 use crate::partition::{Partition, PartitionTable};
-use crate::server::Server;
 
 const TOPIC_BYTES: usize = 2048;
 /// A partition in the metadata, which all nodes have.
@@ -17,7 +13,6 @@ const PARTITION_BYTES: usize = 512;
 const REPLICA_BYTES: usize = 4096;
 /// One producer id in one partition.
 const PRODUCER_BYTES: usize = 400;
-const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 /// Programs that create many producers would use up their share long before `producer.id.expiration.ms`. So while half
 /// of the budget is used, the ids of a crowded topic expire after this time. Producers retry for 2 to 5 minutes.
 const CROWDED_EXPIRATION_MS: i64 = 15 * 60 * 1000;
@@ -67,25 +62,8 @@ impl TopicLedger {
         self.ledger.lock().add(&partition.id().topic, user.state.charge(PRODUCER_BYTES));
     }
 
-    /// Measures the topics regularly, until the broker stops.
-    pub(crate) async fn keep_counting(server: Arc<Server>) {
-        loop {
-            let own = server.clone();
-            let count = move || {
-                own.topic_ledger.recount(
-                    &own.cluster.controller.image(),
-                    &own.partitions.table_owned(),
-                    own.env.wall_ms(),
-                );
-            };
-            server.env.blocking(count).await;
-            if server.tasks.stop.run_until_cancelled(tokio::time::sleep(COUNT_INTERVAL)).await.is_none() {
-                return;
-            }
-        }
-    }
-
-    fn recount(&self, image: &MetadataImage, table: &PartitionTable, now_ms: i64) {
+    /// Corrects the charges to what the topics use.
+    pub(crate) fn recount(&self, image: &MetadataImage, table: &PartitionTable, now_ms: i64) {
         let (capacity, mut sizes) = (self.budget.capacity(), Vec::new());
         for topic in image.topics.iter() {
             let replicas = || table.topic_by_id(topic.id).into_iter().flat_map(|topic| topic.online());

@@ -2,7 +2,7 @@
 //!
 //! The runtime is fair to tasks, so a user with a thousand busy connections would make all others wait for a thousand
 //! polls. After a slow poll, the connections of that user therefore take turns for a while. Otherwise this only reads the
-//! clock. Polls take no time in the simulation, where nobody has to take turns.
+//! clock. Polls take no time in the simulation, so connections never take turns there.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -401,7 +401,7 @@ fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recove
         "watch-recovery",
         recovery.while_running(tasks.clone(), server.session_expiry.clone()),
     );
-    tasks.spawn("measure-topics", TopicLedger::keep_counting(server.clone()));
+    tasks.spawn("measure-topics", server.clone().measure_topics());
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
     tasks.spawn_until_stop("note-departures", server.departures.clone().run());
     if node.config.has_secured_listener() {

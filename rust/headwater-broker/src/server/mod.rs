@@ -5,6 +5,7 @@ pub(crate) mod tcp_clients;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use headwater_env::Env;
 
@@ -25,6 +26,8 @@ use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
 use crate::startup::Startup;
 use crate::tasks::Tasks;
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Serves the requests of clients and of other nodes.
 pub(crate) struct Server {
@@ -58,4 +61,21 @@ pub(crate) struct Server {
     pub(crate) registry: Option<headwater_registry::Service>,
     /// Whether client requests are served. Requests of other nodes are served earlier.
     pub(crate) is_ready: AtomicBool,
+}
+
+impl Server {
+    /// Measures the memory of the topics regularly, until the broker stops.
+    pub(crate) async fn measure_topics(self: Arc<Self>) {
+        loop {
+            let server = self.clone();
+            let measure = move || {
+                let (image, table) = (server.cluster.controller.image(), server.partitions.table_owned());
+                server.topic_ledger.recount(&image, &table, server.env.wall_ms());
+            };
+            self.env.blocking(measure).await;
+            if self.tasks.stop.run_until_cancelled(tokio::time::sleep(MEASURE_INTERVAL)).await.is_none() {
+                return;
+            }
+        }
+    }
 }

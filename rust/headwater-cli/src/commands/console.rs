@@ -33,7 +33,7 @@ pub(crate) struct Console {
     /// Serve HTTPS with the key and the certificates in this PEM file
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
-    /// Reject every change to the cluster and the schema registry, whoever asks
+    /// Reject every change to the cluster and the schema registry, even from administrators
     #[arg(long)]
     read_only: bool,
     #[command(flatten)]

@@ -42,7 +42,7 @@ struct Outcomes {
 }
 
 impl Outcomes {
-    fn settle(&mut self, producer_id: i64, state: Option<Uncommitted>) {
+    fn resolve(&mut self, producer_id: i64, state: Option<Uncommitted>) {
         let batches = self.pending.remove(&producer_id).into_iter().flatten();
         self.found.extend(batches.filter_map(|offsets| Some((offsets, state?))));
     }
@@ -55,7 +55,7 @@ impl Outcomes {
             if header.is_control() {
                 let state =
                     marker(&batch).map(|kind| (kind == ControlType::Abort).then_some(Uncommitted::Aborted));
-                self.settle(header.producer_id, state.unwrap_or(Some(Uncommitted::Unknown)));
+                self.resolve(header.producer_id, state.unwrap_or(Some(Uncommitted::Unknown)));
             } else if header.is_transactional() && header.base_offset < end {
                 self.pending.entry(header.producer_id).or_default().push(header.base_offset..self.next);
             }
@@ -101,7 +101,7 @@ impl Admin {
             if batches
                 .is_some_and(|batches| (0..=batches[0].start).contains(&producer.current_txn_start_offset))
             {
-                outcomes.settle(producer.producer_id, Some(Uncommitted::Open));
+                outcomes.resolve(producer.producer_id, Some(Uncommitted::Open));
             }
         }
         let firsts = Vec::from_iter(
@@ -112,7 +112,7 @@ impl Admin {
             if stable.end_offset > offset {
                 let is_aborted =
                     stable.aborted.iter().any(|one| one.producer_id == id && one.first_offset <= offset);
-                outcomes.settle(id, is_aborted.then_some(Uncommitted::Aborted));
+                outcomes.resolve(id, is_aborted.then_some(Uncommitted::Aborted));
             }
         }
         for _ in 0..FETCHES_MAX {
