@@ -116,6 +116,15 @@ def test_the_subjects_of_others_stay_hidden_and_unchanged(broker):
         user.fails(403, *call)
 
 
+def test_an_exception_from_all_topics_applies_to_subjects(broker):
+    user = new_user(broker, "broad", "write", "*")
+    with headwater.Admin(broker) as admin:
+        admin.create_acls([headwater.Acl("broad", "all", "topic", "payroll", permission="deny")])
+    register(user, "allowed-value")
+    user.fails(403, "POST", "/subjects/payroll-value/versions", INT)
+    user.fails(403, "GET", "/subjects/payroll-value/versions")
+
+
 def test_a_user_fills_only_its_own_share(broker):
     greedy, modest = new_user(broker, "greedy", "write", "*"), new_user(broker, "modest", "write", "modest")
     # 20 kB of text, which needs more than a megabyte of memory.

@@ -59,6 +59,19 @@ impl Acls {
         is_allowed || (!has_acls && requester.is_allowed_without_acls)
     }
 
+    /// Returns whether an ACL denies the operation.
+    pub fn denies(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+        name: &str,
+    ) -> bool {
+        self.covering(kind, name)
+            .flat_map(|pattern| requester.select(pattern, operation))
+            .any(|acl| acl.permission == Permission::Deny)
+    }
+
     /// Returns whether the operation is allowed on any resource of a kind, existing or not. Visits all patterns.
     pub fn allows_any(&self, requester: Requester<'_>, operation: Operation, kind: ResourceKind) -> bool {
         let patterns = PatternKind::ALL.iter().filter_map(|pattern| self.0.get(&(kind, *pattern)));

@@ -27,6 +27,10 @@ impl Caller for Client {
         self.0.is_allowed(&self.1, operation, Resource::Topic(topic))
     }
 
+    fn is_denied(&self, operation: Operation, topic: &str) -> bool {
+        self.0.is_denied(&self.1, operation, Resource::Topic(topic))
+    }
+
     fn log_denial(&self, operation: Operation, topic: &str) {
         self.0.log_denial(operation, Resource::Topic(topic));
     }

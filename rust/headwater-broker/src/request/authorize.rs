@@ -50,6 +50,12 @@ impl ConnectionContext {
         self.decide(|requester| access.acls.allows(requester, operation, kind, name))
     }
 
+    /// Returns whether an ACL denies the operation, which is more than that none allows it.
+    pub(crate) fn is_denied(&self, access: &Access, operation: Operation, resource: Resource<'_>) -> bool {
+        let (kind, name) = resource.parts();
+        !self.decide(|requester| !access.acls.denies(requester, operation, kind, name))
+    }
+
     /// Asks `acls` if they apply to the client. Before its authentication, it may do nothing.
     fn decide(&self, acls: impl FnOnce(Requester<'_>) -> bool) -> bool {
         self.identity.get().is_some_and(|identity| identity.requester(self.peer.ip()).is_none_or(acls))

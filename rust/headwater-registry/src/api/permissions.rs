@@ -18,7 +18,9 @@ pub trait Caller: Send + Sync {
     fn principal(&self) -> &str;
     /// Returns whether the ACLs allow an operation on a topic.
     fn may(&self, operation: Operation, topic: &str) -> bool;
-    /// Logs that a call has failed, because they do not.
+    /// Returns whether an ACL denies it.
+    fn is_denied(&self, operation: Operation, topic: &str) -> bool;
+    /// Logs that a call has failed, because the operation is not allowed.
     fn log_denial(&self, operation: Operation, topic: &str);
 }
 
@@ -30,9 +32,14 @@ impl Call<'_> {
     /// Without a caller, the broker checks the access to `_schemas` instead.
     pub(super) fn may(&self, operation: Operation, subject: &str) -> bool {
         let Some(caller) = self.caller else { return true };
+        let topic = topic_of(subject);
+        // An ACL for all topics includes `_schemas`, and must not override the exceptions from it.
+        let may = |operation: Operation| {
+            caller.may(operation, topic)
+                || (caller.may(operation, TOPIC) && !caller.is_denied(operation, topic))
+        };
         // Serializers look schemas up before they write.
-        let on = |topic| caller.may(operation, topic) || (operation == Read && caller.may(Write, topic));
-        on(TOPIC) || on(topic_of(subject))
+        may(operation) || (operation == Read && may(Write))
     }
 
     pub(super) fn require(&self, operation: Operation, subject: &str) -> Result<()> {
