@@ -44,6 +44,10 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     issue(folder, "client-only", ADDRESS, CLIENT_ONLY)
     issue(folder, "expired", ADDRESS, days=-1)
     issue(folder, "early", ADDRESS, starts_in=1)
+    issue(folder, "intermediate", AUTHORITY)
+    for name in ("chained", "unchained"):
+        issue(folder, name, ADDRESS, by="intermediate")
+    join(folder, "chained.pem", "chained.pem", "intermediate.crt")
     join(folder, "mismatch.pem", "node.key", "renewed.crt")
     join(folder, "both.crt", "ca.crt", "next.crt")
     return folder
@@ -154,7 +158,8 @@ def test_the_authority_changes_only_when_the_other_nodes_are_ready(tmp_path: Pat
 def test_a_console_keeps_its_certificate(tmp_path: Path, files: Path) -> None:
     file = shutil.copy(files / "node.pem", tmp_path)
     with console("--certificate", file) as (url, _):
-        for name, used in [("elsewhere", "node"), ("stranger", "node"), ("renewed", "renewed")]:
+        steps = {"elsewhere": "node", "stranger": "node", "chained": "chained", "unchained": "chained"}
+        for name, used in [*steps.items(), ("renewed", "renewed")]:
             shutil.copy(files / f"{name}.pem", file)
             # The first connection after this time waits for the reload.
             time.sleep(2.1)

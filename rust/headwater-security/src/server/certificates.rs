@@ -221,8 +221,16 @@ impl CertificateSet {
                 .is_ok_and(|system| system.parts().trust.check_chain(&after.chain.der(), self.now()).is_ok())
         };
         let has_same_issuer = || !before.chain.issuers().is_disjoint(&after.chain.issuers());
-        if old.check_trusts(&after.chain).is_ok() || (!was_trusted && (has_same_issuer() || is_public())) {
+        let is_complete = !after.chain.lacks_intermediate_of(&before.chain);
+        if old.check_trusts(&after.chain).is_ok()
+            || (!was_trusted && ((is_complete && has_same_issuer()) || is_public()))
+        {
             return Ok(());
+        }
+        if !is_complete {
+            return Err(
+                "its chain lacks an intermediate certificate that it had before; use the full chain".into()
+            );
         }
         Err("its certificate is from another CA, which clients may not trust; first add that CA to the trust stores, \
              beside the old one, or else restart the node"
@@ -301,6 +309,18 @@ impl Chain {
 
     fn der(&self) -> Vec<CertificateDer<'_>> {
         self.0.iter().map(|bytes| bytes.as_slice().into()).collect()
+    }
+
+    /// Returns whether an intermediate certificate of `old` is still needed, but no longer sent.
+    fn lacks_intermediate_of(&self, old: &Self) -> bool {
+        let names = |bytes: &Vec<u8>| {
+            let (_, parsed) = parse_x509_certificate(bytes).ok()?;
+            Some((parsed.subject().as_raw().to_vec(), parsed.issuer().as_raw().to_vec()))
+        };
+        let (subjects, issuers): (Vec<Vec<u8>>, Vec<Vec<u8>>) = self.0.iter().filter_map(names).unzip();
+        old.0.iter().filter_map(names).any(|(subject, issuer)| {
+            subject != issuer && issuers.contains(&subject) && !subjects.contains(&subject)
+        })
     }
 
     /// Returns the name and the key id of each issuer. A self-signed certificate may be renewed with another key.
