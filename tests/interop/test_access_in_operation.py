@@ -27,7 +27,11 @@ class Node:
         self.secrets, port, self.node_port = folder / "secrets", free_port(), free_port()
         self.address, self.file = f"127.0.0.1:{port}", str(self.secrets / "client.properties")
         command("secure", "init", "--dir", str(self.secrets), "--hosts", f"{self.address}:{self.node_port}")
-        settings = "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0"
+        settings = (
+            "offsets.topic.num.partitions=1",
+            "transaction.state.log.num.partitions=1",
+            "group.initial.rebalance.delay.ms=0",
+        )
         self.server = Server(folder / "data", *settings, config_file=self.secrets / "node-1/server.properties")
         self.tls = ssl.create_default_context(cafile=self.secrets / "ca.pem")
         self.admin = headwater.Admin(self.address, config_file=self.file)
@@ -107,6 +111,34 @@ def test_the_next_coordinator_knows_the_user_of_a_member(node: Node) -> None:
         assert members(other, "absent")
         node.admin.delete_scram_credentials("absent")
         until(lambda: not members(other, "absent"), "the member is removed")
+
+
+def test_only_the_transaction_of_a_deleted_user_is_aborted(node: Node) -> None:
+    users = ["staying", "renewing", "leaving"]
+    node.admin.create_topic("shared")
+    node.admin.create_acls(
+        [headwater.Acl("*", "write", "topic", "shared"), headwater.Acl("*", "write", "transactional_id", "*")]
+    )
+    for user in users:
+        node.add_user(user)
+        with node.log_in(user) as connection:
+            connection.call_until_ok("FindCoordinator", 1, key=user, key_type=1)
+            ids = connection.call_until_ok("InitProducerId", 0, transactional_id=user, transaction_timeout_ms=900_000)
+            fields = {"transactional_id": user, "topics": [{"name": "shared", "partitions": [0]}]}
+            fields |= {name: ids[name] for name in ("producer_id", "producer_epoch")}
+            connection.call_until_ok(
+                "AddPartitionsToTxn", 0, **{f"v3_and_below_{name}": one for name, one in fields.items()}
+            )
+    with node.log_in("other") as other:
+
+        def states() -> list[str]:
+            return values(other.call("DescribeTransactions", 0, transactional_ids=users), "transaction_state")
+
+        assert states() == ["Ongoing"] * 3
+        node.admin.set_scram_credentials("renewing", "second-secret")
+        node.admin.delete_scram_credentials("leaving")
+        until(lambda: states()[2] == "CompleteAbort", "the abort")
+        assert states()[:2] == ["Ongoing"] * 2
 
 
 def test_a_separate_console_notices_a_deleted_user(node: Node) -> None:

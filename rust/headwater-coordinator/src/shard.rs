@@ -302,6 +302,9 @@ pub trait Shard: Send + Sized + 'static {
     /// request with [`Rejection::OverBudget`] if its user has no room for them.
     fn growth<'a>(&self, request: &'a Self::Request) -> Option<(&'a Name, usize)>;
 
+    /// Tells the shard which principal has sent the request that it handles next.
+    fn note_principal(&mut self, _request: &Self::Request, _principal: &str) {}
+
     /// Returns the bytes that `request` and its records take until they are committed, if these can be many.
     fn request_bytes(request: &Self::Request) -> usize;
 }

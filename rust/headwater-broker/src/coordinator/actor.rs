@@ -290,6 +290,9 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
             let _ = reply.send(Err(Rejection::OverBudget));
             return;
         }
+        if let Some(payer) = &payer {
+            self.shard.note_principal(&request, payer.state.user());
+        }
         let token = ReplyToken(self.next_token);
         self.next_token += 1;
         self.waiting.insert(token, (reply, None));

@@ -3,14 +3,18 @@
 //!
 //! The last twelve digits of a member id are a hash of its user. So the next coordinator also knows whose member it is,
 //! although Kafka's records have no field for that.
+//!
+//! The open transactions of a deleted user are aborted, because they block readers. After a change of the password they
+//! stay open: an application such as Flink commits them when it restarts, and would otherwise lose their records.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_coordinator::groups::{GroupReply, GroupRequest};
+use headwater_coordinator::transactions::TransactionRequest;
 
-use super::GroupCoordinator;
+use super::{GroupCoordinator, TransactionCoordinator};
 use crate::request::context::Order;
 
 const HASH_MASK: u128 = (1 << 48) - 1;
@@ -29,7 +33,7 @@ pub(crate) fn member_id_of(user: &str, random: u128) -> u128 {
 
 impl GroupCoordinator {
     /// Follows the users in the metadata until the future is dropped.
-    pub(crate) async fn follow_users(self: Arc<Self>) {
+    pub(crate) async fn follow_users(self: Arc<Self>, transactions: Arc<TransactionCoordinator>) {
         let mut images = self.context.cluster.controller.watch();
         let mut known = images.borrow_and_update().access.clone();
         while images.changed().await.is_ok() {
@@ -45,8 +49,19 @@ impl GroupCoordinator {
             });
             let endings: Arc<[_]> =
                 removed.map(|(user, _)| format!("-{:012x}", member_id_of(user, 0))).collect();
+            let deleted: Arc<[String]> = before
+                .users
+                .iter()
+                .filter(|(user, _)| known.users.get(user).is_none())
+                .map(|(user, _)| format!("User:{user}"))
+                .collect();
             if !endings.is_empty() {
                 tokio::time::sleep(CLOSE_WAIT).await;
+                for index in transactions.runtime.terms().into_keys() {
+                    let request = TransactionRequest::TimeOut(deleted.clone());
+                    // This fails if the partition is not loaded, and then it knows no principals.
+                    let _ = transactions.request_partition(index, request, &Order::default()).await;
+                }
                 join_all(
                     self.runtime.terms().into_keys().map(|index| self.remove_members(index, endings.clone())),
                 )

@@ -405,7 +405,10 @@ fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recove
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
     tasks.spawn_until_stop("note-departures", server.departures.clone().run());
     if node.config.has_secured_listener() {
-        tasks.spawn_until_stop("follow-users", server.groups.clone().follow_users());
+        tasks.spawn_until_stop(
+            "follow-users",
+            server.groups.clone().follow_users(server.transactions.clone()),
+        );
     }
 }
 

@@ -28,6 +28,8 @@ pub enum TransactionRequest {
     Describe(Name),
     /// ListTransactions. Answered with [`TransactionReply::Listed`].
     List(Arc<ListRequest>),
+    /// Lets the open transactions of these principals time out now. Answered with [`TransactionReply::Ended`].
+    TimeOut(Arc<[String]>),
 }
 
 /// The answer to a [`TransactionRequest`].
@@ -37,7 +39,7 @@ pub enum TransactionReply {
     Changed(Result<Producer, TransactionError>),
     /// To [`TransactionRequest::Verify`].
     Verified(Result<(), TransactionError>),
-    /// To [`TransactionRequest::Ended`].
+    /// To [`TransactionRequest::Ended`] and [`TransactionRequest::TimeOut`].
     Ended,
     /// To [`TransactionRequest::Describe`]; `None` when there is no such id.
     Described(Option<DescribedTransaction>),

@@ -92,6 +92,9 @@ pub struct TransactionShard {
     /// the old epoch never received the reply and may retry (KIP-360). As in Kafka, this is not in the log: after a
     /// restart such a producer is fenced.
     replaced: BTreeMap<Name, i16>,
+    /// The principal of each id's current producer. Kafka's records have no field for it, so the next coordinator
+    /// learns it from the producer's next request.
+    principals: BTreeMap<Name, Name>,
     waiting: BTreeMap<Name, VecDeque<Waiting>>,
     timers: TimerQueue<Timer>,
     /// The time of the last call.
@@ -105,6 +108,7 @@ impl TransactionShard {
             config,
             durable: DurableState::default(),
             replaced: BTreeMap::new(),
+            principals: BTreeMap::new(),
             waiting: BTreeMap::new(),
             timers: TimerQueue::default(),
             now_ms: 0,
@@ -288,6 +292,7 @@ impl TransactionShard {
             _ => drop(self.timers.cancel(&timeout)),
         }
         if current.is_none() {
+            self.principals.remove(id);
             self.replaced.remove(id);
         }
         if self.waiting.contains_key(id) && !current.is_some_and(|current| current.state.is_ending()) {
@@ -342,6 +347,17 @@ impl Shard for TransactionShard {
             }
             TransactionRequest::List(request) => {
                 Decision::reply(token, TransactionReply::Listed(self.list(now_ms, &request)))
+            }
+            TransactionRequest::TimeOut(removed) => {
+                for (id, principal) in &self.principals {
+                    let timeout = Timer::Timeout(id.clone());
+                    if removed.iter().any(|one| **one == **principal)
+                        && self.timers.deadline(&timeout).is_some()
+                    {
+                        self.timers.schedule(timeout, now_ms);
+                    }
+                }
+                Decision::reply(token, TransactionReply::Ended)
             }
         }
     }
@@ -444,6 +460,21 @@ impl Shard for TransactionShard {
                 Some((id, partitions_bytes(partitions.difference(&current.partitions))))
             }
             _ => None,
+        }
+    }
+
+    fn note_principal(&mut self, request: &TransactionRequest, principal: &str) {
+        let TransactionRequest::Change(ChangeRequest { id, change, fresh_id }) = request else { return };
+        let current = self.durable.get(id).map(|transaction| transaction.producer);
+        let is_current = match change {
+            Change::Init { .. } if current.is_none() => fresh_id.is_some(),
+            Change::Init { known, .. } => known.is_none() || *known == current,
+            Change::AddPartitions { producer, .. } | Change::End { producer, .. } => {
+                current == Some(*producer)
+            }
+        };
+        if is_current && self.principals.get(id).is_none_or(|known| **known != *principal) {
+            self.principals.insert(id.clone(), Name::from(principal));
         }
     }
 
