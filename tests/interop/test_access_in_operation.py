@@ -150,6 +150,13 @@ def test_a_separate_console_notices_a_deleted_user(node: Node) -> None:
         caller.fails(401, "GET", "topics")
 
 
+def test_a_stranger_cannot_log_denials_in_the_name_of_a_user(node: Node, capfd: pytest.CaptureFixture[str]) -> None:
+    with console("-F", node.file, "--login", "--read-only") as (url, _):
+        Rest(url, auth=("other", "wrong")).fails(403, "DELETE", "topics/payroll")
+    [entry] = [line for line in capfd.readouterr().err.splitlines() if "topics/payroll" in line]
+    assert "User:other" not in entry
+
+
 def test_users_can_change_and_delete_themselves(node: Node) -> None:
     node.add_user("self")
     node.admin.create_acls([headwater.Acl("self", "alter", "cluster", "kafka-cluster")])

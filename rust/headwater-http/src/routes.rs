@@ -154,8 +154,10 @@ async fn route(peer: &Peer, mut request: Request<Incoming>) -> Result<Response> 
     if !takes_query && request.uri().path().starts_with("/api/") && request.uri().query() > Some("") {
         return Err(Error::invalid("this call has no query parameters"));
     }
-    let entry = audit::Entry::new(peer, request.method(), request.uri(), request.headers());
+    let mut entry = audit::Entry::new(peer, request.method(), request.uri(), request.headers());
     if app.config.read_only && !only_reads(&request) {
+        // The password was not checked, so the entry must not name its user or use that user's allowance.
+        entry.credentials = None;
         entry.log(peer, StatusCode::FORBIDDEN);
         return Err(Error::read_only());
     }
