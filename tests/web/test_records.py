@@ -110,7 +110,14 @@ def test_a_long_is_not_taken_for_a_schema_id(rest, broker):
     assert [int(record["decoded"]["key"]) for record in rest.records(topic, key_format="long")] == numbers
     assert offsets(rest, topic, key_format="long", filter="__key < 6") == [0, 1]
     assert "8 bytes" in rest.records(topic, key_format="int")[0]["decoded"]["error"]
+
+    def scanned():
+        options = {"key_format": "auto", "value_format": "string", "bad_rows": "column"}
+        return pa.table(headwater.scan(topic, broker, **options)).to_pylist()[3]
+
+    assert "`long`" in scanned()["key_error"]
     register(rest, f"{topic}-key", '"string"')
+    assert scanned()["key"] == "ab"
     assert rest.records(topic, decode="true")[3]["decoded"]["key"] == '"ab"'
 
 

@@ -127,6 +127,11 @@ impl ValueDecoder {
         state: &mut RowState,
         types: Option<&mut StringBuilder>,
     ) -> Result<(), Undecodable> {
+        if let Some(reason) =
+            self.resolver.ambiguity(&self.reader, value, header).map_err(Undecodable::Registry)?
+        {
+            return Err(Undecodable::Row(reason.to_owned()));
+        }
         let found = self.reader.read(value, header)?;
         if let (Some(types), (content, Some(writer))) = (types, &found) {
             let name = writer.record_type(content);

@@ -233,6 +233,9 @@ impl Inferred {
         let Examiner { part, reader, resolver, comparison, widens, limit } = examiner;
         let note = |reason: &str| format!("; the first bad {}: {reason}", part.name());
         reader.prepare(bytes, header).map_err(registry_failure)?;
+        if let Some(reason) = resolver.ambiguity(reader, bytes, header).map_err(registry_failure)? {
+            return Ok(Some(note(reason)));
+        }
         let (content, writer) = match reader.read(bytes, header) {
             Ok(found) => found,
             Err(reason) => return Ok(Some(note(&reason))),

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arrow_schema::Fields;
+use headwater_registry::SchemaId;
 use headwater_schema::Schema;
 use headwater_schema::prost_reflect::MessageDescriptor;
 
@@ -14,8 +15,9 @@ use super::conversion::Conversion;
 use super::lineage::{Lineage, Lineages, Origin};
 use super::reader::FIELD_BYTES;
 use super::schemas::Version;
+use super::text::MAY_BE_NUMBER;
 use super::writer::Output;
-use super::{Decoding, Format, Part, Writer};
+use super::{Decoding, Format, Part, Reader, Writer};
 use crate::typed::shape::{Guard, Objects};
 
 /// The maximum number of writers whose conversions are kept.
@@ -45,6 +47,8 @@ pub(crate) struct Resolver {
     looked_up: HashSet<Option<String>>,
     resolved: Vec<Resolved>,
     resolved_bytes: usize,
+    /// Whether these are keys in the format `auto`, and none has shown yet that they have schemas.
+    may_be_numbers: bool,
     /// The fields of all versions and writers since inference has last taken them.
     pub(crate) declared: Objects,
 }
@@ -72,8 +76,35 @@ impl Resolver {
             looked_up: HashSet::new(),
             resolved: Vec::new(),
             resolved_bytes: 0,
+            may_be_numbers: part == Part::Key
+                && decoding.envelope.is_none()
+                && decoding
+                    .key
+                    .as_ref()
+                    .is_some_and(|key| key.format == Format::Auto && key.definition.is_none()),
             declared: Objects::default(),
         }
+    }
+
+    /// Returns why a prepared key is bad if it may be a `long` that only looks like a record with a schema id. Fails if
+    /// the registry does.
+    #[inline]
+    pub(crate) fn ambiguity(
+        &mut self,
+        reader: &Reader,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Result<Option<&'static str>, String> {
+        if self.may_be_numbers
+            && header.is_none()
+            && let Some(id) = reader.schema_number(bytes, header)
+            && reader.schema(SchemaId::Number(id)).is_some()
+            && let Some(registry) = &self.decoding.registry
+        {
+            self.may_be_numbers = bytes.len() == size_of::<i64>() && !registry.has_id(&self.subject, id)?;
+            return Ok(self.may_be_numbers.then_some(MAY_BE_NUMBER));
+        }
+        Ok(None)
     }
 
     /// Returns the index of a writer for [`Resolver::get`], and whether it is new. Fails if the registry does.

@@ -41,6 +41,8 @@ struct Shared {
     writable: Mutex<HashMap<String, Vec<Version>>>,
     /// The lineages for chosen schemas, by subject and by whether change events are flattened.
     lineages: Mutex<HashMap<(String, bool), Lineage>>,
+    /// The answers of [`Schemas::has_id`].
+    memberships: Mutex<HashMap<(String, i32), bool>>,
 }
 
 impl std::fmt::Debug for Schemas {
@@ -58,6 +60,7 @@ impl Schemas {
             by_id: Mutex::default(),
             writable: Mutex::default(),
             lineages: Mutex::default(),
+            memberships: Mutex::default(),
         };
         Schemas { shared: Arc::new(shared), interrupt: Arc::new(Uninterrupted) }
     }
@@ -148,6 +151,25 @@ impl Schemas {
             ids.extend(registry.text_of_version(&subject, number).await?.json["id"].as_i64());
         }
         Ok(ids)
+    }
+
+    /// Returns whether a version of a subject has this id. Fails if the registry does. Blocking.
+    pub(super) fn has_id(&self, subject: &str, id: i32) -> Result<bool, String> {
+        let key = (subject.to_owned(), id);
+        if let Some(known) = self.shared.memberships.lock().get(&key) {
+            return Ok(*known);
+        }
+        let has_id = match self.wait(self.ids(subject))? {
+            Ok(ids) => ids.contains(&i64::from(id)),
+            Err(error) if matches!(error.status(), 403 | 404) => false,
+            Err(error) => return Err(format!("cannot get subject `{subject}` from the registry: {error}")),
+        };
+        let mut memberships = self.shared.memberships.lock();
+        if memberships.len() >= CACHED_MAX {
+            memberships.clear();
+        }
+        memberships.insert(key, has_id);
+        Ok(has_id)
     }
 
     pub(super) fn lineage(&self, subject: &str, is_flat: bool) -> Option<Lineage> {

@@ -10,6 +10,9 @@ use headwater_record::RecordView;
 use super::{Content, Decoding, Encoding, Format, Part, Reader, Schemas, connect};
 use crate::typed::limit::TOO_LARGE;
 
+pub(super) const MAY_BE_NUMBER: &str =
+    "its 8 bytes can be a number or have a schema; choose a format such as `long` or `avro`";
+
 /// Decodes the keys or the values of records to JSON.
 pub struct TextDecoder {
     reader: Reader,
@@ -81,10 +84,7 @@ impl TextDecoder {
             // Registries count from 1.
             Some(..=0) => return Ok(None),
             Some(id) if bytes.len() == size_of::<i64>() && !self.uses(topic, id).await? => {
-                return Ok(Some(Err(
-                    "its 8 bytes can be a number or have a schema; choose a format such as `long` or `avro`"
-                        .to_owned(),
-                )));
+                return Ok(Some(Err(MAY_BE_NUMBER.to_owned())));
             }
             _ => {}
         }
