@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-FORMATS = ("json", "avro", "protobuf", "json-schema", "auto")
+FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double")
 #: The columns that a typed read has on request.
 OPTIONAL_COLUMNS = ("__key", "__value", "__tombstone", "__schema_id", "__type")
 

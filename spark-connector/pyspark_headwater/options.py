@@ -293,7 +293,8 @@ OPTIONS = (
         Use.READ | Use.WRITE,
         "none",
         "`json`, `avro`, `protobuf`, `json-schema` or `auto`: reads replace the column `value` with one typed column "
-        "per field. Writes (`json` or `avro`) without a column `value` encode all columns without another role.",
+        "per field. `string`, `short`, `int`, `long`, `float` and `double` read what the serializers of Kafka write. "
+        "Writes (`json` or `avro`) without a column `value` encode all columns without another role.",
         Relation.ADDED,
     ),
     Option(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import struct
 from collections.abc import Iterator
 from typing import Any
 
@@ -59,6 +60,14 @@ def test_a_key_gains_a_field(shop: Shop, key_format: str, options: dict[str, str
     assert ["tenant" in (error or "") for (error,) in lenient.rows("key_error")] == [False, True]
     keys = shop.load(keyFormat=key_format, **options).rows("key")
     assert keys == [({"id": 1, "tenant": None},), ({"id": 1, "tenant": 2},)]
+
+
+@pytest.mark.parametrize(
+    ("name", "code", "number"), [("int", ">i", -7), ("long", ">q", 2**62 + 1), ("double", ">d", 0.1)]
+)
+def test_numbers_of_kafkas_serializers(shop: Shop, name: str, code: str, number: float) -> None:
+    shop.send("a", struct.pack(code, number), struct.pack(code, number))
+    assert shop.load(keyFormat=name, valueFormat=name).rows("key", "value_value") == [(number, number)]
 
 
 def test_columns_do_not_depend_on_the_retained_records(shop: Shop) -> None:
