@@ -125,6 +125,17 @@ def test_an_exception_from_all_topics_applies_to_subjects(broker):
     user.fails(403, "GET", "/subjects/payroll-value/versions")
 
 
+def test_a_record_with_a_forbidden_schema_does_not_hide_the_next_ones(broker):
+    writer = new_user(broker, "mixer", "write", "*")
+    ids = [register(writer, subject)["id"] for subject in ("forbidden-value", "mixed-value")]
+    with headwater.Producer(broker) as producer:
+        for number in ids:
+            producer.produce("mixed", number.to_bytes(5, "big") + bytes(1), partition=0)
+    first, second = new_user(broker, "viewer", "read", "mixed").records("mixed", decode="true")
+    assert "permission" in first["decoded"]["error"]
+    assert second["decoded"]["value"] == '"A"'
+
+
 def test_a_user_fills_only_its_own_share(broker):
     greedy, modest = new_user(broker, "greedy", "write", "*"), new_user(broker, "modest", "write", "modest")
     # 20 kB of text, which needs more than a megabyte of memory.

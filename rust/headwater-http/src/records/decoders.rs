@@ -54,7 +54,8 @@ impl Decoders {
             limit: limit(caller),
             ..Decoding::default()
         };
-        let parts = [Part::Key, Part::Value].map(|part| TextDecoder::new(&decoding, part));
+        let parts =
+            [Part::Key, Part::Value].map(|part| TextDecoder::new(&decoding, part).tolerating_denials());
         Ok(Some(Self { parts, bad_rows: bad_rows.unwrap_or(BadRows::Column), failure: None }))
     }
 

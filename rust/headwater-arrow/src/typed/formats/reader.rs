@@ -33,6 +33,8 @@ pub(crate) struct Reader {
     registry: Option<Schemas>,
     output: Output,
     opens_connect: bool,
+    /// Whether a schema that the user may not read only makes its own records bad.
+    pub(super) tolerates_denials: bool,
     /// The writer of [`Encoding::definition`].
     given: Option<Compiled>,
     /// The registry's answers: a schema, or why there is none.
@@ -101,6 +103,7 @@ impl Reader {
             registry: decoding.registry.clone(),
             output,
             opens_connect,
+            tolerates_denials: false,
             given,
             schemas,
             unknown,
@@ -183,6 +186,9 @@ impl Reader {
             )),
             Err(error) if error.is_invalid_schema() => {
                 Err(format!("schema {id} is invalid: {:.300}", error.to_string()))
+            }
+            Err(error) if self.tolerates_denials && error.status() == 403 => {
+                Err(format!("cannot get schema {id} from the registry: {error}"))
             }
             Err(error) => return Err(format!("cannot get schema {id} from the registry: {error}")),
         };

@@ -45,6 +45,13 @@ impl TextDecoder {
         }
     }
 
+    /// Reports a record as bad if the user may not read its schema, instead of failing.
+    #[must_use]
+    pub fn tolerating_denials(mut self) -> TextDecoder {
+        self.reader.tolerates_denials = true;
+        self
+    }
+
     async fn uses(&mut self, topic: &str, id: i64) -> Result<bool, String> {
         if let Some(registry) = self.unasked.take_if(|_| !self.used.contains(&id)) {
             let subject = format!("{topic}-{}", self.part.name());
