@@ -98,6 +98,15 @@ def test_filters(rest):
     assert list(rest.tail(topic, start="earliest", filter="to.city ~ york", limit=1))[1]["data"]["offset"] == 1
 
 
+def test_other_spellings_and_json_within_json(rest):
+    topic = rest.topic()
+    first = {"p": 0.7, "ok": True, "tags": [], "after": json.dumps({"city": "München"})}
+    rest.produce(topic, json.dumps(first), json.dumps({"p": 0.2, "ok": False, "tags": ["a"]}))
+    assert offsets(rest, topic, search="München") == [0]
+    for condition in ("p > .5", "ok = True", "tags.0 = null"):
+        assert offsets(rest, topic, filter=condition) == [0], condition
+
+
 def test_a_long_is_not_taken_for_a_schema_id(rest, broker):
     topic = rest.topic()
     like_avro = register(rest, "unrelated-key", '"string"') << 24 | int.from_bytes(b"\x04ab")

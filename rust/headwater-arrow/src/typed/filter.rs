@@ -123,7 +123,7 @@ impl Condition {
             }
             (has_more, index) = (json.more_elements().ok()?, index + 1);
         }
-        Some(false)
+        if wanted.is_some() { self.holds_for_one(NULL, &[]) } else { Some(false) }
     }
 
     fn holds_for_one(&self, value: Value<'_>, path: &[String]) -> Option<bool> {
@@ -154,6 +154,11 @@ impl Condition {
         let order = match operand {
             _ if self.is_quoted => Some(own.cmp(operand)),
             _ if is_number(operand.as_bytes()) => compare_numbers(own, operand),
+            // Spellings that JSON does not have, such as `.5` and Python's `True`.
+            _ if !is_string && operand.parse::<f64>().is_ok_and(f64::is_finite) => {
+                own.parse::<f64>().ok().and_then(|own| own.partial_cmp(&operand.parse::<f64>().ok()?))
+            }
+            _ if !is_string && is_equality && own.eq_ignore_ascii_case(operand) => Some(Ordering::Equal),
             "null" if is_string => None,
             _ => (is_string || is_equality).then(|| own.cmp(operand)),
         };

@@ -23,7 +23,12 @@ impl Text {
         }
         // Other text can contain JSON, as a log line does, but also a path like `C:\temp`.
         let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok();
-        self.pattern.is_match(&unescaped(bytes))
+        let text = unescaped(bytes);
+        // A string can contain JSON itself, as in an outbox table or a change event of MongoDB.
+        self.pattern.is_match(&text)
+            || text.contains(&b'\\')
+                && bytes.windows(3).any(|three| three == br#"{\""#)
+                && self.pattern.is_match(&unescaped(&text))
             || self.pattern.is_match(bytes) && (self.has_backslash || !is_json())
     }
 }
