@@ -225,6 +225,12 @@ impl Reader {
         let (schema, stands_in) = match (self.schemas.get(&id), &self.encoding.definition) {
             (Some(Ok(schema)), _) => (schema, ""),
             (_, Some(given)) => (&given.schema, "the given schema in place of "),
+            // Registries count from 1.
+            (_, None) if header.is_none() && matches!(bytes, [0, 0, 0, 0, 0, _, _, _]) => {
+                return Err(
+                    "its 8 bytes name no schema; if they are a number, use the format `long`".to_owned()
+                );
+            }
             (_, None) if header.is_none() && bytes.len() == size_of::<i64>() => {
                 return Err(format!(
                     "a number, or a record with the unknown schema id {id}; use the format `long`, or give the URL of its schema registry"
