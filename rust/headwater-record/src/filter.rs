@@ -4,14 +4,19 @@
 //! repeated batches are still recognized. If the batch has tombstones or markers, its base timestamp is replaced by
 //! the delete horizon: the time from which compaction may remove them (KIP-534).
 
+use std::io::{self, Read};
+
 use crate::attributes::DELETE_HORIZON_BIT;
-use crate::compression::compress_into;
+use crate::compression::{compress_into, compress_stream};
 use crate::header::{ATTRIBUTES_AT, CRC_AT};
 use crate::varint::{VARLONG_SIZE_MAX, varint_size, varlong_size, write_varlong};
 use crate::{
-    BATCH_OVERHEAD, BatchError, BatchHeader, BatchView, BuildError, Compression, DecompressBuffer,
-    LOG_OVERHEAD, NO_TIMESTAMP, RecordView, TimestampType,
+    BATCH_OVERHEAD, BatchError, BatchHeader, BatchView, BuildError, CompressError, DecompressBuffer,
+    LOG_OVERHEAD, RecordView, TimestampType,
 };
+
+/// Records of more bytes are compressed as a stream, so that they are in memory only once.
+const COPIED_BYTES_MAX: usize = 16 << 20;
 
 /// The result of filtering a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,34 +54,46 @@ pub fn filter_records(
     mut keep: impl FnMut(&RecordView<'_>) -> bool,
 ) -> Result<Filtered, FilterError> {
     let header = view.header();
-    let mut kept = Vec::new();
-    let mut is_whole = true;
-    for record in view.records(buffer, limit)? {
+    let all = view.records(buffer, limit)?;
+    // One flag for each record, because a view can be ten times as large as its record.
+    let mut flags = Vec::new();
+    let (mut count, mut max_timestamp, mut has_deletions) = (0_usize, i64::MIN, header.is_control());
+    for record in all.clone() {
         let record = record?;
-        if keep(&record) { kept.push(record) } else { is_whole = false }
+        let is_kept = keep(&record);
+        flags.push(is_kept);
+        if is_kept {
+            count += 1;
+            max_timestamp = max_timestamp.max(record.timestamp);
+            has_deletions |= record.value.is_none();
+        }
     }
-    if kept.is_empty() {
+    if count == 0 {
         return Ok(Filtered::Nothing);
     }
-    let has_deletions = header.is_control() || kept.iter().any(|record| record.value.is_none());
     let horizon = (has_deletions && header.delete_horizon_ms().is_none()).then_some(horizon_ms);
-    if is_whole && horizon.is_none() {
+    if count == flags.len() && horizon.is_none() {
         return Ok(Filtered::Whole);
     }
-    let mut header = BatchHeader { record_count: kept.len() as i32, ..*header };
+    let mut header = BatchHeader { record_count: count as i32, ..*header };
     if let Some(horizon_ms) = horizon {
         header.base_timestamp = horizon_ms;
         header.attributes |= DELETE_HORIZON_BIT;
     }
     if header.timestamp_type() == TimestampType::CreateTime {
-        header.max_timestamp = kept.iter().map(|record| record.timestamp).max().unwrap_or(NO_TIMESTAMP);
+        header.max_timestamp = max_timestamp;
     }
-    let mut records = Vec::new();
-    kept.iter().for_each(|record| write_record(&mut records, record, &header));
-    let mut batch = vec![0; BATCH_OVERHEAD];
-    match header.compression()? {
-        Compression::None => batch.append(&mut records),
-        codec => compress_into(codec, None, &records, &mut batch).map_err(BuildError::from)?,
+    let kept = all.zip(flags).filter_map(|(record, is_kept)| record.ok().filter(|_| is_kept));
+    let mut rest =
+        Encoded { pieces: kept.flat_map(|record| pieces(record, &header)), current: Piece::default() };
+    let codec = header.compression()?;
+    let failed = |error: io::Error| BuildError::Compress(CompressError { codec, reason: error.to_string() });
+    let (mut first, mut batch) = (Vec::new(), vec![0; BATCH_OVERHEAD]);
+    if rest.by_ref().take(COPIED_BYTES_MAX as u64).read_to_end(&mut first).map_err(failed)? < COPIED_BYTES_MAX
+    {
+        compress_into(codec, None, &first, &mut batch).map_err(BuildError::from)?;
+    } else {
+        compress_stream(codec, None, &mut Read::chain(&first[..], rest), &mut batch).map_err(failed)?;
     }
     Ok(Filtered::Part(finish(header, batch)?))
 }
@@ -103,7 +120,46 @@ pub(crate) fn finish(header: BatchHeader, mut batch: Vec<u8>) -> Result<Vec<u8>,
     Ok(batch)
 }
 
-fn write_record(target: &mut Vec<u8>, record: &RecordView<'_>, header: &BatchHeader) {
+/// A part of an encoded record: a varint, and the bytes that follow it.
+#[derive(Default)]
+struct Piece<'a> {
+    number: [u8; VARLONG_SIZE_MAX],
+    /// What is left of `number`.
+    unread: std::ops::Range<usize>,
+    bytes: &'a [u8],
+}
+
+fn piece(value: i64, bytes: Option<&[u8]>) -> Piece<'_> {
+    let mut number = [0; VARLONG_SIZE_MAX];
+    let length = write_varlong(&mut number, value);
+    Piece { number, unread: 0..length, bytes: bytes.unwrap_or_default() }
+}
+
+/// Reads pieces as one stream.
+struct Encoded<'a, I> {
+    pieces: I,
+    current: Piece<'a>,
+}
+
+impl<'a, I: Iterator<Item = Piece<'a>>> Read for Encoded<'a, I> {
+    fn read(&mut self, target: &mut [u8]) -> io::Result<usize> {
+        let mut filled = 0;
+        loop {
+            let mut number = &self.current.number[self.current.unread.clone()];
+            let count = number.read(&mut target[filled..])?;
+            self.current.unread.start += count;
+            filled += count;
+            filled += self.current.bytes.read(&mut target[filled..])?;
+            if filled == target.len() {
+                return Ok(filled);
+            }
+            let Some(next) = self.pieces.next() else { return Ok(filled) };
+            self.current = next;
+        }
+    }
+}
+
+fn pieces<'a>(record: RecordView<'a>, header: &BatchHeader) -> [Piece<'a>; 7] {
     let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
     // Fits, because both offsets are from the same batch.
     let offset_delta = record.offset.wrapping_sub(header.base_offset) as i32;
@@ -116,32 +172,25 @@ fn write_record(target: &mut Vec<u8>, record: &RecordView<'_>, header: &BatchHea
         + field_size(record.value)
         + varint_size(header_count)
         + headers.len();
-    write_number(target, size as i64);
-    target.push(0); // The record's attributes are unused.
-    write_number(target, timestamp_delta);
-    write_number(target, i64::from(offset_delta));
-    for field in [record.key, record.value] {
-        write_number(target, i64::from(length_of(field)));
-        target.extend_from_slice(field.unwrap_or_default());
-    }
-    write_number(target, i64::from(header_count));
-    target.extend_from_slice(headers);
+    [
+        piece(size as i64, None),
+        piece(0, None), // The record's attributes are unused.
+        piece(timestamp_delta, None),
+        piece(i64::from(offset_delta), None),
+        piece(i64::from(length_of(record.key)), record.key),
+        piece(i64::from(length_of(record.value)), record.value),
+        piece(i64::from(header_count), Some(headers)),
+    ]
 }
 
 fn length_of(field: Option<&[u8]>) -> i32 {
     field.map_or(-1, |bytes| bytes.len() as i32)
 }
 
-fn write_number(target: &mut Vec<u8>, value: i64) {
-    let mut bytes = [0; VARLONG_SIZE_MAX];
-    let length = write_varlong(&mut bytes, value);
-    target.extend_from_slice(&bytes[..length]);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BatchBuilder, RecordHeader};
+    use crate::{BatchBuilder, Compression, RecordHeader};
 
     const HORIZON: i64 = 9_000;
 
@@ -222,6 +271,22 @@ mod tests {
             filter_records(&view, &mut DecompressBuffer::new(), 1 << 20, HORIZON, |_| true),
             Ok(Filtered::Whole)
         );
+    }
+
+    #[test]
+    fn large_records_are_compressed_as_a_stream() {
+        let (mut builder, large) = (BatchBuilder::new(Compression::Zstd), vec![7_u8; COPIED_BYTES_MAX]);
+        let values = [Some(&large[..1]), Some(&large[..]), None];
+        for value in values {
+            builder.append(1_000, Some(b"k"), value, &[]).expect("it fits");
+        }
+        let (bytes, mut buffer) = (builder.finish().expect("a batch"), DecompressBuffer::new());
+        let view = BatchView::new(&bytes).expect("a batch");
+        let filtered = filter_records(&view, &mut buffer, 1 << 30, HORIZON, |record| record.offset > 0);
+        let Ok(Filtered::Part(part)) = filtered else { panic!("a record is removed") };
+        let view = BatchView::new(&part).expect("a batch");
+        let kept = view.records(&mut buffer, 1 << 30).expect("records");
+        assert!(kept.map(|record| record.expect("a record").value).eq(values.into_iter().skip(1)));
     }
 
     #[test]
