@@ -22,6 +22,11 @@ pub const MEMORY_BASE: usize = 64 * 1024;
 /// Maximum initial allocation of a list in bytes, before any element is decoded.
 const RESERVE_BYTES_MAX: usize = 16 * 1024;
 
+/// A lowered limit allows one element for this many bytes. A number in a list is small, but the answer to it is not.
+const ELEMENT_BYTES: usize = 32;
+/// Elements count once more for this many bytes of the name before their list. No topic has such a name.
+const NAME_BYTES: usize = 256;
+
 /// A position in a frame.
 #[derive(Clone, Debug)]
 pub struct Reader {
@@ -31,6 +36,10 @@ pub struct Reader {
     end: usize,
     /// Remaining bytes of memory for lists.
     memory: usize,
+    /// How many more elements all lists may have.
+    elements: usize,
+    /// The length of the last string. It usually names the next list, and is looked up for each element.
+    name_length: usize,
 }
 
 /// A tagged field that is being read.
@@ -47,13 +56,14 @@ impl Reader {
     pub fn new(frame: Bytes) -> Reader {
         let end = frame.len();
         let memory = end.saturating_mul(MEMORY_PER_BYTE).saturating_add(MEMORY_BASE);
-        Reader { frame, position: 0, end, memory }
+        Reader { frame, position: 0, end, memory, elements: usize::MAX, name_length: 0 }
     }
 
     /// Lowers the memory limit for lists to `bytes`; never raises it.
     #[must_use]
     pub fn with_memory_limit(mut self, bytes: usize) -> Reader {
         self.memory = self.memory.min(bytes);
+        self.elements = self.elements.min(bytes / ELEMENT_BYTES);
         self
     }
 
@@ -202,7 +212,10 @@ impl Reader {
         match length {
             // A compact length could be larger, but Kafka enforces the classic limit here, too.
             Some(length) if length > i16::MAX as usize => Err(DecodeError::Length(length as i32)),
-            Some(length) => Str::try_from(self.slice(length)?).map(Some),
+            Some(length) => {
+                self.name_length = length;
+                Str::try_from(self.slice(length)?).map(Some)
+            }
             None => Ok(None),
         }
     }
@@ -234,6 +247,8 @@ impl Reader {
         }
         let memory = count.saturating_mul(memory_size);
         self.memory = self.memory.checked_sub(memory).ok_or(DecodeError::Memory)?;
+        let weight = count.saturating_mul(1 + self.name_length / NAME_BYTES);
+        self.elements = self.elements.checked_sub(weight).ok_or(DecodeError::Memory)?;
         Ok(Some(count))
     }
 

@@ -29,10 +29,14 @@ const GROUP_ERROR_FROM: i16 = 2;
 const BATCHED_FROM: i16 = 8;
 /// From this version on topics are given by id.
 const TOPIC_IDS_FROM: i16 = 10;
+/// How many groups of a request are in the queues of the coordinators at a time. All users share these queues.
+const GROUPS_AT_ONCE: usize = 16;
+/// The memory of a group or an offset in the response, without its metadata.
+const ENTRY_BYTES: usize = 128;
 
 /// Handles an OffsetFetch request.
 pub(crate) async fn handle(
-    call: Call,
+    mut call: Call,
     request: OffsetFetchRequest,
     controller: &Controller,
     groups: &GroupCoordinator,
@@ -42,27 +46,40 @@ pub(crate) async fn handle(
     if call.version() >= BATCHED_FROM {
         // Reject repeated groups: a small request could otherwise produce a very large response.
         let mut occurrences = Occurrences::of(request.groups.iter().map(|group| &group.group_id));
-        let fetches = request.groups.iter().map(|group| {
-            let is_accepted = occurrences.next(&&group.group_id) != Occurrence::Repeated;
-            let call = &call;
-            async move {
-                if is_accepted {
-                    return fetch_group(call, controller, groups, group, require_stable).await;
+        let order = call.order.clone();
+        let _hold = (request.groups.len() > GROUPS_AT_ONCE).then(|| order.hold());
+        let (mut fetched, mut kept) = (Vec::new(), request.groups.len() * ENTRY_BYTES);
+        for some in request.groups.chunks(GROUPS_AT_ONCE) {
+            let fetches = some.iter().map(|group| {
+                let is_accepted = occurrences.next(&&group.group_id) != Occurrence::Repeated;
+                let call = &call;
+                async move {
+                    if is_accepted {
+                        return fetch_group(call, controller, groups, group, require_stable).await;
+                    }
+                    OffsetFetchResponseGroup {
+                        group_id: group.group_id.clone(),
+                        error_code: ErrorCode::InvalidRequest.code(),
+                        ..OffsetFetchResponseGroup::default()
+                    }
                 }
-                OffsetFetchResponseGroup {
-                    group_id: group.group_id.clone(),
-                    error_code: ErrorCode::InvalidRequest.code(),
-                    ..OffsetFetchResponseGroup::default()
-                }
-            }
-        });
-        // Send all requests before waiting for the first reply.
-        let groups = futures_util::future::join_all(fetches).await;
-        let response = OffsetFetchResponse { throttle_time_ms, groups, ..OffsetFetchResponse::default() };
+            });
+            let answers = futures_util::future::join_all(fetches).await;
+            kept += answers.iter().map(offsets_bytes).sum::<usize>();
+            call.keep(kept)?;
+            fetched.extend(answers);
+        }
+        let response =
+            OffsetFetchResponse { throttle_time_ms, groups: fetched, ..OffsetFetchResponse::default() };
         return call.reply(&response);
     }
     let group = fetch_group(&call, controller, groups, &only_group(&request), require_stable).await;
     call.reply(&OffsetFetchResponse { throttle_time_ms, ..as_single(&request, group, call.version()) })
+}
+
+fn offsets_bytes(group: &OffsetFetchResponseGroup) -> usize {
+    let offsets = group.topics.iter().flat_map(|topic| &topic.partitions);
+    offsets.map(|offset| ENTRY_BYTES + offset.metadata.as_deref().map_or(0, str::len)).sum()
 }
 
 /// Converts a request of an older version, which has a single group.
