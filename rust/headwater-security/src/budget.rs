@@ -162,6 +162,38 @@ impl Budget {
     }
 }
 
+/// Turns for checking passwords. Anyone can claim any name, so addresses share the turns, and the names at an address
+/// share its part.
+pub struct Logins {
+    addresses: Budget,
+    names: Mutex<BTreeMap<String, Weak<Pool>>>,
+}
+
+impl Logins {
+    /// Shares the turns of a budget.
+    pub fn new(addresses: Budget) -> Self {
+        Self { addresses, names: Mutex::default() }
+    }
+
+    /// Waits for a turn. Cancel-safe.
+    pub async fn turn(&self, address: &str, name: &str) -> [Lease; 2] {
+        let of_name = self.names_at(address).share(&format!("{name:.100}"));
+        let of_address = self.addresses.share(address);
+        [of_name.take(1).await, of_address.take(1).await]
+    }
+
+    fn names_at(&self, address: &str) -> Budget {
+        let mut names = self.names.lock();
+        if let Some(pool) = names.get(address).and_then(Weak::upgrade) {
+            return Budget(pool);
+        }
+        names.retain(|_, pool| pool.strong_count() > 0);
+        let budget = Budget::new(self.addresses.0.name, self.addresses.capacity(), self.addresses.0.remedy);
+        names.insert(address.to_owned(), Arc::downgrade(&budget.0));
+        budget
+    }
+}
+
 /// Returns the metrics of budgets in the text format of Prometheus. They name no users, whose number has no limit.
 pub fn metrics(prefix: &str, budgets: &[&Budget]) -> String {
     let mut text = String::new();

@@ -66,3 +66,20 @@ fn the_ledger_follows_the_measured_state() {
     drop(ledger);
     assert_eq!(budget.used(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn guesses_do_not_delay_other_addresses_or_names() {
+    let logins = headwater_security::budget::Logins::new(Budget::new("passwords", 1, ""));
+    let order = std::cell::RefCell::new(Vec::new());
+    let guesses = (0..50).flat_map(|number| [("far", format!("user{number}")), ("near", "admin".to_owned())]);
+    let checks = guesses.chain([("near", "alice".to_owned())]).map(|(address, name)| {
+        let (logins, order) = (&logins, &order);
+        async move {
+            let _turn = logins.turn(address, &name).await;
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            order.borrow_mut().push(name);
+        }
+    });
+    futures_util::future::join_all(checks).await;
+    assert!(order.into_inner()[..8].iter().any(|name| name == "alice"));
+}

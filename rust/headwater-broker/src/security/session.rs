@@ -4,7 +4,6 @@
 //!
 //! Unlike in Kafka, a session also ends when the password that it has used is replaced or deleted.
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +13,11 @@ use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use headwater_protocol::{ErrorCode, Str};
+use headwater_security::budget::user_at;
 use headwater_security::{AUDIT, Actor, Audit, Exchange, ScramCredential, ServerSasl, Step};
 use tokio::time::Instant;
+
+use crate::request::context::PeerAddress;
 
 /// How long a provisional session lasts: enough for a monitor's questions.
 const PROVISIONAL_LIFETIME: Duration = Duration::from_secs(10);
@@ -135,7 +137,7 @@ impl Session {
     pub(crate) async fn authenticate<F: Future<Output = Vec<ScramCredential>>>(
         &self,
         env: &Env,
-        peer: impl Display,
+        peer: PeerAddress,
         message: &[u8],
         users: impl FnOnce(String) -> F,
     ) -> Result<SaslAuthenticateResponse, &'static str> {
@@ -147,7 +149,8 @@ impl Session {
             self.state.lock().offered = credentials.iter().find(is_used).map(|one| Verifier(one.to_string()));
             credentials
         };
-        let step = exchange.step(message, users).await;
+        let address = peer.ip().map(user_at).unwrap_or_default();
+        let step = exchange.step(&address, message, users).await;
         let (user, reason) = match step {
             Step::Continue(exchange, message) => {
                 self.state.lock().exchange = Some((mechanism, exchange));

@@ -13,11 +13,11 @@ use std::time::Duration;
 use headwater_env::Env;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq;
-use tokio::sync::Semaphore;
 
 use super::ListenerSettings;
 use super::jwt::Validator;
 use super::scram::{self, Challenged, First, SALT_BYTES};
+use crate::budget::{Budget, Logins};
 use crate::sasl::{MECHANISMS, jaas};
 use crate::settings::SettingsError;
 use crate::{ScramCredential, ScramMechanism};
@@ -45,7 +45,7 @@ struct Mechanisms {
     node_users: Vec<(String, ScramCredential)>,
     tokens: Option<Validator>,
     decoy_secret: [u8; 32],
-    derivations: Arc<Semaphore>,
+    derivations: Logins,
 }
 
 /// A login in progress.
@@ -141,7 +141,7 @@ impl ServerSasl {
             node_users: Vec::new(),
             tokens: None,
             decoy_secret: random(env),
-            derivations: Arc::new(Semaphore::new(DERIVATIONS_MAX)),
+            derivations: Logins::new(Budget::new("passwords", DERIVATIONS_MAX, "try again later")),
         };
         for name in read.names.clone() {
             let mut options = jaas_options(listener, name)?;
@@ -200,8 +200,8 @@ impl ServerSasl {
 }
 
 impl Exchange {
-    /// Takes a message of the client. `users` returns the credentials of a user of the cluster, and may wait for them.
-    pub async fn step<F>(self, message: &[u8], users: impl FnOnce(String) -> F) -> Step
+    /// Takes a message from `address`. `users` returns the credentials of a user of the cluster, and may wait for them.
+    pub async fn step<F>(self, address: &str, message: &[u8], users: impl FnOnce(String) -> F) -> Step
     where
         F: Future<Output = Vec<ScramCredential>>,
     {
@@ -212,7 +212,7 @@ impl Exchange {
             _ if message.len() > bytes_max => {
                 return rejected("", &format!("the message has more than {bytes_max} bytes"));
             }
-            State::Plain => return sasl.check_password(message, users).await,
+            State::Plain => return sasl.check_password(address, message, users).await,
             State::Scram(mechanism) => {
                 let Some(first) = First::parse(message) else {
                     return rejected("", "malformed SCRAM message");
@@ -258,7 +258,7 @@ impl Exchange {
 }
 
 impl Mechanisms {
-    async fn check_password<F>(&self, message: &[u8], users: impl FnOnce(String) -> F) -> Step
+    async fn check_password<F>(&self, address: &str, message: &[u8], users: impl FnOnce(String) -> F) -> Step
     where
         F: Future<Output = Vec<ScramCredential>>,
     {
@@ -271,8 +271,8 @@ impl Mechanisms {
         let is_correct = if self.passwords.is_empty() {
             let decoy = ScramCredential::decoy(ScramMechanism::Sha256, &self.decoy_secret, user);
             let credential = users(user.to_owned()).await.into_iter().next().unwrap_or(decoy);
-            let (turn, password) = (Arc::clone(&self.derivations).acquire_owned().await, password.to_owned());
-            self.env.blocking(move || turn.is_ok() && credential.accepts(password.as_bytes())).await
+            let (turn, password) = (self.derivations.turn(address, user).await, password.to_owned());
+            self.env.blocking(move || (credential.accepts(password.as_bytes()), turn).0).await
         } else {
             // Hashed, so that the comparison does not depend on the lengths. No password is empty.
             let expected = self.passwords.get(user).map_or("", String::as_str);
