@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use headwater_protocol::Str;
 use headwater_protocol::messages::delete_groups::DeleteGroupsRequest;
 use headwater_protocol::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
@@ -11,11 +10,12 @@ use headwater_protocol::messages::list_groups::ListGroupsRequest;
 use headwater_protocol::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
+use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
 use super::{Admin, GroupDescription, GroupListing, ItemResults, MemberDescription, MemberName};
 use crate::client::Destination;
-use crate::consumer::assignment_of;
+use crate::consumer::{assignment_bytes, assignment_of};
 use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::offsets::{self, Committer, OffsetAndMetadata};
@@ -76,6 +76,14 @@ impl Admin {
         })?;
         let message = described.error_message.as_deref();
         ClientError::check_with(described.error_code, message, || format!("group {group}"))?;
+        // The leader of a group can assign any number of partitions, whether they exist or not.
+        let consumers = described.members.iter().filter(|_| &*described.protocol_type == "consumer");
+        let bytes: usize =
+            consumers.map(|one| assignment_bytes(&one.member_assignment, &one.member_id)).sum();
+        if bytes > self.client.config().headwater_decoded_bytes_max {
+            let message = Some("its assignments need more memory than `headwater.decoded.bytes.max`");
+            ClientError::check_with(ErrorCode::PolicyViolation.code(), message, || format!("group {group}"))?;
+        }
         let coordinator = self.client.coordinator_node(group);
         Ok(GroupDescription { coordinator, ..describe(described) })
     }

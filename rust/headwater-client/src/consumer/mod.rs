@@ -33,9 +33,9 @@ use std::time::Duration;
 pub use fetched::{FetchedPartition, RecordCursor};
 use fetcher::Fetcher;
 use group::Member;
-pub(crate) use group::assignment_of;
 #[cfg(fuzzing)]
 pub(crate) use group::read_group_bytes;
+pub(crate) use group::{assignment_bytes, assignment_of};
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;

@@ -14,6 +14,6 @@ mod member;
 mod protocol;
 
 pub(super) use member::Member;
-pub(crate) use protocol::assignment_of;
 #[cfg(fuzzing)]
 pub(crate) use protocol::read_group_bytes;
+pub(crate) use protocol::{assignment_bytes, assignment_of};

@@ -96,6 +96,14 @@ pub(crate) fn assignment_of(bytes: &Bytes) -> Vec<TopicPartition> {
     }
 }
 
+/// Estimates the memory for showing an assignment, with the topic and the member in the row of each partition.
+pub(crate) fn assignment_bytes(bytes: &Bytes, member_id: &str) -> usize {
+    const ROW_BYTES: usize = 256;
+    let rows = |one: &WirePartitions| one.partitions.len() * (ROW_BYTES + one.topic.len() + member_id.len());
+    decode_versioned_leniently::<ConsumerProtocolAssignment>(bytes.clone())
+        .map_or(0, |(_, message)| message.assigned_partitions.iter().map(rows).sum())
+}
+
 /// For `fuzz/`: decodes `bytes` in every supported way. A decoded assignment must survive encoding and decoding.
 #[cfg(fuzzing)]
 pub(crate) fn read_group_bytes(bytes: &[u8]) {
