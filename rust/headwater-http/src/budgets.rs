@@ -22,10 +22,12 @@ use crate::error::{Error, Result};
 pub(crate) const PAGE_BYTES: usize = 32 << 20;
 pub(crate) const TAIL_BYTES: usize = 16 << 20;
 pub(crate) const DOWNLOAD_BYTES: usize = 112 << 20;
+/// The first tail of a user, and each one without a login, so that a class of 30 can follow a topic and still read pages.
+pub(crate) const USUAL_TAIL_BYTES: usize = 10 << 20;
 /// A smaller body or response does not count, so that large ones cannot block it.
 pub(crate) const FREE_BYTES: usize = 16 << 10;
 /// How long a request waits for a budget.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The budgets of one server.
 pub(crate) struct Budgets {
@@ -41,8 +43,9 @@ pub(crate) struct Budgets {
     pub(crate) decoders: Budget,
     /// Requests that describe or change the cluster or the registry.
     pub(crate) calls: Budget,
+    /// Requests that read all groups.
     pub(crate) scrapes: Budget,
-    /// Checks of credentials, by the name that they claim.
+    /// Checks of credentials, by address.
     pub(crate) logins: Budget,
 }
 

@@ -4,6 +4,7 @@
 //! or a download has one until it ends.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
 use headwater_registry::{Cache, Registry};
-use headwater_security::budget::Budget;
-use tokio::time::{Instant, sleep};
+use headwater_security::budget::{Logins, user_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::budgets;
 use crate::error::{Error, Result, Warnings, only};
@@ -81,7 +82,7 @@ pub(crate) struct Callers {
     pub(crate) backend: Backend,
     env: Env,
     login: Login,
-    logins: Budget,
+    logins: Logins,
     schemas: Arc<Cache>,
     state: Mutex<State>,
 }
@@ -104,16 +105,22 @@ struct Entry {
 
 impl Callers {
     pub(crate) fn new(app: &App, backend: Backend) -> Arc<Self> {
-        let (env, login, logins) = (app.env.clone(), app.config.login.clone(), app.budgets.logins.clone());
+        let (env, login, logins) =
+            (app.env.clone(), app.config.login.clone(), Logins::new(app.budgets.logins.clone()));
         Arc::new(Self { backend, env, login, logins, schemas: Arc::default(), state: Mutex::default() })
     }
 
     /// Returns the caller with these credentials, after a login if the last one is not recent.
-    pub(crate) async fn get(self: &Arc<Self>, credentials: Credentials) -> Result<Arc<Caller>> {
+    pub(crate) async fn get(self: &Arc<Self>, credentials: Credentials, from: IpAddr) -> Result<Arc<Caller>> {
         if let Some(caller) = self.verified(&credentials) {
             return Ok(caller);
         }
-        let _slot = budgets::take(&self.logins, credentials.user().unwrap_or_default(), 1).await?;
+        // Credentials that were right before do not wait behind guesses, even if a proxy gives all the same address.
+        let is_known = self.state.lock().entries.contains_key(&credentials);
+        let source = if is_known { budgets::user_of(&credentials, from).to_string() } else { user_at(from) };
+        let turn = Box::pin(self.logins.turn(&source, credentials.user().unwrap_or_default()));
+        let _turn =
+            timeout(budgets::WAIT_MAX, turn).await.map_err(|_| Error::busy("too many logins are waiting"))?;
         if let Some(caller) = self.verified(&credentials) {
             return Ok(caller);
         }
@@ -143,10 +150,17 @@ impl Callers {
     }
 
     /// Logs in once more after a failed call. If the cluster rejects that, forgets the caller and returns the error.
-    pub(crate) async fn check_again(self: &Arc<Self>, credentials: &Credentials) -> Option<Error> {
+    pub(crate) async fn check_again(
+        self: &Arc<Self>,
+        credentials: &Credentials,
+        from: IpAddr,
+    ) -> Option<Error> {
         credentials.user().filter(|_| self.backend.node.is_none())?;
         self.state.lock().entries.remove(credentials);
-        self.get(credentials.clone()).await.err().filter(|error| error.status == StatusCode::UNAUTHORIZED)
+        self.get(credentials.clone(), from)
+            .await
+            .err()
+            .filter(|error| error.status == StatusCode::UNAUTHORIZED)
     }
 
     pub(crate) fn password_version(&self, credentials: &Credentials) -> Option<u64> {

@@ -22,6 +22,10 @@ use crate::records::decode;
 const GROUPS_AT_ONCE: usize = 16;
 /// How long one answer may spend on reading groups, and again on reading records.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
+/// The memory for the groups of one answer. Beyond it, the largest are left out.
+const GROUPS_BYTES_MAX: usize = 128 << 20;
+/// A group, a member or a partition, without its names.
+const ROW_BYTES: usize = 200;
 const TIMESTAMPS_MAX: usize = 100_000;
 /// Only one batch of each partition is needed, but its size is unknown. The first fetch asks for few bytes.
 const FETCH_BYTES: std::ops::Range<i32> = 4 << 10..1 << 20;
@@ -33,21 +37,41 @@ type Position = (TopicPartition, i64);
 
 /// Returns the groups that `nodes` coordinate, sorted.
 pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnings) -> Vec<GroupLag> {
-    let (admin, mut ids, mut groups) = (call.briefly(), BTreeSet::new(), Vec::new());
+    let (admin, mut ids, mut bytes) = (call.briefly(), BTreeSet::new(), 0_usize);
+    let mut by_size = BTreeMap::<(usize, String), GroupLag>::new();
     for listed in join_all(nodes.into_iter().map(|node| admin.list_groups_at(node))).await {
         ids.extend(warnings.known("groups", listed).into_iter().flatten().map(|group| group.group_id));
     }
     let mut outcomes = stream::iter(ids).map(|id| admin.group_positions(id)).buffer_unordered(GROUPS_AT_ONCE);
     let reading = async {
         while let Some(outcome) = outcomes.next().await {
-            groups.extend(warnings.known("group", outcome));
+            let Some(group) = warnings.known("group", outcome) else { continue };
+            let size = group_bytes(&group);
+            bytes += size;
+            by_size.insert((size, group.id.clone()), group);
+            while bytes > GROUPS_BYTES_MAX
+                && let Some(((size, _), _)) = by_size.pop_last()
+            {
+                bytes -= size;
+                warnings.add("the largest groups are missing, because all groups need too much memory");
+            }
         }
     };
     if timeout(STEP_TIMEOUT, reading).await.is_err() {
         warnings.add("some groups are missing, because their coordinators have not answered in time");
     }
+    let mut groups = Vec::from_iter(by_size.into_values());
     groups.sort_by(|one, other| one.id.cmp(&other.id));
     groups
+}
+
+/// Estimates the memory of a group and of its metrics, which repeat its name in each line.
+fn group_bytes(group: &GroupLag) -> usize {
+    let row = ROW_BYTES + 6 * group.id.len();
+    let members = group.description.iter().flat_map(|description| &description.members);
+    let members =
+        members.map(|one| (one.assignment.len() + 1) * (size_of::<TopicPartition>() + one.member_id.len()));
+    row + members.sum::<usize>() + group.partitions.keys().map(|name| row + name.topic.len()).sum::<usize>()
 }
 
 /// Fills in the lag of `groups`, and drops their partitions that are not in `metadata`.

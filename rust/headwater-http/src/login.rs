@@ -1,6 +1,7 @@
 //! Finds out who sends a request: from `Authorization`, or from a token that stands for such credentials.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -160,6 +161,7 @@ pub(crate) struct Call {
     pub(crate) app: Arc<App>,
     /// Whose budgets the request uses.
     pub(crate) user: Arc<str>,
+    pub(crate) address: IpAddr,
     caller: Arc<Caller>,
 }
 
@@ -193,11 +195,11 @@ impl FromRequestParts<()> for Call {
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Self> {
         let peer = peer(&parts.extensions);
         let credentials = peer.app.credentials(&parts.headers)?;
-        let caller = peer.app.callers()?.get(credentials).await?;
+        let caller = peer.app.callers()?.get(credentials, peer.address).await?;
         peer.is_accepted.store(true, Ordering::Relaxed);
         let user = budgets::user_of(&caller.credentials, peer.address);
         *peer.user.lock() = Arc::clone(&user);
-        let call = Self { app: Arc::clone(&peer.app), user, caller };
+        let call = Self { app: Arc::clone(&peer.app), user, address: peer.address, caller };
         call.room().await?;
         Ok(call)
     }

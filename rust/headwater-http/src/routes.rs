@@ -165,7 +165,7 @@ async fn route(peer: &Peer, mut request: Request<Incoming>) -> Result<Response> 
     // Without a node, a rejected connection is the first sign that a password has changed.
     if matches!(response.status(), StatusCode::BAD_GATEWAY | StatusCode::INTERNAL_SERVER_ERROR)
         && let Some(credentials) = &entry.credentials
-        && let Some(error) = app.callers()?.check_again(credentials).await
+        && let Some(error) = app.callers()?.check_again(credentials, peer.address).await
     {
         response = error.into_response();
     }

@@ -17,7 +17,7 @@ use crate::error::{Error, Warnings, only};
 use crate::login::AdminCall;
 use crate::records::range::Partitions;
 use crate::request::JsonBody;
-use crate::{lag, reset};
+use crate::{budgets, lag, reset};
 
 fn summary(group: &GroupLag) -> Value {
     let (total, ages) = (group.total(), group.partitions.values().map(|one| one.seconds));
@@ -34,6 +34,7 @@ fn summary(group: &GroupLag) -> Value {
 }
 
 pub(crate) async fn list(call: AdminCall) -> Answer {
+    let _slot = budgets::take(&call.app.budgets.scrapes, &call.user, 1).await?;
     let (metadata, mut warnings) = (call.metadata().await?, Warnings::default());
     let mut of_groups = metadata.topic("__consumer_offsets").into_iter().flat_map(|topic| &topic.partitions);
     if of_groups.any(|partition| partition.leader.is_none()) {

@@ -100,9 +100,10 @@ pub(crate) async fn download(
         return Err(Error::invalid("with HTTP/1.0, a download that fails would look complete")
             .hint("use HTTP/1.1; for nginx, set `proxy_http_version 1.1`"));
     }
+    // First, because parsed columns and schemas are much larger than their text.
+    let slot = call.reserve(DOWNLOAD_BYTES).await?;
     let mut table = parameters.table(&call)?;
     call.topic(&topic).await?;
-    let slot = call.reserve(DOWNLOAD_BYTES).await?;
     let (env, (sender, pieces)) = (call.app.env.clone(), mpsc::channel(1));
     let (own_env, client, deadline) = (env.clone(), sender.clone(), env.now() + DURATION_MAX);
     let plan = ScanPlan {

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Path, Query};
+use axum::extract::{Path, Query, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use super::{Decoders, Search, SearchIn, decode};
 use crate::budgets::{Lease, PAGE_BYTES};
 use crate::error::{Error, Result, Warnings};
 use crate::login::Call;
-use crate::request::JsonBody;
+use crate::request::{self, OTHER_BODY_BYTES_MAX};
 
 const RECORDS_DEFAULT: usize = 100;
 const RECORDS_MAX: usize = 10_000;
@@ -89,11 +89,10 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-pub(crate) async fn search(
-    call: Call,
-    topic: Path<String>,
-    JsonBody(parameters): JsonBody<Parameters>,
-) -> Result<Response> {
+pub(crate) async fn search(call: Call, topic: Path<String>, http: Request) -> Result<Response> {
+    // The body counts against its budget while the search waits for its turn.
+    let body = request::Body::read(http, OTHER_BODY_BYTES_MAX).await?;
+    let parameters: Parameters = body.json()?;
     read(call, topic, Query(parameters)).await
 }
 

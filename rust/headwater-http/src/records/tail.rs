@@ -20,7 +20,8 @@ use tokio::time::Instant;
 
 use super::range::{Partitions, Selection};
 use super::{Decoders, Search, SearchIn, consumer_config, decode};
-use crate::budgets::{Lease, TAIL_BYTES};
+use crate::budgets::{Lease, TAIL_BYTES, USUAL_TAIL_BYTES};
+use crate::callers::Credentials;
 use crate::error::{Error, Result};
 use crate::login::Call;
 use crate::request::{header, read_duration};
@@ -75,12 +76,16 @@ pub(crate) async fn follow(
     Query(mut parameters): Query<Parameters>,
     headers: HeaderMap,
 ) -> Result<Response> {
+    let is_usual =
+        call.credentials == Credentials::OfServer || call.app.budgets.reads.share(&call.user).held() == 0;
+    // First, because the parsed id is much larger than its text.
+    let slot = call.reserve(if is_usual { USUAL_TAIL_BYTES } else { TAIL_BYTES }).await?;
     if let Some(id) = header(&headers, "last-event-id").filter(|id| !id.is_empty()) {
         let place = id.parse();
         parameters.start =
             Some(place.map_err(|why| Error::invalid(format!("invalid `Last-Event-ID`: {why}")))?);
     }
-    let tail = Box::new(Tail::open(call, &topic, parameters, headers).await?);
+    let tail = Box::new(Tail::open(call, &topic, parameters, headers, slot).await?);
     let first = tail.event("start", &json!({ "warnings": tail.selection.warnings }));
     let others = stream::unfold(Some(tail), |tail| async { Some(tail?.next_piece().await) });
     let body = Body::from_stream(stream::iter([first]).chain(others).map(Ok::<_, Infallible>));
@@ -90,7 +95,13 @@ pub(crate) async fn follow(
 }
 
 impl Tail {
-    async fn open(call: Call, topic: &str, parameters: Parameters, headers: HeaderMap) -> Result<Self> {
+    async fn open(
+        call: Call,
+        topic: &str,
+        parameters: Parameters,
+        headers: HeaderMap,
+        slot: Lease,
+    ) -> Result<Self> {
         let Parameters {
             partitions,
             start,
@@ -107,7 +118,6 @@ impl Tail {
         } = parameters;
         let start = start.unwrap_or(ScanBound::LATEST);
         let duration = read_duration("duration", duration, DURATION_MAX)?.unwrap_or(DURATION_MAX);
-        let _slot = call.reserve(TAIL_BYTES).await?;
         let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
         let search = Search::new(search.as_deref(), search_in, filter.as_deref(), decoders)?;
         let selection =
@@ -140,7 +150,7 @@ impl Tail {
             consumer,
             selection,
             search,
-            _slot,
+            _slot: slot,
         };
         tail.assign(starts)?;
         Ok(tail)
@@ -160,7 +170,7 @@ impl Tail {
 
     /// Fails if the login or the topic is gone, and adds the partitions that are new or available again.
     async fn check(&mut self) -> Result<()> {
-        self.call.app.callers()?.get(self.call.app.credentials(&self.headers)?).await?;
+        self.call.app.callers()?.get(self.call.app.credentials(&self.headers)?, self.call.address).await?;
         let topic = self.call.topic(&self.selection.topic).await?;
         if topic.topic_id != self.selection.topic_id {
             return Err(Error::kafka(ErrorCode::OffsetOutOfRange, "the topic was deleted and created again"));
