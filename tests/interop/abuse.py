@@ -54,12 +54,13 @@ class Node(SecuredServer):
             with suppress(OSError):
                 connection.socket.sendall(data)
 
-    def start_http(self, path: str) -> socket.socket:
+    def start_http(self, path: str, body: str = "") -> socket.socket:
         """Sends a request as `mallory`, and leaves its connection open."""
         opened = socket.create_connection(("127.0.0.1", int(self.server.http_url.rpartition(":")[2])), 100)
         login = base64.b64encode(f"mallory:{PASSWORD}".encode()).decode()
+        head = f"{'POST' if body else 'GET'} /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}"
         opened.sendall(
-            f"GET /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}\r\n\r\n".encode()
+            f"{head}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
         )
         return self.stack.enter_context(opened)
 
@@ -257,6 +258,15 @@ def stalled_http_reads(node: Node) -> None:
     node.wait_until_waiting("reads", "http_budget")
 
 
+def waiting_http_reads(node: Node) -> None:
+    for _ in range(24):
+        node.start_http("topics/mine/tail").recv(100)
+    for _ in range(400):
+        node.start_http("topics/mine/search", '{"group": "' + "g" * 2_000_000 + '"}')
+        node.start_http("topics/mine/records.csv?columns=" + "," * 64_000)
+    assert node.metric("http_budget_rejections_total", "bodies") > 0
+
+
 # Each returns when the node has begun to limit it. Its connections stay open.
 ATTACKS: list[Callable[[Node], None]] = [
     abandoned_members,
@@ -271,4 +281,5 @@ ATTACKS: list[Callable[[Node], None]] = [
     offsets,
     idle_http_connections,
     stalled_http_reads,
+    waiting_http_reads,
 ]

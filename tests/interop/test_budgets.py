@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import abuse
 import headwater
 import pytest
+import requests
 from abuse import ATTACKS, MIB, REJECTED, Node, commit, join, new_topic, normal_user, shared_node, until_rejected
 from cluster import until
 from secured_server import produce_request
@@ -102,3 +103,36 @@ def test_one_user_cannot_occupy_the_connections_or_the_memory_of_either_port(tmp
             with suppress(ConnectionError):
                 node.connect()
         assert node.metric("budget_rejections_total", "connections") > 0
+
+
+def test_invented_assignments_do_not_harm_those_who_look_at_groups(tmp_path: Path) -> None:
+    with shared_node(tmp_path) as node:
+        mallory = node.connect()
+        joined = mallory.call_until_ok("JoinGroup", 3, **join("mine"))
+        member = {"member_id": joined["member_id"]}
+        assignment = struct.pack(">hih30000si1000ii", 0, 1, 30_000, b"t" * 30_000, 1000, *range(1000), -1)
+        sync = {"generation_id": joined["generation_id"], "assignments": [{**member, "assignment": assignment}]}
+        mallory.call_until_ok("SyncGroup", 3, group_id="mine", **member, **sync)
+        node.connect("alice").call_until_ok("OffsetCommit", 8, **commit("hers", "hers"))
+        listed = node.get("/api/v1/groups", "admin")
+        assert '"hers"' in listed
+        assert "its assignments need more memory" in listed
+
+
+def test_the_lists_of_a_request_are_limited(tmp_path: Path) -> None:
+    with shared_node(tmp_path) as node:
+        names = [f"mine{number}" for number in range(100)]
+        fetched = node.connect().call("OffsetFetch", 8, groups=[{"group_id": name} for name in names * 2])
+        assert values(fetched, "group_id") == names * 2
+        assert errors(fetched) == ["INVALID_REQUEST"] * 100
+        for name, count in [("t" * 30_000, 3000), ("mine", 270_000)]:
+            with pytest.raises(ConnectionError):
+                node.connect().call("DescribeProducers", 0, topics=[{"name": name, "partition_indexes": [0] * count}])
+
+
+def test_a_class_behind_one_address_can_follow_a_topic_and_read_pages(tmp_path: Path) -> None:
+    with Server(tmp_path) as server, Connection(server.bootstrap) as teacher, ExitStack() as students:
+        teacher.call_until_ok("CreateTopics", 7, **new_topic("t"))
+        for path in ["tail"] * 30 + ["records"]:
+            response = requests.get(f"{server.http_url}/api/v1/topics/t/{path}", stream=True, timeout=100)
+            assert students.enter_context(response).status_code == 200
