@@ -86,6 +86,19 @@ def test_only_a_result_that_was_written_gets_a_tombstone(broker: Broker) -> None
     assert raw(broker)["key", "value"].rows() == [(b"#a#", b'{"v":1}'), (b"#a#", None)]
 
 
+def test_each_group_has_its_own_row_in_the_current_state(broker: Broker) -> None:
+    job, groups = streams.Job("job", broker), [None, float("nan"), float("inf"), -0.0, 0.0]
+    keyed = job.stream("one", EVENTS).select(v, g=v.replace_strict(range(5), groups)).key_by("g")
+    keyed.agg(v=streams.max("v")).to("out")
+    keyed.top(1, by="v").to("top")
+    for values in ([0, 1, 2, 3], [4]):
+        send(broker, "one", events(*(("a", 0, value) for value in values)))
+        job.catch_up()
+    for topic in ("out", "top"):
+        state = headwater.scan(topic, broker, value_format="json", value_schema="v long", current_state=True)
+        assert sorted(pl.DataFrame(state)["v"]) == [0, 1, 2, 4]
+
+
 def test_a_ranking_that_is_keyed_by_its_items(broker: Broker) -> None:
     # https://github.com/apache/flink/pull/16284
     job = streams.Job("job", broker)

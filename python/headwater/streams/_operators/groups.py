@@ -62,7 +62,7 @@ class Grouping(Node, ABC):
         self.updaters = [] if window and window.is_final else [self]
         self.has_deletions = summary.can_shrink or not isinstance(self, Aggregation)
         self.has_several_results = summary.has_several_results
-        self._identifiers = [record_key(self.schema, self.result_key)]
+        self._identifiers = [record_key(self.schema, self.result_key, is_result=True)]
         if self.updaters:
             self._identifiers.append((name + identity(self.schema, self.result_key)).alias(RESULT))
         self.stores = self._store_schemas()

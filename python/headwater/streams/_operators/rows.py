@@ -156,16 +156,27 @@ def identity(schema: pl.Schema, columns: Sequence[str], *more: pl.Expr) -> pl.Ex
 
 def _key_part(name: str, dtype: Any) -> pl.Expr:
     if not isinstance(dtype, pl.Datetime):
-        return pl.col(name)
+        return unsigned_zero(pl.col(name)) if dtype.is_float() else pl.col(name)
     return pl.col(name).cast(pl.Datetime(dtype.time_unit)).dt.to_string("%FT%T%.fZ" if dtype.time_zone else "%FT%T%.f")
 
 
-def record_key(schema: pl.Schema, columns: Sequence[str]) -> pl.Expr:
-    """Returns the key of an output record: the text of one column, a JSON object of several, or `all` for none."""
+def record_key(schema: pl.Schema, columns: Sequence[str], *, is_result: bool = False) -> pl.Expr:
+    """Returns the key of an output record: the text of one column, a JSON object of several, or `all` for none.
+
+    A result always needs a key, which keeps its updates in order, so a single null becomes a JSON object too.
+    """
     if not columns:
         return pl.lit(b"all").alias(KEY)
     parts = [_key_part(name, schema[name]) for name in columns]
-    text = parts[0].cast(pl.String) if len(parts) == 1 else pl.struct(parts).struct.json_encode()
+    text = pl.struct(parts).struct.json_encode()
+    if len(parts) == 1:
+        text = parts[0].cast(pl.String)
+        text = text.fill_null(json.dumps({columns[0]: None}, separators=(",", ":"))) if is_result else text
+    elif floats := [name for name in columns if schema[name].is_float()]:
+        # As numbers, NaN and the infinities would all become null.
+        quoted = pl.struct(part.cast(pl.String) if part.meta.output_name() in floats else part for part in parts)
+        is_special = pl.any_horizontal(~pl.col(floats).is_finite())
+        text = pl.when(is_special).then(quoted.struct.json_encode()).otherwise(text)
     return text.cast(pl.Binary).alias(KEY)
 
 

@@ -155,7 +155,7 @@ class Sink(Node):
     ) -> None:
         super().__init__(topic, [parent], parent.schema, parent.key)
         self.topic, self.topics, self.encoding = topic, [topic], encoding
-        self._record_key = record_key(self.schema, key) if key else None
+        self._record_key = record_key(self.schema, key, is_result=bool(self.updaters)) if key else None
         self._columns = {"timestamp": pl.col(timestamp)} if timestamp else {}
         if self.updaters and (self.has_deletions or not set(key) <= {*parent.key, *parent.result_key}):
             self.name, self.definition = name, f"the keys in `{topic}`, for tombstones"
