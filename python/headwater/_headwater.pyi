@@ -609,7 +609,7 @@ class Consumer:
         """Subscribes to topics, or to all topics whose full name matches the regular expression `pattern`.
 
         `poll` calls the listeners: `on_assign` after partitions were assigned, `on_revoke` before they are revoked (the
-        last chance to commit), and `on_lost` after they were lost (default: `on_revoke`).
+        last chance to commit), and `on_lost` after they were lost (default: `on_revoke`). `close` calls none of them.
         """
     def unsubscribe(self) -> None:
         """Leaves the group and clears the assignment."""

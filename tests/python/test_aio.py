@@ -350,6 +350,23 @@ async def test_close_ends_the_polls_of_other_tasks(broker, topic):
 
 
 @on_both_loops
+async def test_a_second_cancellation_during_a_callback_leaves_the_group(broker, topic):
+    async def on_assign(_):
+        while task.cancel():
+            await asyncio.sleep(0.001)
+
+    async def work():
+        async with consumer:
+            await consumer.poll()
+
+    consumer = aio.Consumer(broker, group=topic, **GROUP)
+    consumer.subscribe(topic, on_assign=on_assign)
+    await asyncio.wait([task := asyncio.create_task(work())])
+    assert "closed" in repr(consumer)
+    await until(lambda: not headwater.Admin(broker).describe_group(topic).members)
+
+
+@on_both_loops
 async def test_the_record_in_progress_is_not_committed(broker, topic):
     async def work():
         async with aio.Consumer(broker, topic, group=topic, **GROUP) as consumer:

@@ -80,8 +80,11 @@ class Consumer(Client):
     async def _exit(self, kind: type[BaseException] | None) -> None:
         if kind is None:
             await self.close()
-        else:
+            return
+        try:
             await self._callbacks.finish(CLOSE_SECONDS)
+        finally:
+            # AnyIO, and so FastAPI, cancels every further wait. An open consumer would keep its partitions.
             await super()._exit(kind)
 
     subscribe = immediate(Native.subscribe, _subscribe)
