@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import random
+import weakref
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -92,6 +94,17 @@ def test_a_moved_or_missing_key_stops_the_read(broker: Any, topic: str) -> None:
     send(broker, topic, (1, None, {"n": 1}))
     with pytest.raises(MisuseError, match="-1: the record at offset 0 has no valid key"):
         Topic(topic, broker).to_polars(current_state=True)
+
+
+def test_a_failed_query_is_freed(broker: Any, topic: str) -> None:
+    send(broker, topic, (0, None, {"n": 1}))
+    with pytest.raises(MisuseError, match="no valid key") as caught:
+        current(broker, topic)
+    # Its traceback holds the database and the rows.
+    error = weakref.ref(caught.value)
+    del caught
+    gc.collect()
+    assert error() is None
 
 
 def test_truncations(broker: Any, topic: str) -> None:

@@ -22,6 +22,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from apache_kafka import Kafka
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import CorruptRecordError, MisuseError, QueryError, Topic
 from headwater._query import cli, formats, parts, sampling
 
@@ -132,13 +133,16 @@ def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]
         ({"s": {"new": 1}}, "s"),
         ({"rare": 1}, "rare"),
         ({"rare": 1}, "*"),
+        ({"user": "Ann"}, "user"),
+        ({"rare": 1}, "(SELECT sum(rare) FROM (FROM TOPIC UNION ALL BY NAME SELECT 2 rare))"),
+        ({"rare": 1}, "(SELECT count(*) FROM range(3) r(rare) WHERE rare IN (SELECT rare FROM TOPIC))"),
         ({"rare": 1}, "* EXCLUDE (n)"),
     ],
 )
 def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, select: str, capsys: Any) -> None:
     usual = [{"n": 1, "x": 0.5, "never": None, "s": {"a": 1}}] * 30
     send(broker, topic, [*usual, odd, *usual])
-    query = f'SELECT {select} FROM "{topic}" WHERE "offset" > 20'
+    query = f'SELECT {select} FROM TOPIC WHERE "offset" > 20'.replace("TOPIC", f'"{topic}"')
     found = rows(query, broker)
     assert "inferring the fields from" in capsys.readouterr().err
     assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
@@ -254,6 +258,22 @@ def test_formats_are_recognized(broker: Any, topic: str, capsys: Any, *, values:
     assert column in result.columns
     assert len(result) == len(values)
     assert Topic(topic, broker).lazy().collect().columns == result.columns
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "shown"),
+    [
+        (Schema('syntax = "proto3"; message M { int32 n = 1; }', "PROTOBUF"), b"\0\x08\5", "as Protobuf"),
+        (Schema('{"type": "object", "properties": {"n": {"type": "integer"}}}', "JSON"), b'{"n": 5}', "JSON Schema"),
+    ],
+    ids=["protobuf", "json-schema"],
+)
+def test_schemas_are_recognized(broker: Any, topic: str, capsys: Any, *, schema: Any, value: bytes, shown: str) -> None:
+    with SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        number = registry.register_schema(f"{topic}-value", schema)
+    send(broker, topic, [number.to_bytes(5, "big") + value])
+    assert rows(f'SELECT n FROM "{topic}"', broker) == [(5,)]
+    assert shown in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -108,7 +108,11 @@ def batches(part: Scan, expected_rows: int | None = None) -> Iterator[Any]:
     It first reads only `expected_rows` offsets. They can have fewer rows, so the others follow on demand.
     """
     if part._delegate:
-        yield from part._delegate.batches()
+        try:
+            yield from part._delegate.batches()
+        finally:
+            # Its traceback refers to the scan, which the garbage collector cannot look into.
+            part._delegate.failure = None
         return
     topic_id, ranges, times = part._records()
     pieces = [[each for each in ranges if each[1] < each[2]]]

@@ -43,7 +43,9 @@ STATE = "current state of "
 RESULT = "headwater_result.rows"
 WORD = re.compile(r"[\w.-]+")
 # With these, a query can select a field without naming it, and without selecting all of them.
-SOME_COLUMNS = re.compile(r"\*\s*(exclude|replace|not|i?like|similar|glob)\b|\bcolumns\s*\(|\bnatural\b", re.I)
+SOME_COLUMNS = re.compile(
+    r"\*\s*(exclude|replace|not|i?like|similar|glob)\b|\bcolumns\s*\(|\b(natural|by\s+name)\b", re.I
+)
 SHOW_TABLES = re.compile(r"\bshow\s+tables\b", re.I)
 
 
@@ -292,7 +294,8 @@ class _Statement:
         from headwater._query.dataset import ScanDataset
 
         is_sample = records is not self._wholes.get(view, records)
-        self._datasets[view] = ScanDataset(records, decodes_all=is_sample and bool(SOME_COLUMNS.search(self._text)))
+        decodes_all = is_sample and _may_miss_field(self._session._definitions + self._text, view, records.columns)
+        self._datasets[view] = ScanDataset(records, decodes_all=decodes_all)
         self._connection.register(view, self._datasets[view])
 
     def close(self) -> None:
@@ -302,6 +305,14 @@ class _Statement:
             self._connection.unregister(view)
         for prefix, names in self._unopened.values():
             self._connection.execute(f"DROP VIEW IF EXISTS temp.{_quoted(prefix + names[0])}")
+
+
+def _may_miss_field(text: str, topic: str, columns: list[str]) -> bool:
+    """Returns whether a field that a sample lacks could change the result instead of causing an error."""
+    # Without such a column, `user` is DuckDB's user, and a name in a subquery is a column of the outer query.
+    subquery = rf'\(\s*select\s+(?:distinct\s+)?"?(?!\d)(\w+)"?\s+from\s+"?{re.escape(topic.lower())}(?![\w.-])'
+    names = {*re.findall(subquery, text.lower()), *re.findall(r"(?<![.'])\buser\b", text.lower())}
+    return bool(SOME_COLUMNS.search(text) or names - {name.lower() for name in columns})
 
 
 def _quoted(name: str) -> str:
