@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import operator
 import os
@@ -10,6 +11,7 @@ import random
 import signal
 import subprocess
 import sys
+import tempfile
 from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
@@ -219,6 +221,15 @@ def test_names(broker: Any, tmp_path: Path) -> None:
         "FROM Big-Orders": 'double quotes: "Big-Orders"',
         "SELECT offset FROM orders": 'double quotes: "offset"',
         "FROM ordrs": "did you mean the topic `orders`",
+        "FROM current_state('ordrs')": "name ordrs does not exist!\nhint",
+        "orders": "to read the topic",
+        "query.sql": "to run a file",
+        "DELETE FROM orders": "read-only",
+        "INSERT INTO orders (id) VALUES (1)": "read-only",
+        "FROM orders WHERE key LIKE 'a%'": "are bytes",
+        "SELECT value FROM orders": "--raw",
+        "SELECT date_trunc('day', name) FROM orders": "cast them",
+        "FROM orders EMIT CHANGES": "exist now",
         "BEGIN": "not supported",
         "FROM self": "SHOW TABLES",
         'FROM twin a, "TWIN" b': "cannot tell the topics",
@@ -407,6 +418,23 @@ def test_a_missing_library_names_the_extra(broker: Any, monkeypatch: pytest.Monk
         rows("SELECT 1", broker)
 
 
+def test_a_field_that_is_named_like_a_column_gets_a_note(broker: Any, topic: str, capsys: Any) -> None:
+    send(broker, topic, [{"timestamp": 1}])
+    for column, has_note in {"timestamp": True, "value_timestamp": False}.items():
+        rows(f'SELECT {column} FROM "{topic}"', broker)
+        assert ("`value_timestamp`" in capsys.readouterr().err) == has_note
+
+
+def test_a_failed_read_frees_its_database(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, '{"n": 1}')
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    with pytest.raises(MisuseError, match="no valid key"):
+        rows(f"FROM current_state('{topic}')", broker)
+    gc.collect()
+    assert not list(tmp_path.glob("headwater-sql-*"))
+
+
 def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> None:
     def run(*arguments: str) -> str:
         _, given = headwater._headwater.run_cli(["sql", "-b", broker.bootstrap_servers, *arguments])
@@ -441,6 +469,7 @@ def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
 
         try:
             enter(f'CREATE VIEW v AS SELECT sum(n)::int n\nFROM "{topic}"; FROM v;\n', '{"n":1}')
+            enter("help\n", "DESCRIBE")
             enter("FROM missing;\n", "hint: ")
             enter(f'SELECT max(hash(n + range)) FROM "{topic}", range(10_000_000_000);\n', "value schema")
             shell.send_signal(signal.SIGINT)

@@ -22,6 +22,13 @@ TOPIC_OPTIONS = (
     *("schema_registry", "bad_rows", "start", "end"),
 )
 TABLE_ROWS_MAX = 100
+HELP = """\
+SHOW TABLES;                             list the topics
+DESCRIBE orders;                         show the columns of a topic
+SELECT * FROM "page-views" LIMIT 10;     read records; names with dots or dashes need double quotes
+SELECT * FROM current_state('orders');   read the last row of each key
+COPY (SELECT …) TO 'file.csv';           write a file
+End each statement with `;`. Ctrl-C cancels it, and Ctrl-D exits."""
 
 
 def main(
@@ -40,9 +47,12 @@ def main(
 ) -> int:
     has_prompt = query is None and sys.stdin.isatty()
     format = "json" if json else format or (SUFFIXES.get(Path(to).suffix.lower(), "table") if to else "table")
-    if to and (format == "table" or has_prompt):
+    if to and has_prompt:
+        raise MisuseError("`--to` needs a query", hint="at the prompt, use `COPY (SELECT …) TO 'file.csv';`")
+    if to and format == "table":
         raise MisuseError(
-            "`--to` needs a query, and a name that ends with .csv, .json or .parquet or such a `--format`"
+            f"cannot tell which file format to write to `{to}`",
+            hint="end the name with .csv, .json or .parquet, or choose one of these with `--format`",
         )
     if format == "parquet" and not to and sys.stdout.isatty():
         raise MisuseError("Parquet cannot be shown in a terminal", hint="add `--to FILE`")
@@ -125,8 +135,13 @@ def _prompt(session: Session, format: str) -> None:
     while True:
         try:
             line = input("...> " if unfinished else "sql> ")
-            if not unfinished and line.strip(" .;").lower() in ("exit", "quit"):
+            word = line.strip(" .;\\").lower()
+            if not unfinished and word in ("exit", "quit", "q"):
                 return
+            # Other SQL shells have commands like `.tables` and `\d`.
+            if not unfinished and (word in ("help", "?") or line.startswith((".", "\\"))):
+                print(HELP, file=sys.stderr)
+                continue
             complete, unfinished = split_script(f"{unfinished}{line}\n")
             for statement in complete:
                 if (result := session.run(statement)) is not None:

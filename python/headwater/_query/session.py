@@ -15,9 +15,8 @@ import shutil
 import tempfile
 import uuid
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from difflib import get_close_matches
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,6 +25,7 @@ from headwater._extras import require
 from headwater._headwater import Scan
 from headwater._query import parts
 from headwater._query.formats import recognized_scan
+from headwater._query.mistakes import WORD, explained
 from headwater._query.sampling import note, sampled, widened
 from headwater._runtime.clients import Clients
 from headwater._topic import Topic
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 # Begins the name of the view behind `current_state(NAME)`. No topic has a space in its name.
 STATE = "current state of "
 RESULT = "headwater_result.rows"
-WORD = re.compile(r"[\w.-]+")
 # With these, a query can select a field without naming it, and without selecting all of them.
 SOME_COLUMNS = re.compile(
     r"\*\s*(exclude|replace|not|i?like|similar|glob)\b|\bcolumns\s*\(|\b(natural|by\s+name)\b", re.I
@@ -92,6 +91,10 @@ def sql(
             f"`query` expects SQL, got {query!r}",
             hint='the query comes first, then the cluster: `sql("FROM flights", broker)`',
         )
+    if not isinstance(tables, Mapping | None):
+        raise MisuseError(f"`tables` expects a dict, got {type(tables).__name__}", hint='write `{"name": frame}`')
+    if not isinstance(params, Iterable | None) or isinstance(params, str | bytes):
+        raise MisuseError(f"`params` expects a list or a dict, got {params!r}", hint=f"write `[{params!r}]`")
     lakes = [lake] if isinstance(lake, str | PathLike) else lake or []
     session = Session(target, tables or {}, lakes, {"config": config, **options})
     *earlier, last = statements(query) or [""]
@@ -182,8 +185,7 @@ class Session:
             )
             result = statement.run()
         except self.engine.Error as error:
-            is_missing = isinstance(error, self.engine.CatalogException)
-            raise QueryError(str(error).strip(), hint=_hint(text, topics, is_missing)) from error
+            raise explained(str(error).replace(STATE, ""), text, topics) from error
         except RuntimeError as error:
             # DuckDB wraps the exception of a signal handler.
             raise error.__cause__ or error from None
@@ -297,6 +299,11 @@ class _Statement:
         decodes_all = is_sample and _may_miss_field(self._session._definitions + self._text, view, records.columns)
         self._datasets[view] = ScanDataset(records, decodes_all=decodes_all)
         self._connection.register(view, self._datasets[view])
+        columns = {name.lower() for name in self._datasets[view].schema.names}
+        words = set(re.findall(r"\w+", self._text.lower()))
+        for name in ("key", "topic", "partition", "offset", "timestamp", "headers"):
+            if name in words and f"value_{name}" in columns - words:
+                note(f"in {view}, `{name}` belongs to the Kafka record; the field of the values is `value_{name}`")
 
     def close(self) -> None:
         for view, dataset in self._datasets.items():
@@ -317,16 +324,3 @@ def _may_miss_field(text: str, topic: str, columns: list[str]) -> bool:
 
 def _quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
-
-
-def _hint(text: str, topics: list[str], is_missing: bool) -> str | None:
-    unquoted = re.sub(r"'[^']*'|\"[^\"]*\"", " ", text)
-    if names := [word for word in WORD.findall(unquoted) if word in topics and not word.isidentifier()]:
-        return f'write the name of the topic in double quotes: "{names[0]}"'
-    if re.search(r"(?<!\.)\boffset\b(?!\s*[\d?$(])", unquoted, re.I):
-        return 'OFFSET is a keyword of SQL, so write the column in double quotes: "offset"'
-    if not is_missing:
-        return None
-    words = WORD.findall(text)
-    similar = [name for word in words for name in get_close_matches(word, topics, 1, 0.8) if name not in words]
-    return f"did you mean the topic `{similar[0]}`?" if similar else "`SHOW TABLES` lists the topics"

@@ -1,0 +1,51 @@
+"""Adds to DuckDB's errors what it cannot know about topics."""
+
+from __future__ import annotations
+
+import re
+from difflib import get_close_matches
+
+from headwater.errors import QueryError
+
+WORD = re.compile(r"[\w.-]+")
+# By a pattern in DuckDB's message.
+_HINTS = {
+    r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
+    r"argument types '[^']*BLOB|STRING -> BLOB": "keys and undecoded values are bytes; `decode(key)` gives the text",
+    r'column "value" not found': "each field of the values is a column; `value_format=None` or `--raw` reads bytes",
+    r"Referenced column .* not found": "`DESCRIBE name` lists the columns of a topic; write text in single quotes",
+    r"types '(date_|time_bucket)[^']*VARCHAR": "times in JSON are text, so cast them: `created::timestamptz`",
+}
+
+
+def explained(message: str, text: str, topics: list[str]) -> QueryError:
+    """Returns the error for DuckDB's `message` about the statement `text`."""
+    # DuckDB does not know all topics, so it suggests its system tables.
+    message = re.sub(r'\nDid you mean "(pg_|pragma_|duckdb_|sqlite_|information_schema).*', "", message)
+    return QueryError(message.strip(), hint=_syntax_hint(message, text, topics) or _hint(message, text, topics))
+
+
+def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:
+    unquoted = re.sub(r"'[^']*'|\"[^\"]*\"", " ", text)
+    if text.strip() in topics:
+        return f'to read the topic, write: SELECT * FROM "{text.strip()}"'
+    if re.fullmatch(r"\S+\.sql", text):
+        return f"to run a file, use `headwater sql < {text}`"
+    for word in WORD.findall(unquoted):
+        is_keyword = f'near "{word}"' in message and re.search(rf"\b(from|join)\s+{re.escape(word)}", text, re.I)
+        if word in topics and (is_keyword or not word.isidentifier()):
+            return f'write the name of the topic in double quotes: "{word}"'
+    if re.search(r"(?<!\.)\boffset\b(?!\s*[\d?$(])", unquoted, re.I):
+        return 'OFFSET is a keyword of SQL, so write the column in double quotes: "offset"'
+    if re.search(r"\bemit\s+changes\b", unquoted, re.I):
+        return "a query reads the records that exist now; `headwater.streams` follows new ones"
+    return None
+
+
+def _hint(message: str, text: str, topics: list[str]) -> str | None:
+    if "Table with name" not in message:
+        return next((hint for pattern, hint in _HINTS.items() if re.search(pattern, message)), None)
+    words = WORD.findall(text)
+    if similar := [name for word in words for name in get_close_matches(word, topics, 1, 0.8) if name not in words]:
+        return f"did you mean the topic `{similar[0]}`?"
+    return '`SHOW TABLES` lists the topics; in Python, pass a DataFrame as `tables={"name": frame}`'
