@@ -7,7 +7,7 @@ import secrets
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ContextDecorator, contextmanager, suppress
 from difflib import get_close_matches
 from typing import Any
 
@@ -78,6 +78,15 @@ def wait_for_records(
         ConnectionFailedError: the cluster cannot be reached.
     """
     __tracebackhide__ = True
+    if not isinstance(topic, str) or ":" in topic:
+        raise MisuseError(
+            f"`topic` expects the name of a topic, got {topic!r}",
+            hint="write `with fresh_topic(broker) as topic:`"
+            if isinstance(topic, ContextDecorator)
+            else "the topic comes first, then the cluster: `wait_for_records(topic, broker)`",
+        )
+    if where is not None and not callable(where):
+        raise MisuseError(f"`where` expects a function like `lambda record: record.key == b'a'`, got {where!r}")
     if count < 0:
         raise MisuseError(f"`count` expects a number ≥ 0, got {count}")
     limit = seconds("timeout", timeout)

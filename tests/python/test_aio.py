@@ -586,3 +586,14 @@ def test_the_fastapi_service_with_concurrent_requests_and_a_restart(broker):
                 log = service.communicate()[1]
         assert "shutdown complete" in log
         assert "Traceback" not in log
+
+
+def test_blocking_habits_get_a_hint(broker, topic):
+    async def main():
+        async with aio.Producer(broker) as producer:
+            with pytest.raises(headwater.MisuseError, match="async with"), producer:
+                pass
+            with pytest.raises(headwater.MisuseError, match="`on_delivery` must not be a coroutine"):
+                await producer.produce(topic, "a", on_delivery=main)
+
+    asyncio.run(main())

@@ -96,3 +96,10 @@ def test_a_test_may_delete_its_topic_or_stop_its_broker():
             headwater.Admin(broker).delete_topics(deleted)
         assert broker.topics == [kept]
         broker.stop()
+
+
+def test_wrong_arguments_get_a_hint():
+    with pytest.raises(headwater.MisuseError, match="the topic comes first"):
+        wait_for_records("localhost:1", "orders")
+    with pytest.raises(headwater.MisuseError, match="with fresh_topic"):
+        wait_for_records(fresh_topic("localhost:1"), "localhost:1")

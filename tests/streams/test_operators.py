@@ -215,6 +215,7 @@ def test_expressions_of_one_row_are_accepted(expression: pl.Expr) -> None:
         (lambda s: s.window("1h").agg(n=streams.count()).window("1d").top(1, by="n"), "two columns `window_start`"),
         (lambda s: s.per_window(), "results of windows"),
         (lambda s: s.window("1d", time_zone="Berlin"), "unknown time zone"),
+        (lambda s: s.window("1mo"), "cannot be months"),
         (lambda s: s.join(s, within=None, how="left"), "must be `inner`"),
         (lambda s: s.join(s, within=None, grace="1s"), "no late rows"),
         (lambda s: s.agg(n=streams.count().filter(v)), "true or false"),
@@ -270,3 +271,9 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
         name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
     }
     assert others == {"headwater._headwater.murmur2", "headwater._runtime.dead_letters.HEADERS"}
+
+
+def test_late_rows_of_test_data_get_a_note(caplog):
+    rows = streams.Job("late", "localhost:1").stream("in", "k string, t long", key="k", time="t")
+    rows.session("1s").agg(n=streams.count()).test(pl.DataFrame({"k": "a", "t": [1714550400000, 1714550000000]}))
+    assert "late rows in the test data: 1" in caplog.text

@@ -66,6 +66,14 @@ class Client:
     async def _exit(self, kind: type[BaseException] | None) -> None:
         await run(self._native.__exit__(kind))
 
+    if not TYPE_CHECKING:
+
+        def __enter__(self):
+            raise MisuseError(f"`aio.{type(self).__name__}` does not support `with`", hint="use `async with`")
+
+        def __exit__(self, *_):
+            """Python calls `__enter__` only if this exists."""
+
     def __repr__(self) -> str:
         return f"aio.{self._native!r}"
 

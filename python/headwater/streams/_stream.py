@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from datetime import timedelta
@@ -192,6 +193,11 @@ class Stream:
             emit: "final" gives one result when the window closes, "updates" one for each batch that changes it.
             late: a topic for rows that missed one or more of their windows. They are counted in any case.
         """
+        if re.fullmatch(r"\d+ ?(M|mo|months?|q|y|years?)", str(size)):
+            raise MisuseError(
+                f"windows cannot be months or years, got {size!r}",
+                hint='use `with_columns(month=pl.col("time").dt.truncate("1mo"))`, and add `month` to `key_by`',
+            )
         size_ms = milliseconds("size", size, 1)
         every_ms = size_ms if every is None else milliseconds("every", every, -(-size_ms // COPIES_MAX))
         if every_ms > size_ms:
@@ -490,8 +496,10 @@ def _offset_ms(offset: Duration) -> int:
 
 
 def _require_time_zone(name: str) -> None:
+    if not isinstance(name, str):
+        raise MisuseError(f'`time_zone` expects a name like "Europe/Berlin", got {name!r}')
     with suppress(pl.exceptions.PolarsError):
-        if name and isinstance(name, str):
+        if name:
             pl.Series([0], dtype=pl.Datetime("ms")).dt.replace_time_zone(name)
             return
     raise MisuseError(f"unknown time zone {name!r}", hint='use a name like "Europe/Berlin", or `offset`')

@@ -8,6 +8,7 @@ from itertools import zip_longest
 import polars as pl
 
 from headwater.errors import MisuseError
+from headwater.streams._errors import log
 from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
 from headwater.streams._operators.node import REASON, Node, Output
 from headwater.streams._operators.rows import KEY, RESULT, TIME, record_key, require_columns
@@ -35,12 +36,15 @@ def run(
     for table in plan.tables:
         table.apply(_records(table, frames, plan), tables[table.name], Output(settings.dead_letters), 1)
 
+    late: list[int] = []
+
     def step(records: dict[Node, pl.DataFrame]) -> None:
         output = Output(settings.dead_letters)
         done = task.step(records, tables, output, settings.state_bytes_max)
         if current and len(replaced := done.replaced_in(node)):
             results[:] = [pl.concat(results).join(replaced, on=RESULT, how="anti", maintain_order="left")]
         results.append(done.rows[node])
+        late.append(output.counts["late"])
         sent = dict(output.records)
         if moved := [each for each in plan.repartitions if each.topic in sent]:
             step({each: sent[each.topic].rename({"key": KEY}) for each in moved})
@@ -51,6 +55,10 @@ def run(
     if close_windows:
         task.close_windows()
         step({})
+    if any(late):
+        log.warning(
+            "late rows in the test data: %d; to include them, sort the data by time or raise `grace`", sum(late)
+        )
     return pl.concat(results)[node.schema.names()]
 
 
