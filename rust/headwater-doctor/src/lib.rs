@@ -123,8 +123,8 @@ impl Report {
     fn add_outcome(&mut self, check: &'static str, mut findings: Findings, outcome: Result<(), ClientError>) {
         findings.extend(outcome.err().map(|error| {
             let remedy = match error.is_authorization() {
-                true => "log in as a user who may `describe` the cluster, groups and transactional ids, and `read` and \
-                         `describe-configs` topics, and `describe-configs` the cluster",
+                true => "log in as a user who may `describe` the cluster, groups and transactional ids, `read` topics, \
+                         and `describe-configs` both topics and the cluster",
                 false => "solve the other problems, and check again",
             };
             Severity::Warning.finding("incomplete", format!("the check of {check} is incomplete: {error}"), remedy)

@@ -20,6 +20,9 @@ pub(crate) fn bootstrap(target: &Bound<'_, PyAny>) -> PyResult<Bootstrap> {
         return parse(py, &servers.join(","));
     }
     let kind = target.get_type().name()?;
+    if kind.to_str()? == "Cluster" {
+        return Err(misuse(py, "target cannot be a Cluster; pass `cluster.bootstrap_servers`"));
+    }
     Err(misuse(
         py,
         &format!("target expects a Broker, \"host:port,…\" or a list of \"host:port\", got {kind}"),
