@@ -50,7 +50,6 @@ use headwater_record::Uuid;
 use headwater_registry::Service;
 use headwater_security::Certificates;
 
-use crate::budgets::TopicLedger;
 use crate::cluster::addresses::{self, Bound};
 use crate::config::{
     BrokerConfig, Listener, PLAINTEXT, broker_keys, warn_of_rejected_settings, without_effect,
