@@ -102,8 +102,10 @@ impl ValueDecoder {
         values: &'a dyn Array,
         headers: Option<&'a ListArray>,
     ) -> Result<RowsInProgress<'a>, ArrowError> {
+        let mut columns = self.row.take().map_or_else(|| Row::new(&self.typed.fields), Ok)?;
+        columns.allowed = self.typed.guard.as_ref().and_then(|guard| guard.allowed.clone());
         Ok(RowsInProgress {
-            columns: self.row.take().map_or_else(|| Row::new(&self.typed.fields), Ok)?,
+            columns,
             width: self.typed.fields.iter().map(width).sum(),
             errors: StringBuilder::with_capacity(values.len(), 0),
             raw: BinaryBuilder::with_capacity(values.len(), 0),

@@ -67,6 +67,8 @@ pub enum Coverage {
     SoFar,
     /// Other records may follow. A value that would have changed the schema is a bad value.
     Sample,
+    /// Like `Sample`, but a new field is bad even if only others are selected: a query might have selected it too.
+    StrictSample,
 }
 
 /// Why no schema could be inferred.
@@ -316,10 +318,10 @@ impl Inferred {
     pub fn schema(&self, coverage: Coverage) -> ValueSchema {
         let null = if coverage == Coverage::SoFar { DataType::Null } else { DataType::Utf8 };
         // Only the guard reports a field whose name is invalid.
-        let is_guarded = coverage == Coverage::Sample || self.bad > 0;
+        let is_guarded = matches!(coverage, Coverage::Sample | Coverage::StrictSample) || self.bad > 0;
         ValueSchema {
             fields: self.fields.fields(&null),
-            guard: is_guarded.then(|| Guard::new(self.fields.clone())),
+            guard: is_guarded.then(|| Guard::new(self.fields.clone(), coverage == Coverage::StrictSample)),
             lineages: Some(Arc::new(self.lineages.clone())),
             has_seen_bad: self.bad > 0,
         }

@@ -9,8 +9,9 @@ use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
 
 use super::columns::{Column, column_of};
 use super::formats::{self, Datum};
-use super::json::{Json, Malformed, Text};
+use super::json::{Json, Malformed, Text, Value};
 use super::limit::{DecodeLimit, TOO_LARGE};
+use super::shape::Objects;
 
 /// Maximum number of problems stored per row: a list may have a million elements with one problem each.
 const PROBLEMS_MAX: usize = 8;
@@ -111,6 +112,11 @@ impl Problems {
         }
     }
 
+    pub(super) fn add_unknown(&mut self, name: Text<'_>) {
+        let name = name.resolve().unwrap_or("\u{fffd}".into()).replace('\0', "\\0");
+        self.add(&name, " is not in the inferred schema".to_owned());
+    }
+
     /// Adds the name of the enclosing field to the path of the problems from `start` on.
     pub(super) fn add_parent(&mut self, start: usize, name: &str) {
         for (path, _) in self.found.iter_mut().skip(start) {
@@ -139,6 +145,8 @@ pub(super) struct Row {
     sources: (formats::Names, Vec<Option<usize>>),
     /// The column and the position of each valid value of the last JSON object, without nulls.
     pub(super) found: Vec<(usize, usize)>,
+    /// The fields that a JSON object may have; `None` for any.
+    pub(super) allowed: Option<Arc<Objects>>,
 }
 
 impl Row {
@@ -150,6 +158,7 @@ impl Row {
             rows: 0,
             sources: Default::default(),
             found: Vec::new(),
+            allowed: None,
         })
     }
 
@@ -197,7 +206,7 @@ impl Row {
 
     fn read_fields(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
         let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
-        let mut guess = 0;
+        let (mut guess, mut allowed_guess) = (0, 0);
         self.found.clear();
         while more {
             let name = json.name()?;
@@ -206,8 +215,18 @@ impl Row {
                     self.read_field(index, json, state)?;
                     guess = index + 1;
                 }
-                None => drop(json.value()?),
+                None => {
+                    let value = json.value()?;
+                    if let Some(allowed) = &self.allowed {
+                        match allowed.find(name, allowed_guess) {
+                            Some((index, ..)) => allowed_guess = index,
+                            None if matches!(value, Value::Word(b"null")) => {}
+                            None => state.problems.add_unknown(name),
+                        }
+                    }
+                }
             }
+            allowed_guess += 1;
             more = json.more_fields()?;
         }
         let missing = self.columns.iter_mut().filter(|column| column.len() == self.rows);

@@ -170,8 +170,7 @@ impl Objects {
             } else {
                 result.is_new = true;
                 if !matches!(json.value()?, Value::Word(b"null")) && !is_partial {
-                    let name = name.resolve().unwrap_or("\u{fffd}".into()).replace('\0', "\\0");
-                    result.problems.add(&name, " is not in the inferred schema".to_owned());
+                    result.problems.add_unknown(name);
                 }
             }
             more = json.more_fields()?;
@@ -184,7 +183,7 @@ impl Objects {
     }
 
     /// Looks up a field. Most objects have the same field order, so `guess` is usually its index.
-    fn find(&self, name: Text<'_>, guess: usize) -> Option<(usize, &String, &Shape)> {
+    pub(super) fn find(&self, name: Text<'_>, guess: usize) -> Option<(usize, &String, &Shape)> {
         match self.0.get_index(guess) {
             Some((known, shape)) if name.plain() == Some(known.as_bytes()) => Some((guess, known, shape)),
             _ => self.0.get_full(&*name.resolve().ok()?),
@@ -420,27 +419,33 @@ impl Shape {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Guard {
     fields: Arc<Objects>,
-    /// Whether the user has selected some fields, so that the others do not matter.
+    /// Whether the user has selected some fields, so that the values of the others do not matter.
     is_partial: bool,
+    /// All inferred fields, if any other field is a problem even after a selection.
+    pub(super) allowed: Option<Arc<Objects>>,
 }
 
 impl Guard {
-    pub(super) fn new(fields: Objects) -> Guard {
-        Guard { fields: Arc::new(fields), is_partial: false }
+    pub(super) fn new(fields: Objects, is_strict: bool) -> Guard {
+        let fields = Arc::new(fields);
+        let allowed = is_strict.then(|| Arc::clone(&fields));
+        Guard { fields, is_partial: false, allowed }
     }
 
     /// Returns a guard that only checks `selected`, which are some of its fields. It has them in this order.
     pub(crate) fn only(&self, selected: &Fields) -> Guard {
         let shape = |name: &String| (name.clone(), self.fields.0.get(name).cloned().unwrap_or(Shape::Mixed));
         let fields = Objects(selected.iter().map(|field| shape(field.name())).collect());
-        Guard { fields: Arc::new(fields), is_partial: true }
+        Guard { fields: Arc::new(fields), is_partial: true, allowed: self.allowed.clone() }
     }
 
     /// Returns the names of the fields of a schema that the inferred types cannot hold, with the reasons.
     pub(super) fn misfits(&self, declared: &Objects) -> Vec<(String, String)> {
         let reason = |(name, shape): (&String, &Shape)| {
             let Some(known) = self.fields.0.get(name) else {
-                return (!self.is_partial).then(|| " is not in the inferred schema".to_owned());
+                let is_unknown =
+                    self.allowed.as_ref().map_or(!self.is_partial, |all| !all.0.contains_key(name));
+                return is_unknown.then(|| " is not in the inferred schema".to_owned());
             };
             let [own, inferred, both] = [shape, known, &known.clone().merge(shape.clone())]
                 .map(|shape| type_names::data_type(&shape.data_type(&DataType::Null)));

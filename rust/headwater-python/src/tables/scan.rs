@@ -420,7 +420,12 @@ impl Scan {
         }));
         if let Some((text, is_complete)) = inference {
             let inferred = Inferred::from_json(&text).ok_or_else(damaged)?;
-            part.coverage = if is_complete { Coverage::All } else { Coverage::Sample };
+            part.coverage = match (is_complete, self.table.sample()) {
+                (true, _) => Coverage::All,
+                (false, Some(_)) => Coverage::Sample,
+                // The user has not asked for this sample, so it must not change a result.
+                (false, None) => Coverage::StrictSample,
+            };
             let projection = part.table.inferred(&inferred, part.coverage);
             part.projection = projection.map_err(|error| error.into_py_err(py))?.into();
             part.inferred = Arc::new(inferred).into();
