@@ -139,6 +139,8 @@ def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]
         ({"rare": 1}, "(SELECT sum(rare) FROM (FROM TOPIC UNION ALL BY NAME SELECT 2 rare))"),
         ({"rare": 1}, "(SELECT count(*) FROM range(3) r(rare) WHERE rare IN (SELECT rare FROM TOPIC))"),
         ({"rare": 1}, "* EXCLUDE (n)"),
+        ({"rare": 1}, "n AS rare, rare + 1"),
+        ({"rare": 1}, "(SELECT sum((SELECT sum(n + rare) FROM TOPIC)) FROM range(3) r(rare))"),
     ],
 )
 def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, select: str, capsys: Any) -> None:
@@ -162,6 +164,29 @@ def test_values_that_a_sample_has_missed_are_reported(broker: Any, topic: str) -
     with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
         frame = Topic(topic, broker).scan(envelope="auto").lazy()
     assert frame.select(pl.sum("n"), pl.count("value_error")).collect().rows() == [(60.5, 1)]
+
+
+@pytest.mark.usefixtures("_large")
+def test_a_lazy_frame_with_some_fields_reports_a_new_one(broker: Any, topic: str) -> None:
+    usual = [{"n": 1, "x": 1}] * 30
+    send(broker, topic, [*usual, {"x": "skipped", "empty": None}, {"rare": 1}, *usual])
+    with pytest.raises(CorruptRecordError, match=r"(?s)offset 31 is bad: field `rare`.*inferred from a sample"):
+        Topic(topic, broker).lazy().drop("x").collect()
+    assert Topic(topic, broker).lazy(sample=1, columns=["n"]).collect().height == 62
+
+
+def test_a_field_can_have_a_name_that_pyarrow_uses(broker: Any, topic: str) -> None:
+    send(broker, topic, [{"__filename": "a", "n": 1}, {"__filename": "b", "n": 2}])
+    assert rows(f"""SELECT n FROM "{topic}" WHERE __filename = 'b' AND "offset" < 5""", broker) == [(2,)]
+    assert rows(f'SELECT __filename FROM "{topic}" WHERE n = 1', broker) == [("a",)]
+
+
+def test_a_narrow_terminal_shows_the_fields(broker: Any, topic: str, capsys: Any, monkeypatch: Any) -> None:
+    send(broker, topic, [{"carrier": "UA", "origin": "JFK", "delay": 1}])
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    cli.main(target=broker, config={}, lake=[], topic_option=[], raw=False, json=False, query=f'FROM "{topic}"')
+    assert {"carrier", "origin", "delay", "offset"} <= set(capsys.readouterr().out.split())
 
 
 def test_one_query_sees_one_range(target: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from headwater._command import with_flags
+from headwater._query.parts import RECORD_COLUMNS
+from headwater._query.sampling import note
 from headwater._query.session import RESULT, Session, split_script, statements
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
@@ -22,6 +24,9 @@ TOPIC_OPTIONS = (
     *("schema_registry", "bad_rows", "start", "end"),
 )
 TABLE_ROWS_MAX = 100
+# The typical width of a column of a topic, with its border.
+COLUMN_WIDTH = 16
+MINOR_COLUMNS = "topic, timestamp, timestamp_type, headers"
 HELP = """\
 SHOW TABLES;                             list the topics
 DESCRIBE orders;                         show the columns of a topic
@@ -99,6 +104,14 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
             print(*(plan for _, plan in result.fetchall()), sep="\n")
         else:
             width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 10_000
+            if (
+                sys.stdout.isatty()
+                and width < COLUMN_WIDTH * len(result.columns)
+                and {*RECORD_COLUMNS} < {*result.columns}
+            ):
+                # DuckDB would hide the columns in the middle, which are the fields.
+                note(f"the terminal is too narrow for {MINOR_COLUMNS}; select them by name")
+                result = result.project(f"* EXCLUDE ({MINOR_COLUMNS})")
             result.show(max_rows=TABLE_ROWS_MAX, max_width=width)
         sys.stdout.flush()
         return

@@ -13,6 +13,7 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.dataset as ds
+from pyarrow import acero
 from pyarrow.fs import LocalFileSystem
 
 from headwater._headwater import Scan
@@ -29,8 +30,8 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         failure: why a read has failed. DuckDB only passes on its text.
     """
 
-    def __init__(self, scan: Scan, *, decodes_all: bool) -> None:
-        self.scan, self._decodes_all, self._schema = scan, decodes_all, pa.schema(scan)
+    def __init__(self, scan: Scan, *, is_sample: bool) -> None:
+        self.scan, self.is_sample, self._schema = scan, is_sample, pa.schema(scan)
         self.selections: list[parts.Where] = []
         self.failure: BaseException | None = None
 
@@ -54,17 +55,24 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
                 fields = [field.with_type(MICROSECONDS) if field.name == "timestamp" else field for field in compared]
                 where = parts.where_of(self.scan, partial(_may_match, condition, pa.schema(fields)))
             self.selections.append(where)
-            part = parts.narrow(self.scan, None if self._decodes_all else list(dict.fromkeys(needed)), where)
+            if self.is_sample and set(fields_of_values := parts.value_fields(self.scan)).isdisjoint(needed):
+                # Only decoding finds a field that the sample lacks, whose name DuckDB may have bound to something else.
+                needed = [*needed, *fields_of_values[:1]]
+            part = parts.narrow(self.scan, list(dict.fromkeys(needed)), where)
             for rows in map(pa.record_batch, parts.batches(part)):
                 if condition is None:
                     yield rows.select(columns)
                 else:
-                    yield from (
-                        ds.dataset(rows).to_table(filter=condition, use_threads=False).select(columns).to_batches()
-                    )
+                    yield from _filtered(pa.table(rows), condition).select(columns).to_batches()
         except (Exception, KeyboardInterrupt) as error:
             self.failure = error
             raise
+
+
+def _filtered(rows: pa.Table, condition: ds.Expression) -> pa.Table:
+    # A dataset's scanner would add columns such as `__filename`, which conflict with fields of the same name.
+    source = acero.Declaration("table_source", acero.TableSourceNodeOptions(rows))
+    return acero.Declaration("filter", acero.FilterNodeOptions(condition), [source]).to_table(use_threads=False)
 
 
 def _compared(condition: ds.Expression, others: list[pa.Field], candidates: list[pa.Field]) -> list[pa.Field]:

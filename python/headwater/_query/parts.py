@@ -89,6 +89,10 @@ def records_of(whole: Scan, where: Where) -> Any:
     return topic_id, narrowed, times
 
 
+def value_fields(whole: Scan) -> list[str]:
+    return [name for name in whole.columns if name not in (*RECORD_COLUMNS, *KEY_COLUMNS, "__type")]
+
+
 def _to_decode(whole: Scan, columns: Sequence[str] | None) -> list[str] | None:
     own: list[str] | None = whole._options["columns"]
     # A row's errors are those of all its fields.

@@ -41,10 +41,6 @@ if TYPE_CHECKING:
 # Begins the name of the view behind `current_state(NAME)`. No topic has a space in its name.
 STATE = "current state of "
 RESULT = "headwater_result.rows"
-# With these, a query can select a field without naming it, and without selecting all of them.
-SOME_COLUMNS = re.compile(
-    r"\*\s*(exclude|replace|not|i?like|similar|glob)\b|\bcolumns\s*\(|\b(natural|by\s+name)\b", re.I
-)
 SHOW_TABLES = re.compile(r"\bshow\s+tables\b", re.I)
 
 
@@ -253,7 +249,7 @@ class _Statement:
     def _prepare_retry(self, problem: Exception) -> None:
         """Removes the cause of an error, or raises."""
         engine = self._session.engine
-        samples = [name for name, each in self._datasets.items() if each.scan is not self._wholes.get(name, each.scan)]
+        samples = [name for name, each in self._datasets.items() if each.is_sample]
         for name, dataset in self._datasets.items():
             if dataset.failure is None:
                 continue
@@ -295,9 +291,7 @@ class _Statement:
     def _register(self, view: str, records: Scan) -> None:
         from headwater._query.dataset import ScanDataset
 
-        is_sample = records is not self._wholes.get(view, records)
-        decodes_all = is_sample and _may_miss_field(self._session._definitions + self._text, view, records.columns)
-        self._datasets[view] = ScanDataset(records, decodes_all=decodes_all)
+        self._datasets[view] = ScanDataset(records, is_sample=records is not self._wholes.get(view, records))
         self._connection.register(view, self._datasets[view])
         columns = {name.lower() for name in self._datasets[view].schema.names}
         words = set(re.findall(r"\w+", self._text.lower()))
@@ -312,14 +306,6 @@ class _Statement:
             self._connection.unregister(view)
         for prefix, names in self._unopened.values():
             self._connection.execute(f"DROP VIEW IF EXISTS temp.{_quoted(prefix + names[0])}")
-
-
-def _may_miss_field(text: str, topic: str, columns: list[str]) -> bool:
-    """Returns whether a field that a sample lacks could change the result instead of causing an error."""
-    # Without such a column, `user` is DuckDB's user, and a name in a subquery is a column of the outer query.
-    subquery = rf'\(\s*select\s+(?:distinct\s+)?"?(?!\d)(\w+)"?\s+from\s+"?{re.escape(topic.lower())}(?![\w.-])'
-    names = {*re.findall(subquery, text.lower()), *re.findall(r"(?<![.'])\buser\b", text.lower())}
-    return bool(SOME_COLUMNS.search(text) or names - {name.lower() for name in columns})
 
 
 def _quoted(name: str) -> str:
