@@ -73,6 +73,8 @@ def test_filters(rest):
         "to.city=München": [0],
         "to.city = 'New York' AND id > 9": [1],
         "to.city ~ MÜN": [0],
+        "$.to.city = München": [0],
+        "to ~ york": [1],
         "to.city != München": [1, 3],
         "to.city >= N": [1],
         "items.n = 1.0": [0, 1],

@@ -84,12 +84,12 @@ fn word(rest: &mut &str, ends: &str) -> Option<(String, bool)> {
 }
 
 impl FieldFilter {
-    /// Returns whether a record matches. Paths lead into the value, unless they begin with `__key` or `__value`.
+    /// Returns whether a record matches. Paths lead into the value, unless they begin with `__key`, `__value` or `$`.
     pub fn matches(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
         self.0.iter().all(|condition| {
             let (bytes, path) = match condition.path[0].as_str() {
                 "__key" => (key, &condition.path[1..]),
-                "__value" => (value, &condition.path[1..]),
+                "__value" | "$" => (value, &condition.path[1..]),
                 _ => (value, &condition.path[..]),
             };
             let mut json = Json::new(bytes.unwrap_or(b"null"));
@@ -131,7 +131,9 @@ impl Condition {
             return Some(match value {
                 Value::Text(text) => self.compare(&text.resolve().ok()?, true),
                 Value::Word(word) => !self.is_quoted && self.compare(&String::from_utf8_lossy(word), false),
-                Value::Nested(_) => false,
+                Value::Nested(_) => {
+                    self.operator == "~" && self.compare(&String::from_utf8_lossy(value.source()), true)
+                }
             });
         };
         let (mut json, mut found) = (Json::new(value.source()), NULL);
