@@ -144,6 +144,8 @@ def test_a_check_without_permission_does_not_pass(address: str) -> None:
     report = doctor(address, settings=login("alice"))
     assert "CLUSTER_AUTHORIZATION_FAILED" in report["findings"]["incomplete"]
     assert "disks" not in report["passed"]
+    report = doctor(address, "--observe", "1", settings=login("alice"))
+    assert {"rebalances", "commits", "retention"} <= set(report["skipped"])
 
 
 def test_a_group_that_falls_behind_retention(server: SecuredServer, address: str) -> None:

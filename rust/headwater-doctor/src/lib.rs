@@ -154,6 +154,8 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     }
     let mut of_disks = Findings::new();
     let disks = disks::check(admin, &health, &mut of_disks).await;
+    // That needs `describe` on the cluster. Without it, brokers also leave groups out of their lists.
+    let may_hide_groups = disks.as_ref().is_err_and(ClientError::is_authorization);
     report.add_outcome("disks", of_disks, disks);
     if health.controller.is_none() {
         return report;
@@ -166,11 +168,11 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     );
     report.add_outcome("coordinators", of_coordinators, coordinators);
     report.add_outcome("settings", of_settings, settings);
-    let commits =
-        (!options.observe.is_zero()).then(|| commits::check(admin, options.observe, &mut of_commits));
+    let skips_groups = may_hide_groups && admin.list_groups().await.is_ok_and(|groups| groups.is_empty());
+    let observes = !skips_groups && !options.observe.is_zero();
+    let commits = observes.then(|| commits::check(admin, options.observe, &mut of_commits));
     let (mut of_rebalances, mut of_retention, mut of_transactions) = Default::default();
-    let rebalances =
-        (!options.observe.is_zero()).then(|| rebalances::check(admin, options.observe, &mut of_rebalances));
+    let rebalances = observes.then(|| rebalances::check(admin, options.observe, &mut of_rebalances));
     let (rebalances, commits, retention, transactions) = tokio::join!(
         OptionFuture::from(rebalances),
         OptionFuture::from(commits),
@@ -183,7 +185,9 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     if let Some(commits) = commits {
         report.add_outcome("commits", of_commits, commits);
     }
-    report.add_outcome("retention", of_retention, retention);
+    if !skips_groups {
+        report.add_outcome("retention", of_retention, retention);
+    }
     report.add_outcome("transactions", of_transactions, transactions);
     if health.leaderless.iter().all(|partition| partition.topic != headwater_registry::TOPIC) {
         report.add("schemas", registry::check(admin, &health).await);
