@@ -118,7 +118,8 @@ impl Budgets {
                 config.count("headwater.state.memory.bytes"),
                 "delete unused groups and topics, or raise `headwater.state.memory.bytes`",
             ),
-            lookups: Budget::new("lookups", 16, later),
+            // Few, because the copy that each one makes is only charged as its response.
+            lookups: Budget::new("lookups", 4, later),
             changes: Budget::new("changes", 16, later),
             registry: Budget::new("registry", 3, later),
             threads: Budget::new("threads", threads, later),

@@ -83,3 +83,11 @@ async fn guesses_do_not_delay_other_addresses_or_names() {
     futures_util::future::join_all(checks).await;
     assert!(order.into_inner()[..8].iter().any(|name| name == "alice"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_user_runs_few_lookups_and_leaves_one_for_others() {
+    let budgets = Budgets::of_clients(&BrokerConfig::new("/nowhere"));
+    let users = ["a", "b"].map(|name| budgets.user(name));
+    let leases = users.each_ref().map(|user| Vec::from_iter(std::iter::from_fn(|| user.lookups.try_take(1))));
+    assert_eq!(leases.each_ref().map(Vec::len), [3, 1]);
+}
