@@ -178,3 +178,24 @@ def test_records_that_expand_are_rejected_without_affecting_others(rest: Rest) -
         assert sorted(record["value"] for record in page["records"]) == ["first", "last"]
         assert f"left out: offsets 1 to 1 of {topic}-0" in page["warnings"][0]
     assert list(rest.tail(topic, start=1))[-1]["data"]["code"] == "RECORD_TOO_LARGE"
+
+
+def test_large_batches_are_rejected_without_affecting_others(rest: Rest) -> None:
+    topic, limits = (
+        rest.topic(configs={"max.message.bytes": 2**26}),
+        {"max_request_size": 2**26, "buffer_memory": 2**27},
+    )
+    with headwater.Producer(rest.get("session")["bootstrap_servers"], compression_type="none", **limits) as producer:
+        for value in ("x" * (18 << 20), "x" * (5 << 20), "last"):
+            producer.send(topic, value).result()
+    for path in ("records", "records.jsonl"):
+        assert rest.fails(422, "GET", f"topics/{topic}/{path}")["code"] == "RECORD_TOO_LARGE"
+    assert list(rest.tail(topic, start=1, limit=1))[-1]["data"]["code"] == "RECORD_TOO_LARGE"
+    assert rest.get(f"topics/{topic}/records", start=1)["records"][0]["offset"] == 1
+    assert list(rest.tail(topic, start=2, limit=1))[1]["data"]["value"] == "last"
+
+
+def test_the_redirect_of_a_prefix_keeps_the_query(rest: Rest) -> None:
+    with console("-b", rest.get("session")["bootstrap_servers"], "--http-prefix", "kafka") as (url, _):
+        response = requests.get(f"{url}?token=a%20b", allow_redirects=False, timeout=30)
+        assert response.headers["location"] == "/kafka/?token=a%20b"

@@ -115,6 +115,16 @@ pub enum ClientError {
     /// Raise the limit, or seek past the records.
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
+    /// Raise the limit, or seek past the batch: the response to a fetch is too large.
+    #[error("{node} answered a fetch with {bytes} bytes, more than headwater.receive.bytes.max={bytes_max}")]
+    FetchTooLarge {
+        /// Address or id of the node.
+        node: String,
+        /// The size of the response.
+        bytes: usize,
+        /// The value of the setting.
+        bytes_max: usize,
+    },
     /// Fix the call: it is not valid with this argument or in this state.
     #[error("{0}")]
     Misuse(String),
@@ -178,7 +188,7 @@ impl ClientError {
             Self::Unsupported { .. } => Some(ErrorCode::UnsupportedVersion),
             Self::OffsetOutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
             Self::CorruptBatch { .. } => Some(ErrorCode::CorruptMessage),
-            Self::TooLarge(_) => Some(ErrorCode::MessageTooLarge),
+            Self::TooLarge(_) | Self::FetchTooLarge { .. } => Some(ErrorCode::MessageTooLarge),
             Self::TransactionFailed(cause) | Self::ProducerFailed(cause) => cause.code(),
             _ => None,
         }

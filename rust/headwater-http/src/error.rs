@@ -147,6 +147,12 @@ impl From<ClientError> for Error {
                 Self::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
                     .hint("read them with a Kafka client, and choose a range without them")
             }
+            (ClientError::FetchTooLarge { bytes, bytes_max, .. }, _) => {
+                let message =
+                    format!("a batch has about {bytes} bytes, and this request can read {bytes_max}");
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
+                    .hint("read it with a Kafka client, and choose a range without it")
+            }
             (ClientError::Misuse(_), _) => Self::invalid(error),
             (_, code) => Self::kafka(code.unwrap_or(ErrorCode::UnknownServerError), error),
         }

@@ -124,7 +124,8 @@ async fn route(peer: &Peer, mut request: Request<Incoming>) -> Result<Response> 
     let prefix = &app.config.prefix;
     if !prefix.is_empty() && request.uri().path() == prefix {
         // The page has relative URLs, which need the slash.
-        return Ok(Redirect::temporary(&format!("{prefix}/")).into_response());
+        let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+        return Ok(Redirect::temporary(&format!("{prefix}/{query}")).into_response());
     }
     normalize(&mut request, prefix)?;
     let headers = request.headers();

@@ -161,6 +161,8 @@ settings! {
         "max.partition.fetch.bytes" max_partition_fetch_bytes: usize = 1 << 20, BYTES;
         /// Maximum bytes fetched ahead of the polls; fetching pauses at this limit.
         "headwater.queued.bytes.max" headwater_queued_bytes_max: usize = 64 << 20, BUDGET;
+        /// Whether a full queue also stops the partitions that have nothing in it. A paused partition can then block the others.
+        "headwater.queued.bytes.strict" headwater_queued_bytes_strict: bool = false, FLAG;
         /// Which transactional records are returned.
         "isolation.level" isolation_level: IsolationLevel = IsolationLevel::ReadUncommitted, ISOLATION;
         /// Whether the checksum of every batch is verified.

@@ -298,7 +298,7 @@ impl Fetcher {
             }
             let full = partition.queued_bytes > 0
                 && (partition.queued_bytes >= share || queued >= config.headwater_queued_bytes_max);
-            if full {
+            if full || (config.headwater_queued_bytes_strict && queued >= config.headwater_queued_bytes_max) {
                 left_out.insert(node, ());
                 continue;
             }

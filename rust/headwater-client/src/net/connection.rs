@@ -15,7 +15,7 @@ use headwater_env::Env;
 use headwater_env::net::Frame;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse, NodeStatus};
-use headwater_protocol::{ErrorCode, Message, Request, Str, frame};
+use headwater_protocol::{ApiKey, ErrorCode, Message, Request, Str, frame};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -68,8 +68,12 @@ struct Pending {
     correlation_id: i32,
     queued_at: Instant,
     timeout: Duration,
-    answer: oneshot::Sender<Bytes>,
+    is_fetch: bool,
+    answer: oneshot::Sender<Answer>,
 }
+
+/// The frame of a response.
+type Answer = Result<Bytes, ClientError>;
 
 /// A decoded response and its version.
 pub(crate) struct Reply<T> {
@@ -100,10 +104,11 @@ impl Shared {
         request: &R,
         version: i16,
         timeout: Duration,
-    ) -> Result<(Outgoing, oneshot::Receiver<Bytes>), ClientError> {
+    ) -> Result<(Outgoing, oneshot::Receiver<Answer>), ClientError> {
         let (correlation_id, frame) = self.encode(request, version)?;
         let (answer, answered) = oneshot::channel();
-        let pending = Pending { correlation_id, queued_at: self.env.now(), timeout, answer };
+        let is_fetch = R::API_KEY == ApiKey::Fetch;
+        let pending = Pending { correlation_id, queued_at: self.env.now(), timeout, is_fetch, answer };
         Ok((Outgoing { frame, pending: Some(pending), written: None }, answered))
     }
 
@@ -379,7 +384,7 @@ impl Connection {
         let (outgoing, answered) = self.shared.prepare(request, version, timeout)?;
         self.queue::<R>(outgoing)?;
         let shared = Arc::clone(&self.shared);
-        Ok(async move { shared.wait_for(answered, R::API_KEY.name(), timeout).await })
+        Ok(async move { shared.wait_for(answered, R::API_KEY.name(), timeout).await? })
     }
 
     fn queue<R: Request>(&self, outgoing: Outgoing) -> Result<(), ClientError> {
@@ -427,7 +432,7 @@ mod tests {
     /// Returns a connection with room for one frame, and the broker's end of it.
     fn connect(env: SimEnv) -> (Connection, MemoryConnection) {
         let (near, far) = MemoryConnection::pair(1);
-        let streams = over_memory(near, Recycler::new(0));
+        let streams = over_memory(near, usize::MAX, Recycler::new(0));
         let config = ClientConfig::default();
         (Connection::start(&env, &config, "a broker".into(), streams, &CancellationToken::new()), far)
     }

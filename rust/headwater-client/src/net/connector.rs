@@ -109,7 +109,11 @@ impl Connector {
         let unreachable = |error| unreachable(address, &error);
         match (address, &self.memory) {
             (Address::Memory(id), Some(network)) => Ok((
-                over_memory(network.connect(*id).await.map_err(unreachable)?, self.recycler.clone()),
+                over_memory(
+                    network.connect(*id).await.map_err(unreachable)?,
+                    self.config.headwater_receive_bytes_max,
+                    self.recycler.clone(),
+                ),
                 false,
             )),
             (Address::Memory(_), None) => Err(unreachable(io::ErrorKind::Unsupported.into())),
@@ -144,7 +148,9 @@ impl Connector {
             net::Connection::Tcp(stream) => {
                 over_tcp(stream, self.config.headwater_receive_bytes_max, self.recycler.clone())
             }
-            net::Connection::Memory(connection) => over_memory(connection, self.recycler.clone()),
+            net::Connection::Memory(connection) => {
+                over_memory(connection, self.config.headwater_receive_bytes_max, self.recycler.clone())
+            }
         }
     }
 
@@ -201,9 +207,13 @@ fn mismatch(address: &Address, reason: String) -> ClientError {
     ClientError::Authentication { node: address.to_string(), reason, code: None }
 }
 
-pub(super) fn over_memory(connection: MemoryConnection, recycler: Recycler) -> FrameStreams {
+pub(super) fn over_memory(
+    connection: MemoryConnection,
+    bytes_max: usize,
+    recycler: Recycler,
+) -> FrameStreams {
     let (sender, receiver) = connection.split();
-    (FrameWriter::Memory(sender), FrameReader::Memory(receiver, recycler))
+    (FrameWriter::Memory(sender), FrameReader::Memory(receiver, bytes_max, recycler))
 }
 
 /// Returns whether both ends of the stream have the same address. A local socket offered by another machine must be

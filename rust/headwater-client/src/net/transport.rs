@@ -35,7 +35,8 @@ pub(crate) enum FrameWriter {
 pub(crate) enum FrameReader {
     Tcp(TcpReader),
     Local(LocalReader),
-    Memory(MemoryReceiver, Recycler),
+    /// With the maximum length of a frame.
+    Memory(MemoryReceiver, usize, Recycler),
 }
 
 /// Returns both directions of a TCP stream. Frames above `bytes_max` are rejected; large ones use the buffers of
@@ -182,7 +183,11 @@ impl FrameReader {
         match self {
             Self::Tcp(reader) => reader.frame().await,
             Self::Local(reader) => reader.frame().await,
-            Self::Memory(receiver, recycler) => Ok(receiver.recv().await?.map(|frame| join(frame, recycler))),
+            Self::Memory(receiver, bytes_max, recycler) => {
+                let Some(frame) = receiver.recv().await? else { return Ok(None) };
+                check_length(frame.iter().map(Bytes::len).sum(), *bytes_max)?;
+                Ok(Some(join(frame, recycler)))
+            }
         }
     }
 }
@@ -297,13 +302,24 @@ impl Source {
 }
 
 pub(super) fn frame_length(prefix: [u8; 4], bytes_max: usize) -> io::Result<usize> {
-    let announced = i32::from_be_bytes(prefix);
-    usize::try_from(announced).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("response of {announced} bytes exceeds headwater.receive.bytes.max={bytes_max}"),
-        )
-    })
+    let length = usize::try_from(i32::from_be_bytes(prefix))
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "response with a negative length"))?;
+    check_length(length, bytes_max)
+}
+
+fn check_length(bytes: usize, bytes_max: usize) -> io::Result<usize> {
+    if bytes > bytes_max {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, Oversized { bytes, bytes_max }));
+    }
+    Ok(bytes)
+}
+
+/// A frame is longer than the limit.
+#[derive(Debug, thiserror::Error)]
+#[error("response of {bytes} bytes exceeds headwater.receive.bytes.max={bytes_max}")]
+pub(super) struct Oversized {
+    pub(super) bytes: usize,
+    pub(super) bytes_max: usize,
 }
 
 #[cfg(test)]

@@ -212,6 +212,7 @@ fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> Consumer
 /// Lowers the limits of a caller's clients for what they fetch and decode.
 pub(crate) fn limited(mut client: ClientConfig) -> ClientConfig {
     client.headwater_decoded_bytes_max = client.headwater_decoded_bytes_max.min(DECODED_BYTES_MAX);
-    client.headwater_receive_bytes_max = client.headwater_receive_bytes_max.min(2 * DECODED_BYTES_MAX);
+    client.headwater_receive_bytes_max =
+        client.headwater_receive_bytes_max.min(DECODED_BYTES_MAX + (1 << 20));
     client
 }

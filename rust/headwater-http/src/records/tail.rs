@@ -30,6 +30,10 @@ const DURATION_MAX: Duration = Duration::from_secs(600);
 /// How often a tail checks its topic and its login, and shows proxies that it is alive.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_WAIT_MS: u64 = 2000;
+/// What a tail asks of one broker. A larger batch still arrives whole.
+const FETCH_BYTES: usize = 1 << 20;
+/// The responses of all brokers to one tail. Each broker gets between a quarter and a half of it.
+const RESPONSES_BYTES: usize = 8 << 20;
 const PIECE_BYTES: usize = 256 << 10;
 /// How long a search decodes before other requests get a turn. A small poll can expand to gigabytes without a match.
 const TURN_MAX: Duration = Duration::from_millis(200);
@@ -94,6 +98,21 @@ pub(crate) async fn follow(
         .into_response())
 }
 
+/// Returns the settings that limit what a tail holds, whatever the number of partitions and the size of their batches.
+fn tail_config(call: &Call, isolation_level: IsolationLevel) -> ConsumerConfig {
+    let mut config = ConsumerConfig {
+        fetch_max_wait_ms: FETCH_WAIT_MS,
+        fetch_max_bytes: FETCH_BYTES,
+        max_partition_fetch_bytes: FETCH_BYTES,
+        headwater_queued_bytes_max: FETCH_BYTES,
+        headwater_queued_bytes_strict: true,
+        ..consumer_config(call, isolation_level)
+    };
+    let of_broker = RESPONSES_BYTES / call.admin.client().metadata().nodes.len().clamp(2, 4);
+    config.client.headwater_receive_bytes_max = config.client.headwater_receive_bytes_max.min(of_broker);
+    config
+}
+
 impl Tail {
     async fn open(
         call: Call,
@@ -134,8 +153,7 @@ impl Tail {
             call.briefly().fetch(&first, 1, isolation_level).await?.into_values().filter_map(Result::err);
         errors.find(|error| error.is_authorization()).map_or(Ok(()), Err)?;
 
-        let config =
-            ConsumerConfig { fetch_max_wait_ms: FETCH_WAIT_MS, ..consumer_config(&call, isolation_level) };
+        let config = tail_config(&call, isolation_level);
         let consumer = ClusterSources::consumer(call.env.clone(), call.brokers(), config)?;
         let (now, starts) = (call.app.env.now(), selection.starts());
         let mut tail = Self {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{Connection, Outgoing, Shared};
 use crate::error::ClientError;
 use crate::net::login::Session;
-use crate::net::transport::{FrameReader, FrameWriter};
+use crate::net::transport::{FrameReader, FrameWriter, Oversized};
 
 /// Maximum number of frames per write.
 const FRAMES_PER_WRITE: usize = 32;
@@ -57,7 +57,7 @@ impl Route<'_> {
                 }
             }
         }
-        shared.decode::<R>(shared.wait_for(answered, R::API_KEY.name(), timeout).await?, version)
+        shared.decode::<R>(shared.wait_for(answered, R::API_KEY.name(), timeout).await??, version)
     }
 }
 
@@ -137,7 +137,7 @@ pub(super) async fn read(shared: Arc<Shared>, mut wire: FrameReader) {
 
 async fn read_all(shared: &Shared, wire: &mut FrameReader) -> io::Result<()> {
     let invalid_data = |text: &str| Err(io::Error::new(io::ErrorKind::InvalidData, text));
-    while let Some(frame) = wire.recv().await? {
+    while let Some(frame) = wire.recv().await.inspect_err(|error| fail_oversized_fetch(shared, error))? {
         let Some(correlation_id) = correlation_id(&frame) else {
             return invalid_data("response without a header");
         };
@@ -149,9 +149,23 @@ async fn read_all(shared: &Shared, wire: &mut FrameReader) -> io::Result<()> {
         }
         shared.awaits_first_response.store(false, Ordering::Relaxed);
         // The caller may have stopped waiting.
-        pending.answer.send(frame).ok();
+        pending.answer.send(Ok(frame)).ok();
     }
     Ok(())
+}
+
+/// Fails a fetch whose response is too large, because a retry would get the same. The requests behind it can be retried.
+fn fail_oversized_fetch(shared: &Shared, error: &io::Error) {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Oversized>());
+    let Some(&Oversized { bytes, bytes_max }) = cause else { return };
+    let mut pending = shared.pending();
+    if pending.front().is_some_and(|oldest| oldest.is_fetch)
+        && let Some(fetch) = pending.pop_front()
+    {
+        let error = ClientError::FetchTooLarge { node: shared.node.clone(), bytes, bytes_max };
+        // The caller may have stopped waiting.
+        fetch.answer.send(Err(error)).ok();
+    }
 }
 
 /// Returns the correlation id of a response.
