@@ -25,7 +25,8 @@ pub(crate) async fn handle(call: Call, request: SaslAuthenticateRequest, env: &E
     // The next request depends on the outcome.
     let _hold = call.order.hold();
     let users = |user: String| ready(credentials(&call.context.access, &user));
-    let response = session.authenticate(env, connection.peer, &request.auth_bytes, users).await;
+    let response =
+        session.authenticate(env, connection.peer, connection.peer.ip(), &request.auth_bytes, users).await;
     connection.close_if_login_failed();
     call.reply(&response.map_err(HandlerError::Disconnect)?)
 }

@@ -91,8 +91,10 @@ async fn answer(
 ) -> HandlerResult {
     let (env, users) = (entrance.tasks.env(), |user| entrance.credentials(context, user));
     if *is_bare {
-        let response =
-            session.authenticate(env, context.peer, &frame, users).await.map_err(HandlerError::Disconnect)?;
+        let response = session
+            .authenticate(env, context.peer, context.peer.ip(), &frame, users)
+            .await
+            .map_err(HandlerError::Disconnect)?;
         // There is no way to send an error.
         let chunks = (!session.has_failed()).then(|| vec![Chunk::Bytes(response.auth_bytes)]);
         return Ok(Reply { chunks, ..Reply::none(0) });
@@ -122,7 +124,7 @@ async fn answer(
             Reply::to(
                 &header,
                 &session
-                    .authenticate(env, context.peer, &message, users)
+                    .authenticate(env, context.peer, context.peer.ip(), &message, users)
                     .await
                     .map_err(HandlerError::Disconnect)?,
             )

@@ -4,6 +4,8 @@
 //!
 //! Unlike in Kafka, a session also ends when the password that it has used is replaced or deleted.
 
+use std::fmt::Display;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +18,6 @@ use headwater_protocol::{ErrorCode, Str};
 use headwater_security::budget::user_at;
 use headwater_security::{AUDIT, Actor, Audit, Exchange, ScramCredential, ServerSasl, Step};
 use tokio::time::Instant;
-
-use crate::request::context::PeerAddress;
 
 /// How long a provisional session lasts: enough for a monitor's questions.
 const PROVISIONAL_LIFETIME: Duration = Duration::from_secs(10);
@@ -137,7 +137,8 @@ impl Session {
     pub(crate) async fn authenticate<F: Future<Output = Vec<ScramCredential>>>(
         &self,
         env: &Env,
-        peer: PeerAddress,
+        peer: impl Display,
+        ip: Option<IpAddr>,
         message: &[u8],
         users: impl FnOnce(String) -> F,
     ) -> Result<SaslAuthenticateResponse, &'static str> {
@@ -149,7 +150,7 @@ impl Session {
             self.state.lock().offered = credentials.iter().find(is_used).map(|one| Verifier(one.to_string()));
             credentials
         };
-        let address = peer.ip().map(user_at).unwrap_or_default();
+        let address = ip.map(user_at).unwrap_or_default();
         let step = exchange.step(&address, message, users).await;
         let (user, reason) = match step {
             Step::Continue(exchange, message) => {
