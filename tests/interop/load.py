@@ -65,7 +65,7 @@ class Load:
         now = self.sent
         until(
             lambda: bool(self.failures) or min(self.latest) > now,
-            f"{self.name} makes no progress: sent {self.sent}, acknowledged {len(self.acknowledged)}, {self.latest}",
+            lambda: f"{self.name} makes no progress: sent {self.sent}, last acknowledged {self.latest}",
         )
         assert not self.failures, f"{self.name}: {self.failures[:3]}"
 
