@@ -35,6 +35,9 @@ class Load:
         self.sent = 0
         # The offset of each number.
         self.acknowledged: dict[int, int] = {}
+        # librdkafka reports no offset for an idempotent batch whose success it infers from that of a later one. `check`
+        # still requires these records, once and in order.
+        self.without_offset = 0
         self.failures: list[object] = []
         self.latest = [-1] * PARTITIONS
         self.is_over = False
@@ -49,7 +52,7 @@ class Load:
 
     def burst(self) -> Iterator[tuple[int, int, bytes]]:
         """Yields the next numbers with their partitions and values; none while too many are unacknowledged."""
-        if self.sent - len(self.acknowledged) < WAITING_MAX:
+        if self.sent - len(self.acknowledged) - self.without_offset < WAITING_MAX:
             for number in range(self.sent, self.sent + BURST):
                 self.sent += 1
                 yield number, number % PARTITIONS, f"{self.name} {number}".encode()
@@ -74,7 +77,7 @@ class Load:
         self._thread.join(SECONDS_MAX)
         assert not self._thread.is_alive(), f"{self.name} did not stop"
         assert not self.failures, f"{self.name}: {self.failures[:3]}"
-        assert len(self.acknowledged) == self.sent
+        assert len(self.acknowledged) + self.without_offset == self.sent
 
 
 def kafka_python(load: Load) -> None:
@@ -91,10 +94,12 @@ def kafka_python(load: Load) -> None:
 
 def confluent(load: Load, **config: object) -> None:
     def delivered(number: int, error: KafkaError | None, message: Message) -> None:
-        if error is None:
-            load.acknowledge(number, message.offset())
-        else:
+        if error is not None:
             load.failures.append(error)
+        elif message.offset() is None and load.name not in NOT_IDEMPOTENT:
+            load.without_offset += 1
+        else:
+            load.acknowledge(number, message.offset())
 
     producer = Producer({"bootstrap.servers": load.bootstrap, "log_level": 0, **config})
     while not load.is_over:
