@@ -28,6 +28,8 @@ def new_consumer(**settings):
 def count():
     with new_consumer() as consumer:
         return sum(consumer.end_offsets([kafka.TopicPartition(topic, number) for number in range(3)]).values())
+# kafka-python raises a RuntimeError if it is closed just before it starts to wait.
+CLOSED = (kafka.errors.IllegalStateError, *([RuntimeError] if kafka.__name__ == "kafka" else []))
 """
 
 # Name: code and output.
@@ -130,7 +132,7 @@ PROGRAMS = {
         signal.setitimer(signal.ITIMER_REAL, 0.2)
         try:
             list(consumer)
-        except kafka.errors.IllegalStateError:
+        except CLOSED:
             print("closed")
         """,
         "closed",
@@ -141,7 +143,7 @@ PROGRAMS = {
         threading.Timer(0.2, consumer.close).start()
         try:
             list(consumer)
-        except kafka.errors.IllegalStateError:
+        except CLOSED:
             print("closed")
         """,
         "closed",
