@@ -17,9 +17,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Turns warnings into errors, only for the tests in this folder."""
     for item in items:
         if Path(__file__).parent in item.path.parents:
-            item.add_marker(pytest.mark.filterwarnings("error"))
-            item.add_marker(pytest.mark.filterwarnings("ignore::DeprecationWarning:kafka.*"))
-            item.add_marker(pytest.mark.filterwarnings("ignore::DeprecationWarning:importlib.*"))
+            ignored = ["ignore::DeprecationWarning:kafka.*", "ignore::DeprecationWarning:importlib.*"]
+            # Before the filters of the test, because later ones take precedence.
+            item.add_marker(pytest.mark.filterwarnings("error", *ignored), append=False)
 
 
 @pytest.fixture(scope="module", autouse=True)
