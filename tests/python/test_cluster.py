@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import socket
@@ -11,11 +12,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import MagicMock, Mock
 
 import headwater
 import psutil
 import pytest
 from cluster import until
+from headwater._cluster import supervisor
 
 QUICK = {"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 300, "auto.leader.rebalance.enable": False}
 
@@ -131,6 +134,21 @@ def test_each_node_of_a_secured_cluster_can_be_isolated() -> None:
     with headwater.Cluster(3, config=QUICK, secure=True) as cluster:
         for node in range(3):
             lose_a_record(cluster, node)
+
+
+def test_links_that_arrive_together_are_checked_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    list_sockets = Mock(return_value={})
+    monkeypatch.setattr(supervisor, "_sockets_by_ports", list_sockets)
+    node = supervisor.Node([], "", 1, 2, is_isolated=True)
+    relay = supervisor.Supervisor([node])._relay
+
+    async def connect() -> None:
+        closed = asyncio.StreamReader()
+        closed.feed_eof()
+        await asyncio.gather(*(relay(node, closed, MagicMock()) for _ in range(20)))
+
+    asyncio.run(connect())
+    assert list_sockets.call_count == 1
 
 
 def test_misuse_is_explained(shared: headwater.Cluster) -> None:

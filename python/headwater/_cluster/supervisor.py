@@ -81,6 +81,7 @@ class Supervisor:
     def __init__(self, nodes: list[Node]) -> None:
         self.nodes = nodes
         self.links: set[Link] = set()
+        self._new_links: list[Link] = []
 
     async def start(self, node: Node) -> None:
         if node.process is not None:
@@ -166,8 +167,13 @@ class Supervisor:
     async def _relay(self, target: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         link = Link(target, writer.get_extra_info("peername", (HOST, 0))[1], [writer])
         self.links.add(link)
+        self._new_links.append(link)
         try:
-            self._cut([link], [node for node in self.nodes if node.is_isolated])
+            # Links that arrive together are checked together. A check is slow on a busy machine, and with one for each
+            # link, the nodes would reconnect faster than their links are checked.
+            await asyncio.sleep(0)
+            new_links, self._new_links = self._new_links, []
+            self._cut(new_links, [node for node in self.nodes if node.is_isolated])
             if link.is_cut:
                 await link.forward(reader, writer)
             else:
@@ -184,7 +190,7 @@ class Supervisor:
 
     def _cut(self, links: list[Link], isolated: list[Node]) -> None:
         """Cuts the links to and from the isolated nodes."""
-        if not isolated:
+        if not links or not isolated:
             return
         # Find the source of each link by the process that owns its socket. All nodes have the same IP address,
         # and TLS hides the node id in their messages.
