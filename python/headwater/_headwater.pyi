@@ -580,6 +580,9 @@ class Consumer:
 
     Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
 
+    With `group_protocol="consumer"` (KIP-848; Headwater, or Apache Kafka 4.0 and later), the broker assigns the
+    partitions, and a rebalance pauses only those that move. The default is `"classic"`.
+
     Topics that do not exist are not created, unless `allow_auto_create_topics` is set. The consumer reads them as soon
     as they exist.
 

@@ -212,6 +212,8 @@ impl ClientError {
             Self::Rejected { code, .. } => matches!(
                 code,
                 ErrorCode::FencedInstanceId
+                    | ErrorCode::UnreleasedInstanceId
+                    | ErrorCode::UnsupportedAssignor
                     | ErrorCode::ProducerFenced
                     | ErrorCode::InconsistentGroupProtocol
                     | ErrorCode::UnsupportedForMessageFormat

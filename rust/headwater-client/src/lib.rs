@@ -10,7 +10,7 @@
 //! tasks are spawned through the [`Env`](headwater_env::Env) and end when the object that started them is closed or
 //! dropped. Fetched data is returned as the bytes of whole batches; the caller decodes it.
 //!
-//! Not supported: the KIP-848 group protocol and Kerberos. Keys and values are bytes; the caller serializes them.
+//! Not supported: Kerberos. Keys and values are bytes; the caller serializes them.
 //!
 //! A missing permission is reported at once, but the background tasks keep trying. So a client works again shortly
 //! after an ACL allows the operation.
@@ -41,7 +41,7 @@ pub use admin::Admin;
 pub use client::{Client, Destination};
 pub use config::{
     Acks, AdminConfig, AssignmentStrategy, AutoOffsetReset, ClientConfig, ConfigError, ConfigFile, ConfigKey,
-    ConsumerConfig, IsolationLevel, ProducerConfig,
+    ConsumerConfig, GroupProtocol, IsolationLevel, ProducerConfig,
 };
 pub use consumer::{
     Consumer, DecodeStop, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead, RebalanceEvent,

@@ -108,7 +108,10 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::TopicAlreadyExists => "use it as it is, or delete it first with Admin.delete_topics()",
         ErrorCode::GroupIdNotFound => "Admin.list_groups() lists the groups",
         ErrorCode::NonEmptyGroup => "close its consumers first; Admin.describe_group() shows them",
-        ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress => {
+        ErrorCode::UnknownMemberId
+        | ErrorCode::IllegalGeneration
+        | ErrorCode::StaleMemberEpoch
+        | ErrorCode::RebalanceInProgress => {
             "the group rebalanced: call poll() to rejoin, uncommitted records are redelivered"
         }
         ErrorCode::InvalidReplicationFactor => {

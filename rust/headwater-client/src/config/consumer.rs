@@ -56,7 +56,16 @@ impl IsolationLevel {
     }
 }
 
-/// How a group assigns partitions to its members. The protocol names are Kafka's, so different clients can share a
+/// How a consumer takes part in its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupProtocol {
+    /// All members join each rebalance, and one of them assigns the partitions.
+    Classic,
+    /// The coordinator assigns the partitions, and only those that move are paused (KIP-848).
+    Consumer,
+}
+
+/// How a classic group assigns partitions to its members. The protocol names are Kafka's, so different clients can share a
 /// group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum AssignmentStrategy {
@@ -116,6 +125,19 @@ const ISOLATION: Value<IsolationLevel> = Value {
     show: |level| level.name().into(),
 };
 
+const PROTOCOL: Value<GroupProtocol> = Value {
+    expects: "classic or consumer",
+    parse: |text| match text.to_ascii_lowercase().as_str() {
+        "classic" => Some(GroupProtocol::Classic),
+        "consumer" => Some(GroupProtocol::Consumer),
+        _ => None,
+    },
+    show: |protocol| match protocol {
+        GroupProtocol::Classic => "classic".into(),
+        GroupProtocol::Consumer => "consumer".into(),
+    },
+};
+
 const STRATEGIES: Value<Vec<AssignmentStrategy>> = Value {
     expects: "a list of range, roundrobin, sticky, cooperative-sticky",
     parse: |text| {
@@ -133,8 +155,10 @@ settings! {
         "group.id" group_id: Option<String> = None, TEXT_IF_SET;
         /// Makes this consumer a static member with this id: it can restart within the session timeout without a rebalance.
         "group.instance.id" group_instance_id: Option<String> = None, TEXT_IF_SET;
-        /// The group protocol; only classic is supported so far.
-        "group.protocol" group_protocol: String = "classic".into(), TEXT;
+        /// The group protocol. With `consumer` (KIP-848), the broker assigns the partitions and sets the session timeout and the heartbeat interval.
+        "group.protocol" group_protocol: GroupProtocol = GroupProtocol::Classic, PROTOCOL;
+        /// The broker's assignor for `group.protocol=consumer`: `uniform` or `range`. Unset means the broker's default.
+        "group.remote.assignor" group_remote_assignor: Option<String> = None, TEXT_IF_SET;
         /// Supported assignment strategies, in order of preference.
         "partition.assignment.strategy" partition_assignment_strategy: Vec<AssignmentStrategy> = vec![AssignmentStrategy::Range, AssignmentStrategy::CooperativeSticky], STRATEGIES;
         /// Milliseconds without a heartbeat after which the coordinator removes the member from the group.
@@ -198,14 +222,32 @@ impl ConsumerConfig {
         self.group_id.is_some() && self.enable_auto_commit.unwrap_or(true)
     }
 
+    /// Returns a setting of the classic protocol that differs from its default, and its counterpart in KIP-848.
+    fn changed_classic_setting(&self) -> Option<(&'static str, &'static str)> {
+        let default = Self::default();
+        if self.partition_assignment_strategy != default.partition_assignment_strategy {
+            Some(("partition.assignment.strategy", "group.remote.assignor"))
+        } else if self.session_timeout_ms != default.session_timeout_ms {
+            Some(("session.timeout.ms", "the group config consumer.session.timeout.ms"))
+        } else if self.heartbeat_interval_ms != default.heartbeat_interval_ms {
+            Some(("heartbeat.interval.ms", "the group config consumer.heartbeat.interval.ms"))
+        } else {
+            None
+        }
+    }
+
     /// Checks that the settings agree with each other.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.client.validate()?;
         let conflict = |message: String| Err(ConfigError::Conflict(message));
-        if !self.group_protocol.eq_ignore_ascii_case("classic") {
+        if self.group_protocol == GroupProtocol::Classic && self.group_remote_assignor.is_some() {
+            return conflict("group.remote.assignor needs group.protocol=consumer".into());
+        }
+        if self.group_protocol == GroupProtocol::Consumer
+            && let Some((name, replacement)) = self.changed_classic_setting()
+        {
             return conflict(format!(
-                "group.protocol={} is not supported yet, use classic",
-                self.group_protocol
+                "{name} does not apply to group.protocol=consumer; set {replacement} instead"
             ));
         }
         if self.heartbeat_interval_ms >= self.session_timeout_ms {

@@ -15,7 +15,7 @@ mod value;
 
 pub use admin::AdminConfig;
 pub use client::ClientConfig;
-pub use consumer::{AssignmentStrategy, AutoOffsetReset, ConsumerConfig, IsolationLevel};
+pub use consumer::{AssignmentStrategy, AutoOffsetReset, ConsumerConfig, GroupProtocol, IsolationLevel};
 pub use file::ConfigFile;
 pub use producer::{Acks, ProducerConfig};
 

@@ -8,6 +8,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
 use crate::fake::{FakeBroker, Script};
+use crate::offsets::Committer;
 use crate::{Bootstrap, ClientError, Consumer, ConsumerConfig};
 
 /// Starts a broker whose coordinator rejects the first `failures` commits with a retriable error.
@@ -56,6 +57,29 @@ fn a_suspended_caller_does_not_block_later_commits() {
         commit(&consumer, 20).await.unwrap();
         assert_eq!(broker.script().committed_offsets, [10, 20]);
     });
+}
+
+#[test]
+fn a_stale_commit_is_repeated_only_for_partitions_that_the_member_has_kept() {
+    for (assignment_epoch, committed) in [(1, vec![10]), (2, vec![])] {
+        sim::run(6, |env| async move {
+            let (consumer, broker) = start(env, 0);
+            broker.script().commit_errors.push_back(ErrorCode::StaleMemberEpoch);
+            let (shared, partition) = (consumer.shared(), TopicPartition::new("t", 0));
+            let member =
+                |generation| Some(Committer { member_id: "m".into(), generation, instance_id: None });
+            consumer.assign(std::slice::from_ref(&partition)).unwrap();
+            shared.state().partitions.get_mut(&partition).unwrap().assignment_epoch = Some(assignment_epoch);
+            shared.set_membership(member(1));
+            let heartbeat = async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                shared.set_membership(member(2));
+            };
+            let (outcome, ()) = tokio::join!(commit(&consumer, 10), heartbeat);
+            assert_eq!(outcome.is_err(), committed.is_empty(), "{outcome:?}");
+            assert_eq!(broker.script().committed_offsets, committed);
+        });
+    }
 }
 
 #[test]

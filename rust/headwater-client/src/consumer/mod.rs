@@ -228,7 +228,7 @@ impl Consumer {
             false => Ok(()),
         };
         self.replace(Subscription::None, &BTreeSet::new(), BTreeSet::new());
-        let gone = self.until(|| shared.membership().is_none().then_some(()));
+        let gone = self.shared().until(|| shared.membership().is_none().then_some(()));
         tokio::time::timeout(self.limit(), gone).await.ok();
         committed
     }
@@ -323,7 +323,7 @@ impl Consumer {
             state.polling += 1;
         }
         let _polling = Polling(shared);
-        let found = self.until(|| self.take(limits, only).transpose());
+        let found = self.shared().until(|| self.take(limits, only).transpose());
         tokio::select! {
             biased;
             () = shared.closing.cancelled() => Err(ClientError::Closed),
@@ -336,23 +336,10 @@ impl Consumer {
         self.shared().state().acknowledge();
     }
 
-    /// Calls `check` until it returns a value, again after every change of the shared state.
-    async fn until<T>(&self, mut check: impl FnMut() -> Option<T>) -> T {
-        loop {
-            let changed = self.shared().changed.notified();
-            tokio::pin!(changed);
-            changed.as_mut().enable();
-            if let Some(value) = check() {
-                return value;
-            }
-            changed.await;
-        }
-    }
-
     /// Waits until the partitions of [`assign_topics`](Self::assign_topics) are assigned. Topics that do not exist have
     /// none.
     pub async fn partitions_found(&self) -> Result<(), ClientError> {
-        let found = self.until(|| {
+        let found = self.shared().until(|| {
             if let Err(closed) = self.open() {
                 return Some(Err(closed));
             }
@@ -377,7 +364,7 @@ impl Consumer {
 
     /// Returns the offset of the next record that a poll returns; waits until it is known.
     pub async fn position(&self, partition: &TopicPartition) -> Result<i64, ClientError> {
-        let known = self.until(|| {
+        let known = self.shared().until(|| {
             if let Some(offset) = self.known_position(partition) {
                 return Some(Ok(offset));
             }
@@ -533,7 +520,7 @@ impl Consumer {
         self.shared().state().partitions.get(partition)?.high_watermark
     }
 
-    /// Returns the member id and the generation, or `None` if the consumer is not a member.
+    /// Returns the member id and the generation or member epoch, or `None` if the consumer is not a member.
     pub fn group_membership(&self) -> Option<(String, i32)> {
         self.shared().membership().map(|membership| (membership.member_id, membership.generation))
     }

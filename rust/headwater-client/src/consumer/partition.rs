@@ -57,6 +57,8 @@ pub(super) struct PartitionState {
     pub(super) paused: bool,
     /// Being revoked: polls return no more records, because the next owner would return them again.
     pub(super) revoking: bool,
+    /// The member epoch in which the group assigned the partition.
+    pub(super) assignment_epoch: Option<i32>,
     pub(super) answers: VecDeque<FetchBuffer>,
     pub(super) queued_bytes: usize,
     /// A lookup of the position is in progress.
@@ -86,6 +88,7 @@ impl PartitionState {
             fetch_end: None,
             paused: false,
             revoking: false,
+            assignment_epoch: None,
             answers: VecDeque::new(),
             queued_bytes: 0,
             resolving: false,

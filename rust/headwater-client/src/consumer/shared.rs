@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::sync::{Mutex, MutexGuard};
+use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -40,6 +41,19 @@ impl Shared {
 
     pub(super) fn membership(&self) -> Option<Committer> {
         self.membership.lock().clone()
+    }
+
+    /// Calls `check` until it returns a value, again after every change of the shared state.
+    pub(super) async fn until<T>(&self, mut check: impl FnMut() -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            tokio::pin!(changed);
+            changed.as_mut().enable();
+            if let Some(value) = check() {
+                return value;
+            }
+            changed.await;
+        }
     }
 
     /// Returns what the polling thread would commit now.
@@ -119,12 +133,19 @@ impl Shared {
         self.commit(&committer, &positions, limit).await
     }
 
+    /// Like [`commit_positions`](Self::commit_positions), but logs a failure, because there is no caller to return it to.
+    pub(super) async fn commit_automatically(self: &Arc<Self>, all: bool) {
+        if let Err(error) = self.commit_positions(all, self.api_timeout()).await {
+            tracing::warn!(group = self.config.group_id, %error, "automatic commit failed");
+        }
+    }
+
     /// Commits the records of earlier polls, unless another commit is running. Periodic commits must not queue up: they
     /// would delay the commit of a rebalance, and carry outdated offsets.
     pub(super) async fn commit_unless_busy(&self) -> Result<(), ClientError> {
         let Ok(_in_order) = self.committing.try_lock() else { return Ok(()) };
         let CommitView { committer, positions } = self.committable(false);
-        offsets::commit(&self.client, self.group()?, &committer, &positions, self.api_timeout()).await
+        self.send_commit(committer, &positions, self.api_timeout()).await
     }
 
     fn committable(&self, all: bool) -> CommitView {
@@ -146,7 +167,7 @@ impl Shared {
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
         limit: Duration,
     ) -> Result<(), ClientError> {
-        let group = self.group()?.to_owned();
+        self.group()?;
         if offsets.is_empty() {
             return Ok(());
         }
@@ -155,7 +176,7 @@ impl Shared {
         let mut task = Box::pin(async move {
             let commit = async {
                 let (_in_order, left) = shared.wait_for_earlier_commits(limit).await?;
-                offsets::commit(&shared.client, &group, &committer, &offsets, left).await?;
+                shared.send_commit(committer, &offsets, left).await?;
                 shared.state().mark_committed(&offsets);
                 Ok(())
             };
@@ -170,6 +191,40 @@ impl Shared {
             self.client.env().spawn("client-commit", task);
         }
         outcome.await.unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// Sends a commit. Before KIP-1251, a coordinator rejects it if a heartbeat has raised the member epoch meanwhile. It
+    /// is then repeated with the new epoch, but only if no other member can have owned its partitions in between.
+    async fn send_commit(
+        &self,
+        mut committer: Committer,
+        offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
+        mut limit: Duration,
+    ) -> Result<(), ClientError> {
+        let deadline = self.client.env().now() + limit;
+        loop {
+            let error = match offsets::commit(&self.client, self.group()?, &committer, offsets, limit).await {
+                Err(error) if error.is(ErrorCode::StaleMemberEpoch) => error,
+                outcome => return outcome,
+            };
+            let next = self.until(|| {
+                let state = self.state();
+                let is_kept = |name| {
+                    let since = state.partitions.get(name).and_then(|partition| partition.assignment_epoch);
+                    since.is_some_and(|epoch| epoch <= committer.generation)
+                };
+                let current = self.membership().filter(|_| offsets.keys().all(is_kept));
+                (current.as_ref() != Some(&committer)).then_some(current)
+            });
+            // A consumer that is closing sends no more heartbeats.
+            let next = tokio::select! {
+                biased;
+                next = tokio::time::timeout_at(deadline, next) => next.ok().flatten(),
+                () = self.leaving.cancelled() => None,
+            };
+            committer = next.ok_or(error)?;
+            limit = deadline - self.client.env().now();
+        }
     }
 
     /// Returns the lock for commits, and the part of `limit` that is left.

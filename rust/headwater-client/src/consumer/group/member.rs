@@ -2,6 +2,7 @@
 
 mod heartbeat;
 mod join;
+mod reconcile;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,18 +11,20 @@ use std::time::Duration;
 use headwater_env::time::sleep_until_some;
 use headwater_protocol::Str;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
-use headwater_record::TopicPartition;
+use headwater_record::{TopicPartition, Uuid};
 use tokio::time::Instant;
 
+use crate::backoff::Backoff;
 use crate::client::Destination;
-use crate::config::AssignmentStrategy;
+use crate::config::{AssignmentStrategy, GroupProtocol};
 use crate::consumer::Shared;
 use crate::error::ClientError;
 use crate::net::Lane;
+use crate::offsets::Committer;
 
 /// Time that a JoinGroup may take beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
-/// Timeout of a LeaveGroup request.
+/// Timeout of the request that leaves the group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the steady state ended.
@@ -42,7 +45,10 @@ pub(in crate::consumer) struct Member {
     shared: Arc<Shared>,
     group: String,
     member_id: String,
+    /// The generation of a classic group, or the member epoch.
     generation: i32,
+    /// The member id for the consumer protocol, in which the client chooses it.
+    generated_id: Option<Uuid>,
     /// The last assignment and its generation, which the sticky strategies send to the leader.
     previous: BTreeSet<TopicPartition>,
     previous_generation: i32,
@@ -65,6 +71,7 @@ impl Member {
             group,
             member_id: String::new(),
             generation: -1,
+            generated_id: None,
             previous: BTreeSet::new(),
             previous_generation: -1,
             cooperative,
@@ -97,7 +104,7 @@ impl Member {
             }
         }
         if self.shared.config.auto_commit() {
-            self.commit(true).await;
+            self.shared.commit_automatically(true).await;
         }
         self.leave("the consumer was closed").await;
     }
@@ -127,17 +134,9 @@ impl Member {
             if !self.wants_membership() {
                 return self.leave("unsubscribed").await;
             }
-            let change = match self.rebalance().await {
-                Ok(true) => continue,
-                Ok(false) => {
-                    backoff.reset();
-                    self.steady().await
-                }
-                Err(error) => {
-                    tracing::debug!(group = self.group, %error, "joining the group failed");
-                    let pause = backoff.next(self.shared.client.env());
-                    self.join_failed(error, pause).await
-                }
+            let change = match self.shared.config.group_protocol {
+                GroupProtocol::Classic => self.run_generation(&mut backoff).await,
+                GroupProtocol::Consumer => self.follow_coordinator().await,
             };
             match change {
                 Change::Rejoin => {}
@@ -148,6 +147,46 @@ impl Member {
                 Change::Fatal => return self.wait_for_another_subscription().await,
             }
         }
+    }
+
+    /// Joins the next generation of a classic group, and stays until it ends.
+    async fn run_generation(&mut self, backoff: &mut Backoff) -> Change {
+        match self.rebalance().await {
+            Ok(true) => Change::Rejoin,
+            Ok(false) => {
+                backoff.reset();
+                self.steady().await
+            }
+            Err(error) => {
+                tracing::debug!(group = self.group, %error, "joining the group failed");
+                let pause = backoff.next(self.shared.client.env());
+                self.join_failed(error, pause).await
+            }
+        }
+    }
+
+    /// Makes commits use the current member id and generation.
+    fn publish_membership(&self) {
+        self.shared.set_membership(Some(Committer {
+            member_id: self.member_id.clone(),
+            generation: self.generation,
+            instance_id: self.shared.config.group_instance_id.clone(),
+        }));
+    }
+
+    /// Adds the partitions of `assignment` that the consumer does not read yet.
+    fn start_reading(&self, assignment: &BTreeSet<TopicPartition>) {
+        {
+            let mut state = self.shared.state();
+            state.take_over(assignment);
+            for partition in state.partitions.values_mut() {
+                partition.assignment_epoch.get_or_insert(self.generation);
+            }
+        }
+        // Fetch the current topic ids, to detect if a topic is recreated later.
+        self.shared.client.request_refresh();
+        self.shared.wake_fetcher.notify_one();
+        self.shared.changed.notify_waiters();
     }
 
     /// Waits for `operation`; returns `None` if the subscription ends first.
@@ -217,40 +256,38 @@ impl Member {
     /// Leaves the group immediately. A static member stays until its session expires, so that it can restart.
     async fn leave(&mut self, reason: &str) {
         self.shared.set_membership(None);
-        let known = !self.member_id.is_empty();
         let member_id = std::mem::take(&mut self.member_id);
         self.generation = -1;
         self.previous.clear();
         self.previous_generation = -1;
-        if !known || self.shared.config.group_instance_id.is_some() {
-            return;
-        }
-        let build = |version: i16| {
-            let mut request = LeaveGroupRequest { group_id: Str::from(&self.group), ..Default::default() };
-            if version >= 3 {
-                request.members.push(MemberIdentity {
-                    member_id: Str::from(&member_id),
-                    group_instance_id: None,
-                    reason: Some(Str::from(reason)),
-                });
-            } else {
-                request.member_id = Str::from(&member_id);
-            }
-            request
+        let left = match self.shared.config.group_protocol {
+            _ if member_id.is_empty() => return,
+            GroupProtocol::Classic if self.shared.config.group_instance_id.is_some() => return,
+            GroupProtocol::Classic => self.send_leave_group(&member_id, reason).await,
+            GroupProtocol::Consumer => self.send_last_heartbeat(&member_id).await,
         };
-        // Avoid the group's connection, which a pending JoinGroup may block.
-        let to = Destination::Group(self.group.clone());
-        let left = self.shared.client.call(&to, Lane::General, i16::MAX, LEAVE_TIMEOUT, build).await;
         if let Err(error) = left {
             tracing::debug!(group = self.group, %error, "leaving the group failed, the session will time out");
         }
     }
 
-    /// Commits the offsets of processed records; with `all`, of all records that polls have returned.
-    async fn commit(&self, all: bool) {
-        if let Err(error) = self.shared.commit_positions(all, self.shared.api_timeout()).await {
-            tracing::warn!(group = self.group, %error, "automatic commit failed");
-        }
+    async fn send_leave_group(&self, member_id: &str, reason: &str) -> Result<(), ClientError> {
+        let build = |version: i16| {
+            let mut request = LeaveGroupRequest { group_id: Str::from(&self.group), ..Default::default() };
+            if version >= 3 {
+                request.members.push(MemberIdentity {
+                    member_id: Str::from(member_id),
+                    group_instance_id: None,
+                    reason: Some(Str::from(reason)),
+                });
+            } else {
+                request.member_id = Str::from(member_id);
+            }
+            request
+        };
+        // Avoid the group's connection, which a pending JoinGroup may block.
+        let to = Destination::Group(self.group.clone());
+        self.shared.client.call(&to, Lane::General, i16::MAX, LEAVE_TIMEOUT, build).await.map(drop)
     }
 
     /// Starts a background commit if one is due.
@@ -280,6 +317,18 @@ impl Member {
 
     fn heartbeat_interval(&self) -> Duration {
         Duration::from_millis(self.shared.config.heartbeat_interval_ms)
+    }
+
+    /// Returns a timeout that leaves time to reach another coordinator before the session expires.
+    fn heartbeat_timeout(&self) -> Duration {
+        let session_timeout = Duration::from_millis(self.shared.config.session_timeout_ms);
+        self.shared.client.config().request_timeout().min(session_timeout / 3)
+    }
+
+    /// Returns the time of the next heartbeat, commit or poll deadline.
+    fn next_deadline(&self, next_heartbeat: Instant) -> Instant {
+        let next_commit = self.shared.config.auto_commit().then_some(self.next_commit);
+        [self.poll_deadline(), next_commit].into_iter().flatten().fold(next_heartbeat, Instant::min)
     }
 
     /// Returns when `max.poll.interval.ms` expires; `None` during a poll.

@@ -1,4 +1,4 @@
-//! Membership in a group by the classic protocol: join, sync, heartbeat, leave.
+//! Membership in a group. `member/reconcile.rs` describes the consumer protocol (KIP-848). This is the classic one:
 //!
 //! ```text
 //!            ┌── revoke (eager: all) ──▶ join ──▶ [leader: assign] ──▶ sync ──▶ take over ──┐
@@ -8,7 +8,7 @@
 //! ```
 //!
 //! One task per consumer with a group id. It reports changes to the polling thread as events, and continues when the
-//! next poll confirms them; heartbeats continue in the meantime. Absent: the KIP-848 protocol.
+//! next poll confirms them; heartbeats continue in the meantime.
 
 mod member;
 mod protocol;

@@ -1,7 +1,6 @@
-//! A member between rebalances: heartbeats, and the changes that cause the next rebalance.
+//! A classic member between rebalances: heartbeats, and the changes that cause the next rebalance.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use headwater_protocol::messages::heartbeat::HeartbeatRequest;
 use headwater_protocol::{ErrorCode, Str};
@@ -26,11 +25,6 @@ impl Member {
         let mut next_heartbeat = self.now() + self.heartbeat_interval();
         let mut backoff = shared.client.backoff();
         loop {
-            let late = self.poll_deadline();
-            let mut next = late.map_or(next_heartbeat, |late| late.min(next_heartbeat));
-            if shared.config.auto_commit() {
-                next = next.min(self.next_commit);
-            }
             tokio::select! {
                 biased;
                 () = shared.leaving.cancelled() => return Change::Leave,
@@ -45,7 +39,7 @@ impl Member {
                         return Change::Rejoin;
                     }
                 }
-                () = tokio::time::sleep_until(next) => {}
+                () = tokio::time::sleep_until(self.next_deadline(next_heartbeat)) => {}
             }
             let now = self.now();
             if self.poll_deadline().is_some_and(|late| late <= now) {
@@ -86,10 +80,7 @@ impl Member {
             group_instance_id: self.shared.config.group_instance_id.as_deref().map(Str::from),
         };
         let to = Destination::Group(self.group.clone());
-        // Leaves time to reach another coordinator before the session expires.
-        let session_timeout = Duration::from_millis(self.shared.config.session_timeout_ms);
-        let timeout = self.shared.client.config().request_timeout().min(session_timeout / 3);
-        let call = self.shared.client.call(&to, Lane::Group, i16::MAX, timeout, |_| request);
+        let call = self.shared.client.call(&to, Lane::Group, i16::MAX, self.heartbeat_timeout(), |_| request);
         let answer = tokio::select! {
             biased;
             () = self.shared.leaving.cancelled() => return Ok(()),

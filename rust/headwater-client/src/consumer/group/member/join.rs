@@ -1,4 +1,4 @@
-//! One rebalance of a member: revoke, join, sync, take over.
+//! One rebalance of a classic member: revoke, join, sync, take over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,6 @@ use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::net::Lane;
-use crate::offsets::Committer;
 
 impl Member {
     /// Runs one round of revoke, join, sync and take over. Returns whether another round must follow immediately.
@@ -82,7 +81,7 @@ impl Member {
         self.wait_with_heartbeats(acknowledged).await;
         if self.shared.config.auto_commit() {
             // A consumer that is being closed has processed the records of the last poll as well.
-            self.commit(self.shared.leaving.is_cancelled()).await;
+            self.shared.commit_automatically(self.shared.leaving.is_cancelled()).await;
         }
         self.shared.state().remove(partitions);
     }
@@ -247,21 +246,13 @@ impl Member {
 
     /// Applies the new assignment. Returns whether partitions were revoked, which requires another rebalance.
     pub(super) async fn take_over(&mut self, assignment: BTreeSet<TopicPartition>) -> bool {
-        self.shared.set_membership(Some(Committer {
-            member_id: self.member_id.clone(),
-            generation: self.generation,
-            instance_id: self.shared.config.group_instance_id.clone(),
-        }));
+        self.publish_membership();
         let owned = self.shared.state().assigned();
         let given_up: BTreeSet<TopicPartition> = owned.difference(&assignment).cloned().collect();
         self.revoke(&given_up).await;
         self.previous = assignment.clone();
         self.previous_generation = self.generation;
-        self.shared.state().take_over(&assignment);
-        // Fetch the current topic ids, to detect if a topic is recreated later.
-        self.shared.client.request_refresh();
-        self.shared.wake_fetcher.notify_one();
-        self.shared.changed.notify_waiters();
+        self.start_reading(&assignment);
         self.cooperative && !given_up.is_empty()
     }
 
