@@ -593,7 +593,9 @@ def test_blocking_habits_get_a_hint(broker, topic):
         async with aio.Producer(broker) as producer:
             with pytest.raises(headwater.MisuseError, match="async with"), producer:
                 pass
+            await producer.produce(topic, "a", on_delivery=lambda *_: None)
+            await producer.produce(topic, "b", on_delivery=lambda *_: asyncio.sleep(0))
             with pytest.raises(headwater.MisuseError, match="`on_delivery` must not be a coroutine"):
-                await producer.produce(topic, "a", on_delivery=main)
+                await producer.flush()
 
     asyncio.run(main())

@@ -40,7 +40,6 @@ class Producer(Client):
         self._native = Native(target, config=config, **settings)
         self._native._use_asyncio()
         self._transactions: _Transactions | None = None
-        self._has_checked_callback = False
 
     # These two run once per record. Python looks up each keyword-only default in a dict, which would double the cost
     # of the coroutine. So `_` stands for the `*` of the public signature.
@@ -58,10 +57,6 @@ class Producer(Client):
     ) -> None:
         if _ is not ...:
             raise TypeError("Producer.produce() takes only `topic` and `value` by position")
-        if on_delivery is not None and not self._has_checked_callback:
-            # Only the first one, because the check is slower than the rest of the call.
-            serializers(on_delivery=on_delivery)
-            self._has_checked_callback = True
         operation = self._native._produce(topic, value, key, headers, partition, timestamp, on_delivery)
         if operation is not None:
             await run(operation)

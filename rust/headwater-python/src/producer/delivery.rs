@@ -304,11 +304,21 @@ fn run_report(py: Python<'_>, report: &BatchReport) -> PyResult<()> {
         let callback = Reports::callback(py, token);
         let topic = report.topic().to_string();
         let metadata = RecordMetadata { topic, partition: report.partition(), offset, timestamp };
-        if let Err(error) = callback.bind(py).call1((error.as_ref(), metadata)) {
+        if let Err(error) = callback.bind(py).call1((error.as_ref(), metadata)).and_then(reject_coroutine) {
             keep_first(py, &mut first_error, error);
         }
     }
     first_error.map_or(Ok(()), Err)
+}
+
+/// Fails if a callback has returned a coroutine, which would never run.
+fn reject_coroutine(result: Bound<'_, PyAny>) -> PyResult<()> {
+    if result.is_none() || !result.hasattr("cr_frame")? {
+        return Ok(());
+    }
+    result.call_method0("close")?;
+    let message = "`on_delivery` must not be a coroutine function; await the result of `send` instead";
+    Err(headwater_client::ClientError::Misuse(message.into()).into_py_err(result.py()))
 }
 
 /// The pending delivery of a record sent with `Producer.send`.
