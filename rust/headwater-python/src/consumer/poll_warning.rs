@@ -74,7 +74,12 @@ impl PollWarning {
         let message = match reason.clone() {
             Reason::Unreachable(error) => format!("no records yet, still retrying: {error}"),
             Reason::MissingTopic(topic) => {
-                let suggestion = hints::did_you_mean(py, &topic, &topics(py, style, consumer).await?)?;
+                let existing = topics(py, style, consumer).await?;
+                // It may have been created since the last metadata.
+                if existing.iter().any(|name| **name == *topic) {
+                    return Ok(());
+                }
+                let suggestion = hints::did_you_mean(py, &topic, &existing)?;
                 let hint = hints::UNKNOWN_TOPIC;
                 format!(
                     "no records yet, still waiting: topic {topic:?} does not exist{suggestion}\nhint: {hint}"
