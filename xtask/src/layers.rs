@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 17] = [
+const LAYERS: [(&str, u8); 18] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),
@@ -19,6 +19,7 @@ const LAYERS: [(&str, u8); 17] = [
     ("headwater-protocol", 1),
     ("headwater-log", 1),
     ("headwater-security", 1),
+    ("headwater-bucket", 2),
     ("headwater-client", 2),
     ("headwater-controller", 2),
     ("headwater-coordinator", 2),
@@ -35,10 +36,11 @@ const LAYERS: [(&str, u8); 17] = [
 const DEVELOPMENT: [&str; 2] = ["headwater-bench", "xtask"];
 
 /// Prefixes of external crates, and the crates that may import them.
-const OWNERS: [(&str, &[&str]); 10] = [
+const OWNERS: [(&str, &[&str]); 11] = [
     ("protox", &["headwater-schema"]),
     ("axum", &["headwater-http"]),
-    ("hyper", &["headwater-http", "headwater-security"]),
+    ("hyper", &["headwater-http", "headwater-security", "headwater-bucket"]),
+    ("object_store", &["headwater-bucket"]),
     ("openraft", &["headwater-controller"]),
     ("pyo3", &["headwater-python"]),
     ("arrow", &["headwater-arrow"]),

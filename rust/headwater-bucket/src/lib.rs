@@ -1,0 +1,1 @@
+//! Buckets, and the format of the backups in them.
