@@ -39,6 +39,7 @@ java_run() { # LOG CLASS ARG...
 
 fetch() {
   [ "$KAFKA_HOME/.complete" -nt "$here/pom.xml" ] && [ "$KAFKA_HOME/.complete" -nt "$here/kafka.sh" ] && return 0
+  rm -rf "${KAFKA_HOME:?}/lib" # it may hold the jars of another version
   mkdir -p "$KAFKA_HOME"
   mvn -q -B -f "$here/pom.xml" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$(cd "$KAFKA_HOME" && pwd)/lib"
   for version in $OLD_CLIENTS; do
@@ -66,6 +67,12 @@ transaction.state.log.replication.factor=$replicas
 transaction.state.log.min.isr=$((replicas > 1 ? 2 : 1))
 share.coordinator.state.topic.replication.factor=$replicas
 share.coordinator.state.topic.min.isr=$((replicas > 1 ? 2 : 1))
+# Tests may set short times for their groups.
+group.consumer.min.heartbeat.interval.ms=100
+group.consumer.min.session.timeout.ms=1000
+group.share.min.heartbeat.interval.ms=100
+group.share.min.session.timeout.ms=1000
+group.share.min.record.lock.duration.ms=1000
 ${KAFKA_SETTINGS:-}
 P
 }

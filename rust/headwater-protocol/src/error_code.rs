@@ -1,4 +1,4 @@
-//! [`ErrorCode`]: the error codes of Kafka 4.3, with their names, messages and whether a retry can succeed.
+//! [`ErrorCode`]: the error codes of Kafka 4.4, with their names, messages and whether a retry can succeed.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ macro_rules! codes {
             /// All codes, in numeric order.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$variant,)*];
 
-            /// Returns the code with this number, or `None` if Kafka 4.3 does not define it.
+            /// Returns the code with this number, or `None` if Kafka 4.4 does not define it.
             pub const fn from_i16(number: i16) -> Option<ErrorCode> {
                 Some(match number {
                     $($number => ErrorCode::$variant,)*
@@ -186,6 +186,9 @@ codes! {
     131 StreamsInvalidTopologyEpoch STREAMS_INVALID_TOPOLOGY_EPOCH fail "the topology epoch is not valid";
     132 StreamsTopologyFenced STREAMS_TOPOLOGY_FENCED fail "the topology epoch is out of date";
     133 ShareSessionLimitReached SHARE_SESSION_LIMIT_REACHED retry "the limit of share sessions is reached";
+    134 GroupDeletionFailed GROUP_DELETION_FAILED fail "the group could not be deleted";
+    135 StreamsTopologyDescriptionUpdateFailed STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED fail "the description of the topology could not be stored";
+    136 ControllerIdNotRegistered CONTROLLER_ID_NOT_REGISTERED fail "no controller with this id is registered";
 }
 
 impl ErrorCode {
@@ -223,14 +226,14 @@ mod tests {
 
     #[test]
     fn codes_match_kafkas() {
-        assert_eq!(ErrorCode::ALL.len(), 135);
+        assert_eq!(ErrorCode::ALL.len(), 138);
         for (index, code) in ErrorCode::ALL.iter().enumerate() {
             assert_eq!(code.code(), index as i16 - 1);
             assert_eq!(ErrorCode::from_i16(code.code()), Some(*code));
             let name: String = code.name().split('_').map(capitalized).collect();
             assert_eq!(name, format!("{code:?}"));
         }
-        assert_eq!(ErrorCode::from_i16(134), None);
+        assert_eq!(ErrorCode::from_i16(137), None);
         assert_eq!(ErrorCode::from_wire(-32768), ErrorCode::UnknownServerError);
         assert!(
             ErrorCode::NotLeaderOrFollower.is_retriable() && !ErrorCode::InvalidTopicException.is_retriable()

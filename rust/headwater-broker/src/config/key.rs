@@ -1,6 +1,6 @@
 //! A config key: its type, default and valid values, and the parsing of a value.
 //!
-//! Names, types, defaults and ranges are those of Kafka 4.3; the descriptions are our own. Keys for features that
+//! Names, types, defaults and ranges are those of Kafka 4.4; the descriptions are our own. Keys for features that
 //! Headwater lacks are handled in two ways. If users could rely on what a key promises, the key has a [`Restriction`]
 //! to the values that describe what Headwater does. If it only tunes Kafka's implementation, it is [`Effect::Ignored`].
 

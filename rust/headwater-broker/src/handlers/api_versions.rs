@@ -48,7 +48,7 @@ pub(crate) struct Parts<'a> {
 pub(crate) async fn handle(call: Call, request: ApiVersionsRequest, parts: &Parts<'_>) -> HandlerResult {
     let Parts { env, cluster, partitions, startup, metrics, local_name } = *parts;
     let (image, connection) = (cluster.controller.image(), &call.context.connection);
-    let mut response = response(connection, &request, call.version(), Some(&image));
+    let mut response = response(connection, &request, call.version(), Some(&image), Some(cluster.node_id));
     let is_ours = response.error_code == 0 && &*request.client_software_name == OWN_SOFTWARE_NAME;
     response.local_name = local_name.filter(|_| is_ours && connection.is_from_this_machine()).map(Str::from);
     if request.is_monitor && is_allowed(&call.context, Operation::Describe, Resource::Cluster) {
@@ -57,19 +57,17 @@ pub(crate) async fn handle(call: Call, request: ApiVersionsRequest, parts: &Part
     call.reply(&response)
 }
 
-/// Returns what any client may know, also before its login. `image` is `None` before the metadata is open.
+/// Returns what any client may know, also before its login. `image` and `node_id` are `None` while the node
+/// does not know them.
 pub(crate) fn response(
     connection: &ConnectionContext,
     request: &ApiVersionsRequest,
     version: i16,
     image: Option<&MetadataImage>,
+    node_id: Option<i32>,
 ) -> ApiVersionsResponse {
-    let names = [&request.client_software_name, &request.client_software_version];
-    if version >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
-        return ApiVersionsResponse {
-            error_code: ErrorCode::InvalidRequest.code(),
-            ..ApiVersionsResponse::default()
-        };
+    if let Err(code) = check(request, version, image, node_id) {
+        return ApiVersionsResponse { error_code: code.code(), ..ApiVersionsResponse::default() };
     }
     connection.set_software(&request.client_software_name, &request.client_software_version);
     let supported = [
@@ -98,6 +96,25 @@ pub(crate) fn response(
         finalized_features: finalized.collect(),
         ..ApiVersionsResponse::default()
     }
+}
+
+/// Checks the client's software name, and that it has reached the node that it expects (KIP-1242).
+fn check(
+    request: &ApiVersionsRequest,
+    version: i16,
+    image: Option<&MetadataImage>,
+    node_id: Option<i32>,
+) -> Result<(), ErrorCode> {
+    let names = [&request.client_software_name, &request.client_software_version];
+    if (version >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)))
+        || request.cluster_id.is_some() != (request.node_id != -1)
+    {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let Some(cluster_id) = &request.cluster_id else { return Ok(()) };
+    let is_other = image.is_some_and(|image| image.cluster_id.to_string() != cluster_id.as_str())
+        || node_id.is_some_and(|node_id| node_id != request.node_id);
+    if is_other { Err(ErrorCode::RebootstrapRequired) } else { Ok(()) }
 }
 
 fn api(key: ApiKey, min_version: i16, max_version: i16) -> ApiVersion {

@@ -110,9 +110,16 @@ async fn answer(
                 context.set_monitor();
             }
             let image = entrance.image();
+            let node_id = entrance.server().map(|server| server.cluster.node_id);
             Reply::to(
                 &header,
-                &handlers::versions_response(context, &request, header.api_version, image.as_deref()),
+                &handlers::versions_response(
+                    context,
+                    &request,
+                    header.api_version,
+                    image.as_deref(),
+                    node_id,
+                ),
             )
         }
         ApiKey::SaslHandshake => {

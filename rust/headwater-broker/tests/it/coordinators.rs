@@ -123,7 +123,11 @@ fn commit_in_transaction(producer: &Identity, group: &str, offset: i64) -> TxnOf
         group_id: group.into(),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
-        topics: vec![TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition] }],
+        topics: vec![TxnOffsetCommitRequestTopic {
+            name: TOPIC.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        }],
         ..TxnOffsetCommitRequest::default()
     }
 }

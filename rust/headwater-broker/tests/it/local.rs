@@ -129,7 +129,7 @@ async fn only_headwater_clients_over_tcp_get_the_local_socket() {
         let request = ApiVersionsRequest {
             client_software_name: Str::from_static(name),
             client_software_version: Str::from_static("1"),
-            is_monitor: false,
+            ..ApiVersionsRequest::default()
         };
         client.call(&request, 4).await.local_name
     };

@@ -32,7 +32,7 @@ async fn api_versions_supports_old_clients() {
         let request = ApiVersionsRequest {
             client_software_name: Str::from("test"),
             client_software_version: Str::from("1.0"),
-            is_monitor: false,
+            ..ApiVersionsRequest::default()
         };
         let response = client.call(&request, version).await;
         let range = |key: ApiKey| {
@@ -42,7 +42,7 @@ async fn api_versions_supports_old_clients() {
         assert_eq!(range(ApiKey::Produce), Some((0, 13)), "librdkafka only compresses with this range");
         assert_eq!(range(ApiKey::Fetch), Some((4, 18)));
         assert_eq!(range(ApiKey::DescribeCluster), Some((0, 2)));
-        assert_eq!(range(ApiKey::ApiVersions), Some((0, 4)));
+        assert_eq!(range(ApiKey::ApiVersions), Some((0, 5)));
         let features: Vec<(&str, i16)> = response
             .finalized_features
             .iter()

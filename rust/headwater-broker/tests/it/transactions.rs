@@ -94,7 +94,11 @@ impl Producer {
             group_id: group.into(),
             producer_id: self.identity.id,
             producer_epoch: self.identity.epoch,
-            topics: vec![TxnOffsetCommitRequestTopic { name: "t".into(), partitions: vec![partition] }],
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: "t".into(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
             ..TxnOffsetCommitRequest::default()
         };
         ErrorCode::from_wire(self.client.call(&request, 4).await.topics[0].partitions[0].error_code)

@@ -164,7 +164,7 @@ async fn features_are_only_advertised_to_clients_that_understand_them() {
     let request = ApiVersionsRequest {
         client_software_name: "apache-kafka-java".into(),
         client_software_version: "3.7.0".into(),
-        is_monitor: false,
+        ..ApiVersionsRequest::default()
     };
     for (version, expected) in [(3, 1), (4, 2)] {
         let response = client.call(&request, version).await;

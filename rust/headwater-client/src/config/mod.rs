@@ -1,4 +1,4 @@
-//! Settings under Kafka's names, with the defaults of Kafka 4.3.
+//! Settings under Kafka's names, with the defaults of Kafka 4.4.
 //!
 //! One macro declares a group of settings: the field, its Kafka name, its default and the accepted values. It generates
 //! `Default`, the parser and the list of keys, so the three always agree. Keys may be written with dots or underscores.

@@ -15,7 +15,7 @@ use headwater_env::Env;
 use headwater_env::net::Frame;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse, NodeStatus};
-use headwater_protocol::{ApiKey, ErrorCode, Message, Request, Str, frame};
+use headwater_protocol::{ApiKey, ErrorCode, Request, Str, frame};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -271,7 +271,8 @@ impl Connection {
         is_monitor: bool,
     ) -> Result<ApiVersionsResponse, ClientError> {
         let request = api_versions_request(is_monitor);
-        let mut version = ApiVersionsRequest::MAX_VERSION;
+        // Version 5 adds nothing that this client uses, and older brokers would not report their features for it.
+        let mut version = 4;
         let mut frame = self.enqueue(&request, version, timeout)?.await?;
         if api_versions_error(&frame) == Some(ErrorCode::UnsupportedVersion.code()) {
             // A broker that does not support this version answers in version 0: repeat the request in version 0.
@@ -403,6 +404,7 @@ pub(crate) fn api_versions_request(is_monitor: bool) -> ApiVersionsRequest {
         client_software_name: Str::from_static("headwater"),
         client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
         is_monitor,
+        ..ApiVersionsRequest::default()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Transaction coordination (KIP-98, KIP-360, KIP-890), compatible with Apache Kafka 4.3.
+//! Transaction coordination (KIP-98, KIP-360, KIP-890), compatible with Apache Kafka 4.4.
 //!
 //! A [`TransactionShard`] holds all transactional ids that map to one partition of `__transaction_state`. The last
 //! record of an id contains its whole state:

@@ -1,4 +1,4 @@
-//! Encoding and decoding of the records of `__transaction_state`, compatible with Kafka 4.3.
+//! Encoding and decoding of the records of `__transaction_state`, compatible with Kafka 4.4.
 
 use std::collections::BTreeSet;
 

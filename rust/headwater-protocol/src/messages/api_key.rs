@@ -36,7 +36,7 @@ pub enum ApiKey {
     ListGroups = 16,
     /// Versions 0-1.
     SaslHandshake = 17,
-    /// Versions 0-4.
+    /// Versions 0-5.
     ApiVersions = 18,
     /// Versions 2-7.
     CreateTopics = 19,
@@ -56,7 +56,7 @@ pub enum ApiKey {
     EndTxn = 26,
     /// Versions 1-2.
     WriteTxnMarkers = 27,
-    /// Versions 0-5.
+    /// Versions 0-6.
     TxnOffsetCommit = 28,
     /// Versions 1-3.
     DescribeAcls = 29,
@@ -84,7 +84,7 @@ pub enum ApiKey {
     ExpireDelegationToken = 40,
     /// Versions 1-3.
     DescribeDelegationToken = 41,
-    /// Versions 0-2.
+    /// Versions 0-3.
     DeleteGroups = 42,
     /// Versions 0-2.
     ElectLeaders = 43,
@@ -142,9 +142,9 @@ pub enum ApiKey {
     AddRaftVoter = 80,
     /// Version 0.
     RemoveRaftVoter = 81,
-    /// Version 0.
+    /// Versions 0-1.
     StreamsGroupHeartbeat = 88,
-    /// Version 0.
+    /// Versions 0-1.
     StreamsGroupDescribe = 89,
     /// Versions 0-1.
     DescribeShareGroupOffsets = 90,
@@ -153,6 +153,10 @@ pub enum ApiKey {
     /// Version 0.
     DeleteShareGroupOffsets = 92,
     /// Version 0.
+    StreamsGroupTopologyDescriptionUpdate = 93,
+    /// Version 0.
+    UnregisterController = 94,
+    /// Version 0.
     Peer = 9092,
     /// Version 0.
     SchemaRegistry = 9093,
@@ -160,7 +164,7 @@ pub enum ApiKey {
 
 impl ApiKey {
     /// All APIs, in numeric order.
-    pub const ALL: [ApiKey; 74] = [
+    pub const ALL: [ApiKey; 76] = [
         ApiKey::Produce,
         ApiKey::Fetch,
         ApiKey::ListOffsets,
@@ -233,6 +237,8 @@ impl ApiKey {
         ApiKey::DescribeShareGroupOffsets,
         ApiKey::AlterShareGroupOffsets,
         ApiKey::DeleteShareGroupOffsets,
+        ApiKey::StreamsGroupTopologyDescriptionUpdate,
+        ApiKey::UnregisterController,
         ApiKey::Peer,
         ApiKey::SchemaRegistry,
     ];
@@ -312,6 +318,8 @@ impl ApiKey {
             90 => ApiKey::DescribeShareGroupOffsets,
             91 => ApiKey::AlterShareGroupOffsets,
             92 => ApiKey::DeleteShareGroupOffsets,
+            93 => ApiKey::StreamsGroupTopologyDescriptionUpdate,
+            94 => ApiKey::UnregisterController,
             9092 => ApiKey::Peer,
             9093 => ApiKey::SchemaRegistry,
             _ => return None,
@@ -393,6 +401,8 @@ impl ApiKey {
             ApiKey::DescribeShareGroupOffsets => "DescribeShareGroupOffsets",
             ApiKey::AlterShareGroupOffsets => "AlterShareGroupOffsets",
             ApiKey::DeleteShareGroupOffsets => "DeleteShareGroupOffsets",
+            ApiKey::StreamsGroupTopologyDescriptionUpdate => "StreamsGroupTopologyDescriptionUpdate",
+            ApiKey::UnregisterController => "UnregisterController",
             ApiKey::Peer => "Peer",
             ApiKey::SchemaRegistry => "SchemaRegistry",
         }
@@ -415,7 +425,7 @@ impl ApiKey {
             ApiKey::DescribeGroups => 0..=6,
             ApiKey::ListGroups => 0..=5,
             ApiKey::SaslHandshake => 0..=1,
-            ApiKey::ApiVersions => 0..=4,
+            ApiKey::ApiVersions => 0..=5,
             ApiKey::CreateTopics => 2..=7,
             ApiKey::DeleteTopics => 1..=6,
             ApiKey::DeleteRecords => 0..=2,
@@ -425,7 +435,7 @@ impl ApiKey {
             ApiKey::AddOffsetsToTxn => 0..=4,
             ApiKey::EndTxn => 0..=5,
             ApiKey::WriteTxnMarkers => 1..=2,
-            ApiKey::TxnOffsetCommit => 0..=5,
+            ApiKey::TxnOffsetCommit => 0..=6,
             ApiKey::DescribeAcls => 1..=3,
             ApiKey::CreateAcls => 1..=3,
             ApiKey::DeleteAcls => 1..=3,
@@ -439,7 +449,7 @@ impl ApiKey {
             ApiKey::RenewDelegationToken => 1..=2,
             ApiKey::ExpireDelegationToken => 1..=2,
             ApiKey::DescribeDelegationToken => 1..=3,
-            ApiKey::DeleteGroups => 0..=2,
+            ApiKey::DeleteGroups => 0..=3,
             ApiKey::ElectLeaders => 0..=2,
             ApiKey::IncrementalAlterConfigs => 0..=1,
             ApiKey::AlterPartitionReassignments => 0..=1,
@@ -468,11 +478,13 @@ impl ApiKey {
             ApiKey::ShareAcknowledge => 1..=2,
             ApiKey::AddRaftVoter => 0..=1,
             ApiKey::RemoveRaftVoter => 0..=0,
-            ApiKey::StreamsGroupHeartbeat => 0..=0,
-            ApiKey::StreamsGroupDescribe => 0..=0,
+            ApiKey::StreamsGroupHeartbeat => 0..=1,
+            ApiKey::StreamsGroupDescribe => 0..=1,
             ApiKey::DescribeShareGroupOffsets => 0..=1,
             ApiKey::AlterShareGroupOffsets => 0..=0,
             ApiKey::DeleteShareGroupOffsets => 0..=0,
+            ApiKey::StreamsGroupTopologyDescriptionUpdate => 0..=0,
+            ApiKey::UnregisterController => 0..=0,
             ApiKey::Peer => 0..=0,
             ApiKey::SchemaRegistry => 0..=0,
         }
@@ -553,6 +565,8 @@ impl ApiKey {
             ApiKey::DescribeShareGroupOffsets => Some(0),
             ApiKey::AlterShareGroupOffsets => Some(0),
             ApiKey::DeleteShareGroupOffsets => Some(0),
+            ApiKey::StreamsGroupTopologyDescriptionUpdate => Some(0),
+            ApiKey::UnregisterController => Some(0),
             ApiKey::Peer => Some(0),
             ApiKey::SchemaRegistry => Some(0),
         }

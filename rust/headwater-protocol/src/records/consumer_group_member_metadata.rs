@@ -50,6 +50,8 @@ pub struct ConsumerGroupMemberMetadataValue {
     pub rebalance_timeout_ms: i32,
     pub server_assignor: Option<Str>,
     pub classic_member_metadata: Option<ClassicMemberMetadata>,
+    /// Headwater only: the user who has joined.
+    pub user: Str,
 }
 
 impl Default for ConsumerGroupMemberMetadataValue {
@@ -64,6 +66,7 @@ impl Default for ConsumerGroupMemberMetadataValue {
             rebalance_timeout_ms: -1,
             server_assignor: Some(Str::new()),
             classic_member_metadata: Some(ClassicMemberMetadata::default()),
+            user: Str::new(),
         }
     }
 }
@@ -85,11 +88,13 @@ impl Message for ConsumerGroupMemberMetadataValue {
             rebalance_timeout_ms: reader.int32()?,
             server_assignor: reader.nullable_string(true)?,
             classic_member_metadata: Some(ClassicMemberMetadata::default()),
+            user: Str::new(),
         };
         for _ in 0..reader.tags()? {
             let tag = reader.begin_tag()?;
             match tag.number {
                 0 => value.classic_member_metadata = reader.tagged_nullable_struct(version)?,
+                9092 => value.user = reader.string(true)?,
                 _ => reader.skip_tag(),
             }
             reader.end_tag(&tag)?;
@@ -107,13 +112,19 @@ impl Message for ConsumerGroupMemberMetadataValue {
         writer.put_nullable_string(true, self.subscribed_topic_regex.as_deref())?;
         writer.put_int32(self.rebalance_timeout_ms);
         writer.put_nullable_string(true, self.server_assignor.as_deref())?;
-        writer.put_unsigned_varint(u32::from(
-            self.classic_member_metadata != Some(ClassicMemberMetadata::default()),
-        ));
+        writer.put_unsigned_varint(
+            u32::from(self.classic_member_metadata != Some(ClassicMemberMetadata::default()))
+                + u32::from(!self.user.is_empty()),
+        );
         if self.classic_member_metadata != Some(ClassicMemberMetadata::default()) {
             let mut content = Writer::new();
             content.put_tagged_nullable_struct(version, self.classic_member_metadata.as_ref())?;
             writer.put_tag(0, content)?;
+        }
+        if !self.user.is_empty() {
+            let mut content = Writer::new();
+            content.put_string(true, &self.user)?;
+            writer.put_tag(9092, content)?;
         }
         Ok(())
     }

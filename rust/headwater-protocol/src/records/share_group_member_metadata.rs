@@ -42,6 +42,8 @@ pub struct ShareGroupMemberMetadataValue {
     pub client_id: Str,
     pub client_host: Str,
     pub subscribed_topic_names: Vec<Str>,
+    /// Headwater only: the user who has joined.
+    pub user: Str,
 }
 
 impl Default for ShareGroupMemberMetadataValue {
@@ -51,6 +53,7 @@ impl Default for ShareGroupMemberMetadataValue {
             client_id: Str::new(),
             client_host: Str::new(),
             subscribed_topic_names: Vec::new(),
+            user: Str::new(),
         }
     }
 }
@@ -62,13 +65,21 @@ impl Message for ShareGroupMemberMetadataValue {
 
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         check_decode::<Self>(version)?;
-        let value = Self {
+        let mut value = Self {
             rack_id: reader.nullable_string(true)?,
             client_id: reader.string(true)?,
             client_host: reader.string(true)?,
             subscribed_topic_names: reader.strings(true)?,
+            user: Str::new(),
         };
-        reader.skip_tags()?;
+        for _ in 0..reader.tags()? {
+            let tag = reader.begin_tag()?;
+            match tag.number {
+                9092 => value.user = reader.string(true)?,
+                _ => reader.skip_tag(),
+            }
+            reader.end_tag(&tag)?;
+        }
         Ok(value)
     }
 
@@ -78,7 +89,12 @@ impl Message for ShareGroupMemberMetadataValue {
         writer.put_string(true, &self.client_id)?;
         writer.put_string(true, &self.client_host)?;
         writer.put_strings(true, &self.subscribed_topic_names)?;
-        writer.put_unsigned_varint(0);
+        writer.put_unsigned_varint(u32::from(!self.user.is_empty()));
+        if !self.user.is_empty() {
+            let mut content = Writer::new();
+            content.put_string(true, &self.user)?;
+            writer.put_tag(9092, content)?;
+        }
         Ok(())
     }
 }

@@ -41,6 +41,10 @@ pub struct StreamsGroupMetadataValue {
     /// Default -1.
     pub validated_topology_epoch: i32,
     pub last_assignment_configs: Option<Vec<LastAssignmentConfig>>,
+    /// Default -1.
+    pub stored_description_topology_epoch: i32,
+    /// Default -1.
+    pub failed_description_topology_epoch: i32,
 }
 
 impl Default for StreamsGroupMetadataValue {
@@ -50,6 +54,8 @@ impl Default for StreamsGroupMetadataValue {
             metadata_hash: 0,
             validated_topology_epoch: -1,
             last_assignment_configs: Some(Vec::new()),
+            stored_description_topology_epoch: -1,
+            failed_description_topology_epoch: -1,
         }
     }
 }
@@ -66,12 +72,16 @@ impl Message for StreamsGroupMetadataValue {
             metadata_hash: reader.int64()?,
             validated_topology_epoch: -1,
             last_assignment_configs: Some(Vec::new()),
+            stored_description_topology_epoch: -1,
+            failed_description_topology_epoch: -1,
         };
         for _ in 0..reader.tags()? {
             let tag = reader.begin_tag()?;
             match tag.number {
                 0 => value.validated_topology_epoch = reader.int32()?,
                 1 => value.last_assignment_configs = reader.nullable_structs(true, version)?,
+                2 => value.stored_description_topology_epoch = reader.int32()?,
+                3 => value.failed_description_topology_epoch = reader.int32()?,
                 _ => reader.skip_tag(),
             }
             reader.end_tag(&tag)?;
@@ -85,7 +95,9 @@ impl Message for StreamsGroupMetadataValue {
         writer.put_int64(self.metadata_hash);
         writer.put_unsigned_varint(
             u32::from(self.validated_topology_epoch != -1)
-                + u32::from(self.last_assignment_configs.as_ref().is_none_or(|value| !value.is_empty())),
+                + u32::from(self.last_assignment_configs.as_ref().is_none_or(|value| !value.is_empty()))
+                + u32::from(self.stored_description_topology_epoch != -1)
+                + u32::from(self.failed_description_topology_epoch != -1),
         );
         if self.validated_topology_epoch != -1 {
             let mut content = Writer::new();
@@ -96,6 +108,16 @@ impl Message for StreamsGroupMetadataValue {
             let mut content = Writer::new();
             content.put_nullable_structs(true, version, self.last_assignment_configs.as_deref())?;
             writer.put_tag(1, content)?;
+        }
+        if self.stored_description_topology_epoch != -1 {
+            let mut content = Writer::new();
+            content.put_int32(self.stored_description_topology_epoch);
+            writer.put_tag(2, content)?;
+        }
+        if self.failed_description_topology_epoch != -1 {
+            let mut content = Writer::new();
+            content.put_int32(self.failed_description_topology_epoch);
+            writer.put_tag(3, content)?;
         }
         Ok(())
     }

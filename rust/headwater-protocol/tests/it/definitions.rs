@@ -1,6 +1,6 @@
 //! Compares our schema with the message definitions of Apache Kafka, field by field.
 //!
-//! The definitions are JSON files in the Maven artifact `org.apache.kafka:kafka-clients:4.3.1`. Set the environment
+//! The definitions are JSON files in the Maven artifact `org.apache.kafka:kafka-clients:4.4.0`. Set the environment
 //! variable `HEADWATER_KAFKA_CLIENTS_JAR` to its path. The definitions of internal topics and producer snapshots
 //! come from other artifacts in the same folder. The test compares names, types, versions, nullability, defaults and
 //! tags; our schema does not contain documentation, listeners, entity types and Java's map keys.
@@ -47,7 +47,8 @@ const APIS_LEFT_OUT: [(&str, &str); 21] = [
 ];
 
 /// Other structures that our schema omits on purpose.
-const DATA_LEFT_OUT: [(&str, &str); 5] = [
+const DATA_LEFT_OUT: [(&str, &str); 6] = [
+    ("AbortedTxn", "an entry of an index file"),
     ("DefaultPrincipalData", CONTROLLER),
     ("KRaftVersionRecord", QUORUM),
     ("VotersRecord", QUORUM),
@@ -56,7 +57,9 @@ const DATA_LEFT_OUT: [(&str, &str); 5] = [
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
-const OURS: [(&str, &str); 5] = [
+const OURS: [(&str, &str); 7] = [
+    ("ConsumerGroupMemberMetadataValue", "user"),
+    ("ShareGroupMemberMetadataValue", "user"),
     ("ApiVersionsRequest", "is_monitor"),
     ("ApiVersionsResponse", "local_name"),
     ("ApiVersionsResponse", "node_status"),

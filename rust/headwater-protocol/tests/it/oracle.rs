@@ -193,6 +193,7 @@ fn without_oracle(name: &str) -> bool {
     let record = name.ends_with("Key") || name.ends_with("Value");
     record
         || name.starts_with("StreamsGroup")
+        || name.starts_with("UnregisterController")
         || name.starts_with("SchemaRegistry")
         || [
             "ControlRecordTypeSchema",
@@ -226,6 +227,10 @@ fn every_message_without_an_oracle_is_listed() {
     let known = [
         ("AddRaftVoterRequest", 1),
         ("AddRaftVoterResponse", 1),
+        ("ApiVersionsRequest", 5),
+        ("ApiVersionsResponse", 5),
+        ("DeleteGroupsRequest", 3),
+        ("DeleteGroupsResponse", 3),
         ("DescribeLogDirsRequest", 5),
         ("DescribeLogDirsResponse", 5),
         ("DescribeShareGroupOffsetsRequest", 1),
@@ -239,6 +244,8 @@ fn every_message_without_an_oracle_is_listed() {
         ("ShareAcknowledgeResponse", 2),
         ("ShareFetchRequest", 2),
         ("ShareFetchResponse", 2),
+        ("TxnOffsetCommitRequest", 6),
+        ("TxnOffsetCommitResponse", 6),
         ("WriteTxnMarkersRequest", 2),
         ("WriteTxnMarkersResponse", 2),
     ];

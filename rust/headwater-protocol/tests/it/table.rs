@@ -146,12 +146,18 @@ pub(crate) const MESSAGES: &[Entry] = &[
     entry!(messages::streams_group_describe::StreamsGroupDescribeResponse),
     entry!(messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest),
     entry!(messages::streams_group_heartbeat::StreamsGroupHeartbeatResponse),
+    entry!(messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest),
+    entry!(
+        messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateResponse
+    ),
     entry!(messages::sync_group::SyncGroupRequest),
     entry!(messages::sync_group::SyncGroupResponse),
     entry!(messages::txn_offset_commit::TxnOffsetCommitRequest),
     entry!(messages::txn_offset_commit::TxnOffsetCommitResponse),
     entry!(messages::unregister_broker::UnregisterBrokerRequest),
     entry!(messages::unregister_broker::UnregisterBrokerResponse),
+    entry!(messages::unregister_controller::UnregisterControllerRequest),
+    entry!(messages::unregister_controller::UnregisterControllerResponse),
     entry!(messages::update_features::UpdateFeaturesRequest),
     entry!(messages::update_features::UpdateFeaturesResponse),
     entry!(messages::write_txn_markers::WriteTxnMarkersRequest),

@@ -48,7 +48,7 @@ pub(crate) async fn handle(
     }
     let results = requested.into_iter().map(|group_id| {
         let code = results.get(group_id.as_str()).copied().unwrap_or(ErrorCode::GroupAuthorizationFailed);
-        DeletableGroupResult { group_id: group_id.clone(), error_code: code.code() }
+        DeletableGroupResult { group_id: group_id.clone(), error_code: code.code(), error_message: None }
     });
     call.reply(&DeleteGroupsResponse { throttle_time_ms: call.throttle_ms(), results: results.collect() })
 }

@@ -71,7 +71,7 @@ async fn commit(
         })?;
     let plain = OffsetCommitRequest {
         group_id: request.group_id.clone(),
-        generation_id_or_member_epoch: request.generation_id,
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
         member_id: request.member_id.clone(),
         group_instance_id: request.group_instance_id.clone(),
         topics: request.topics.iter().map(to_plain).collect(),
@@ -98,6 +98,7 @@ fn to_transactional(topic: OffsetCommitResponseTopic) -> TxnOffsetCommitResponse
     };
     TxnOffsetCommitResponseTopic {
         name: topic.name,
+        topic_id: topic.topic_id,
         partitions: topic.partitions.iter().map(result).collect(),
     }
 }
@@ -107,5 +108,9 @@ fn rejected(topic: &TxnOffsetCommitRequestTopic, code: ErrorCode) -> TxnOffsetCo
         partition_index: partition.partition_index,
         error_code: code.code(),
     });
-    TxnOffsetCommitResponseTopic { name: topic.name.clone(), partitions: partitions.collect() }
+    TxnOffsetCommitResponseTopic {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        partitions: partitions.collect(),
+    }
 }

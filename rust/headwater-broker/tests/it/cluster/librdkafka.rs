@@ -16,7 +16,7 @@ async fn connect(broker: &BrokerHandle, software: &str) -> Client {
     let request = ApiVersionsRequest {
         client_software_name: Str::from(software),
         client_software_version: Str::from("1"),
-        is_monitor: false,
+        ..ApiVersionsRequest::default()
     };
     assert_eq!(client.call(&request, 3).await.error_code, 0);
     client

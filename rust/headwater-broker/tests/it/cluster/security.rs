@@ -161,7 +161,15 @@ fn a_deleted_user_gains_nothing_at_a_node_that_has_missed_the_deletion() {
         let mut monitor = connect(&outside, &cluster.machines[2]).await;
         let (client_software_name, client_software_version) = ("a".into(), "1".into());
         monitor
-            .call(&ApiVersionsRequest { client_software_name, client_software_version, is_monitor: true }, 4)
+            .call(
+                &ApiVersionsRequest {
+                    client_software_name,
+                    client_software_version,
+                    is_monitor: true,
+                    ..Default::default()
+                },
+                4,
+            )
             .await;
         assert_eq!(try_login(&mut monitor, "alice").await, Some(ErrorCode::None));
 

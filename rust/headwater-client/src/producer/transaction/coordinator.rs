@@ -199,10 +199,14 @@ impl Coordinators {
             group_id: Str::from(&group.group_id),
             producer_id: identity.id,
             producer_epoch: identity.epoch,
-            generation_id: group.generation,
+            generation_id_or_member_epoch: group.generation,
             member_id: Str::from(&group.member_id),
             group_instance_id: group.instance_id.as_deref().map(Str::from),
-            topics: by_topic(entries, |name, partitions| TxnOffsetCommitRequestTopic { name, partitions }),
+            topics: by_topic(entries, |name, partitions| TxnOffsetCommitRequestTopic {
+                name,
+                partitions,
+                ..Default::default()
+            }),
         };
         let to = Destination::Group(group.group_id.clone());
         let answer = self.request(turn, to, self.newest(SECOND_OFFSET_COMMIT_VERSION), request).await?;

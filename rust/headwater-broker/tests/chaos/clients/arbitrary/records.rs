@@ -213,8 +213,12 @@ impl Sender {
             group_id,
             producer_id,
             producer_epoch,
-            generation_id: self.int(-1),
-            topics: self.list(TxnOffsetCommitRequestTopic { name: self.name(TOPIC), partitions }),
+            generation_id_or_member_epoch: self.int(-1),
+            topics: self.list(TxnOffsetCommitRequestTopic {
+                name: self.name(TOPIC),
+                partitions,
+                ..Default::default()
+            }),
             ..Default::default()
         };
         self.call(Target::Group(NAME), request).await.map(drop)
