@@ -45,7 +45,9 @@ pub use decide::configs::{
     AcceptAnyConfig, ConfigChange, ConfigOperation, ConfigOperationKind, ConfigPolicy,
 };
 pub use decide::election::Election;
-pub use decide::features::{METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_MAX};
+pub use decide::features::{
+    METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, METADATA_LEVEL_MIRRORS,
+};
 pub use decide::isr::{AlterPartition, IsrMember, LostReplica};
 pub use decide::members::{JoiningNode, Membership};
 pub use decide::names::check as check_topic_name;

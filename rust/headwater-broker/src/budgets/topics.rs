@@ -1,4 +1,5 @@
 //! Charges the memory of topics to the budget for state: their partitions, their configs and their producer ids.
+//! The configs of groups are also charged here, because they are in the same metadata.
 
 use headwater_controller::{ConfigResourceKind, MetadataImage, NewTopic, PARTITIONS_PER_REQUEST_MAX};
 use headwater_env::sync::Mutex;
@@ -8,6 +9,8 @@ use super::{Budget, Ledger, OverBudget, User};
 use crate::partition::{Partition, PartitionTable};
 
 const TOPIC_BYTES: usize = 2048;
+/// One setting of a group.
+const GROUP_CONFIG_BYTES: usize = 1024;
 /// A partition in the metadata, which all nodes have.
 const PARTITION_BYTES: usize = 512;
 const REPLICA_BYTES: usize = 4096;
@@ -33,6 +36,17 @@ impl TopicLedger {
     /// Pays for bytes that are about to be added to a topic.
     pub(crate) fn pay(&self, user: &User, topic: &str, bytes: usize) -> Result<(), OverBudget> {
         self.ledger.lock().pay(topic, Some(&user.state), bytes + TOPIC_BYTES + topic.len())
+    }
+
+    /// Pays for `count` settings that are about to be added to a group.
+    pub(crate) fn pay_group_configs(
+        &self,
+        user: &User,
+        group_id: &str,
+        count: usize,
+    ) -> Result<(), OverBudget> {
+        let (name, bytes) = group_entry(group_id, count);
+        self.ledger.lock().pay(&name, Some(&user.state), bytes)
     }
 
     /// Pays for a topic that is about to be created.
@@ -84,6 +98,15 @@ impl TopicLedger {
             let partitions = topic.partitions.len() * PARTITION_BYTES + replicas().count() * REPLICA_BYTES;
             sizes.push((topic.name.clone(), TOPIC_BYTES + configs + partitions + producers * PRODUCER_BYTES));
         }
+        for (group_id, values) in image.configs.resources(ConfigResourceKind::Group) {
+            let (name, bytes) = group_entry(group_id, values.len());
+            sizes.push((name.into(), bytes));
+        }
         self.ledger.lock().recount(sizes);
     }
+}
+
+/// Returns a name for the settings of a group that no topic can have, and their size. Each record repeats the group id.
+fn group_entry(group_id: &str, count: usize) -> (String, usize) {
+    (format!("group:{group_id}"), count * (GROUP_CONFIG_BYTES + 2 * group_id.len()))
 }

@@ -6,6 +6,9 @@
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
+use std::time::Duration;
+
+use headwater_client::AutoOffsetReset;
 
 /// The type of a value, with the codes used by DescribeConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +84,8 @@ pub enum Valid {
     Replicas,
     /// A list of `address:count` with IP addresses.
     AddressCounts,
+    /// `earliest`, `latest`, or `by_duration:` with an ISO 8601 duration.
+    OffsetReset,
 }
 
 /// Rejects the values of a key that are valid in Kafka, but promise something that Headwater does not do.
@@ -316,6 +321,7 @@ impl Key {
             Valid::OneOf(words) => words.contains(&canonical),
             Valid::ListOf(words) => elements(canonical).all(|word| words.contains(&word)),
             Valid::Replicas => canonical == "*" || elements(canonical).all(|word| replica(word).is_some()),
+            Valid::OffsetReset => OffsetReset::parse(canonical).is_some(),
             Valid::AddressCounts => elements(canonical).all(|entry| address_count(entry).is_some()),
         }
     }
@@ -348,6 +354,7 @@ impl Key {
             Valid::OneOf(words) => write!(text, ", one of {}", words.join(", ")),
             Valid::ListOf(words) => write!(text, " of {}", words.join(", ")),
             Valid::Replicas => write!(text, " of PARTITION:NODE such as 0:1,1:2, or * for all replicas"),
+            Valid::OffsetReset => write!(text, ", one of earliest, latest, or an age like by_duration:PT1H"),
             Valid::AddressCounts => write!(text, " like `10.0.0.7:100,[::1]:20`, without host names"),
         };
         text
@@ -370,6 +377,29 @@ pub(super) fn address_count(entry: &str) -> Option<(IpAddr, usize)> {
     let (address, count) = entry.rsplit_once(':')?;
     let address: IpAddr = address.trim().trim_matches(['[', ']']).parse().ok()?;
     Some((address.to_canonical(), count.trim().parse().ok()?))
+}
+
+/// Where a share group starts in a topic that it has not read yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OffsetReset {
+    Earliest,
+    Latest,
+    /// At the first record that is at most this old.
+    ByDuration(Duration),
+}
+
+impl OffsetReset {
+    /// Parses a value of `share.auto.offset.reset`, which has none of the aliases that consumers accept.
+    pub(super) fn parse(text: &str) -> Option<OffsetReset> {
+        match (text, AutoOffsetReset::parse(text)?) {
+            ("earliest", _) => Some(OffsetReset::Earliest),
+            ("latest", _) => Some(OffsetReset::Latest),
+            (_, AutoOffsetReset::ByDuration(ms)) => {
+                Some(OffsetReset::ByDuration(Duration::from_millis(ms.unsigned_abs())))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Why a configuration is rejected.

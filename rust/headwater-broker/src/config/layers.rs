@@ -1,6 +1,6 @@
 //! Resolves the value of a config key from several layers.
 //!
-//! A value set on the topic wins. Next come the broker keys that the topic key falls back to: set dynamically for
+//! A value set on the topic or group wins. Next come the broker keys that its key falls back to: set dynamically for
 //! this broker, dynamically for all brokers, or in the configuration file. The default comes last. DescribeConfigs
 //! returns this list of candidates as "synonyms".
 
@@ -23,6 +23,8 @@ pub enum Source {
     Static = 4,
     /// Not set: the built-in default.
     Default = 5,
+    /// Set on the group.
+    Group = 8,
 }
 
 /// The names and values set in one layer.
@@ -77,9 +79,36 @@ impl Layers<'_> {
 
     /// Resolves a topic key; `topic` contains the settings of the topic.
     pub fn topic_value(&self, key: &Key, topic: Option<&Values>) -> Resolved {
+        self.overridden(key, topic, Source::Topic)
+    }
+
+    /// Resolves a group key; `group` contains the settings of the group. A value that was set before the broker got
+    /// narrower bounds is moved into them.
+    pub fn group_value(&self, key: &Key, group: Option<&Values>) -> Resolved {
+        let mut resolved = self.overridden(key, group, Source::Group);
+        if resolved.source == Source::Group
+            && let Some([(_, least), (_, most)]) = self.group_bounds(key)
+            && let Some(number) = resolved.value.as_ref().and_then(|value| value.trim().parse::<i64>().ok())
+        {
+            resolved.value = Some(number.max(least).min(most).to_string());
+        }
+        resolved
+    }
+
+    /// Returns the names and values of the broker keys with the lowest and the highest value of a group key.
+    pub(super) fn group_bounds(&self, key: &Key) -> Option<[(&'static str, i64); 2]> {
+        let (group_type, rest) = key.name.split_once('.')?;
+        let bound = |side: &str| {
+            let name = broker_key(&format!("group.{group_type}.{side}.{rest}"))?.name;
+            Some((name, self.broker_number(name)))
+        };
+        Some([bound("min")?, bound("max")?])
+    }
+
+    fn overridden(&self, key: &Key, own: Option<&Values>, source: Source) -> Resolved {
         let mut found = Vec::new();
-        if let Some(value) = topic.and_then(|topic| topic.get(key.name)) {
-            let synonym = Synonym { name: key.name, value: value.clone(), source: Source::Topic };
+        if let Some(value) = own.and_then(|own| own.get(key.name)) {
+            let synonym = Synonym { name: key.name, value: value.clone(), source };
             found.push((synonym, Unit::Same));
         }
         found.extend(self.candidates(key.synonyms));

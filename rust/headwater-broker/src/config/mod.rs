@@ -1,4 +1,4 @@
-//! The table of topic and broker settings, and everything derived from it: parsing of `server.properties`,
+//! The table of topic, group and broker settings, and all that derives from it: parsing of `server.properties`,
 //! DescribeConfigs, validation of changes, the settings of logs, and the reference page.
 //!
 //! ```text
@@ -11,6 +11,8 @@
 
 mod broker;
 mod effective;
+mod group;
+mod group_config;
 mod key;
 mod layers;
 mod listener;
@@ -22,8 +24,9 @@ mod topic;
 mod topic_config;
 
 pub(crate) use effective::warn_of_rejected_settings;
-pub(crate) use key::elements;
+pub(crate) use group_config::ShareSettings;
 pub use key::{ConfigError, Effect, Key, Kind, Restriction, Unit, Update, Valid};
+pub(crate) use key::{OffsetReset, elements};
 pub use layers::{Layers, Resolved, Source, Synonym, Values};
 pub use listener::{Listener, PLAINTEXT, is_loopback};
 pub use properties::{BrokerConfig, settings_without_file};
@@ -38,6 +41,16 @@ pub fn topic_keys() -> &'static [Key] {
 /// Returns every broker key, sorted by name.
 pub fn broker_keys() -> &'static [Key] {
     broker::BROKER_KEYS
+}
+
+/// Returns every group key, sorted by name.
+pub fn group_keys() -> &'static [Key] {
+    group::GROUP_KEYS
+}
+
+/// Returns the group key with this name.
+pub fn group_key(name: &str) -> Option<&'static Key> {
+    find(group::GROUP_KEYS, name)
 }
 
 /// Returns the topic key with this name.
@@ -79,7 +92,7 @@ mod tests {
 
     #[test]
     fn tables_are_sorted_consistent_and_their_defaults_valid() {
-        for keys in [topic_keys(), broker_keys()] {
+        for keys in [topic_keys(), group_keys(), broker_keys()] {
             assert!(keys.is_sorted_by(|a, b| a.name < b.name), "binary search needs sorted keys");
             for key in keys {
                 if let Some(default) = key.default {
@@ -108,7 +121,7 @@ mod tests {
 
     #[test]
     fn topic_and_broker_keys_have_the_same_effect() {
-        for key in topic_keys() {
+        for key in topic_keys().iter().chain(group_keys()) {
             for (name, _) in key.synonyms {
                 assert_eq!(broker_key(name).map(|synonym| synonym.effect), Some(key.effect), "{name}");
             }
@@ -123,7 +136,7 @@ mod tests {
 
     #[test]
     fn topic_and_broker_keys_have_the_same_defaults() {
-        for key in topic_keys() {
+        for key in topic_keys().iter().chain(group_keys()) {
             let Some(default) = key.default else { continue };
             let fallback = key.synonyms.iter().find_map(|(name, unit)| {
                 broker_key(name).and_then(|synonym| synonym.default).map(|value| unit.convert(value))

@@ -6,6 +6,7 @@ use headwater_controller::{
     ConfigPolicy, ConfigResource, ConfigResourceKind, DRAINED_SETTING, MetadataImage, VOTERS_SETTING,
 };
 
+use super::group_config::check_group_configs;
 use super::security::configures_security;
 use crate::config::{
     BrokerConfig, Key, Kind, Layers, Source, Update, broker_key, check_topic_configs, topic_key,
@@ -93,7 +94,11 @@ impl ConfigPolicy for TablePolicy {
             ConfigResourceKind::Broker => {
                 check_scope(resource, values).and_then(|()| check_broker_configs(values, changed))
             }
-            _ => Err("configs of this kind are not supported: use a topic or a broker".to_owned()),
+            ConfigResourceKind::Group => {
+                let layers = Layers { broker: None, cluster: None, fixed: self.config.values() };
+                check_group_configs(&layers, values, changed)
+            }
+            _ => Err("configs of this kind are not supported: use a topic, a group or a broker".to_owned()),
         }
     }
 

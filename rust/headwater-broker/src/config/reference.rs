@@ -3,14 +3,15 @@
 use std::fmt::Write as _;
 
 use super::key::{Effect, Key, Update, Valid};
-use super::{broker_keys, topic_keys};
+use super::{broker_keys, group_keys, topic_keys};
 
 /// Returns the page as Markdown.
 pub fn reference_page() -> String {
     let mut page = String::from(
-        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.4, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. A value that promises something that Headwater does not do is [rejected](#settings-with-a-fixed-value). Settings that only tune Kafka's implementation are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater topic alter -c`. Set broker settings with `headwater start --config FILE` or `-c`. The settings that start with `ssl.` or `sasl.`, and `connections.max.reauth.ms`, can also be set for one listener, with the prefix `listener.name.<listener>.`; see [Secure a cluster](guides/security.md).\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
+        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.4, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. A value that promises something that Headwater does not do is [rejected](#settings-with-a-fixed-value). Settings that only tune Kafka's implementation are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater topic alter -c`. Set group settings with `headwater config set --group`; broker settings such as `group.share.max.delivery.count.limit` limit their values. Set broker settings with `headwater start --config FILE` or `-c`. The settings that start with `ssl.` or `sasl.`, and `connections.max.reauth.ms`, can also be set for one listener, with the prefix `listener.name.<listener>.`; see [Secure a cluster](guides/security.md).\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
     );
     section(&mut page, "Topic settings", topic_keys());
+    section(&mut page, "Group settings", group_keys());
     section(&mut page, "Broker settings", broker_keys());
     page.push_str(
         "\n## Settings with a fixed value\n\nThese settings are only accepted with a value that describes what Headwater does. If the metadata of a cluster already contains another value, each node logs a warning when it starts.\n\n",
@@ -27,7 +28,7 @@ pub fn reference_page() -> String {
 
 /// Appends a list of the keys for which `describe` returns a text.
 fn list(page: &mut String, describe: impl Fn(&Key) -> Option<String>) {
-    for (scope, keys) in [("topic", topic_keys()), ("broker", broker_keys())] {
+    for (scope, keys) in [("topic", topic_keys()), ("group", group_keys()), ("broker", broker_keys())] {
         for (name, text) in keys.iter().filter_map(|key| Some((key.name, describe(key)?))) {
             let _ = writeln!(page, "- `{name}` ({scope}): {text}");
         }
@@ -71,6 +72,7 @@ fn limits(valid: Valid) -> Option<String> {
         Valid::OneOf(words) => format!("One of {}", code(words)),
         Valid::ListOf(words) => format!("Elements: {}", code(words)),
         Valid::Replicas => "Elements: `PARTITION:NODE`, or `*` for all".to_owned(),
+        Valid::OffsetReset => "One of `earliest`, `latest`, or an age like `by_duration:PT1H`".to_owned(),
         Valid::AddressCounts => "Elements: IP address and count, such as `10.0.0.7:100`".to_owned(),
     })
 }
@@ -92,7 +94,10 @@ mod tests {
         let page = reference_page();
         let (tables, list) = page.split_once("## Settings with a fixed value").unwrap();
         let count = |text: &str, prefix: &str| text.lines().filter(|line| line.starts_with(prefix)).count();
-        assert_eq!(count(tables, "| `") + count(list, "- `"), topic_keys().len() + broker_keys().len());
+        assert_eq!(
+            count(tables, "| `") + count(list, "- `"),
+            topic_keys().len() + group_keys().len() + broker_keys().len()
+        );
         assert!(tables.contains("| `headwater.flush` |") && list.contains("- `preallocate` (topic)"));
     }
 }

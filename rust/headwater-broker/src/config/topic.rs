@@ -25,6 +25,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::long("delete.retention.ms", "86400000", "How long tombstones of a compacted topic are kept, in milliseconds.")
         .at_least(0)
         .synonyms(&[("log.cleaner.delete.retention.ms", Unit::Same)]),
+    Key::boolean("errors.deadletterqueue.group.enable", "false", "Whether share groups may write their dead letters to this topic (KIP-1191)."),
     Key::long("file.delete.delay.ms", "60000", "How long the files of a deleted segment stay on disk, in milliseconds. Headwater removes them immediately.")
         .at_least(0)
         .synonyms(&[("log.segment.delete.delay.ms", Unit::Same)])
@@ -56,6 +57,9 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::long("max.compaction.lag.ms", MAX, "The longest time that a record of a compacted topic can stay uncompacted, in milliseconds.")
         .at_least(1)
         .synonyms(&[("log.cleaner.max.compaction.lag.ms", Unit::Same)]),
+    Key::int("max.decompressed.message.bytes", "2147483639", "The largest decompressed size of a single record, in bytes.")
+        .synonyms(&[("max.decompressed.message.bytes", Unit::Same)])
+        .only_default("only whole batches have a limit, so use `headwater.decompressed.bytes.max`"),
     Key::int("max.message.bytes", "1048588", "The largest record batch that the broker accepts, in bytes, after compression.")
         .at_least(0)
         .synonyms(&[("message.max.bytes", Unit::Same)]),
@@ -80,6 +84,8 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::boolean("preallocate", "false", "Whether Kafka allocates the disk space of a segment when it is created.")
         .synonyms(&[("log.preallocate", Unit::Same)])
         .ignored(),
+    Key::long("remote.copy.lag.bytes", "-1", "How many newer bytes a partition has before a segment is copied to remote storage.").at_least(-1).ignored(),
+    Key::long("remote.copy.lag.ms", "0", "The age at which a segment is copied to remote storage, in milliseconds.").at_least(-1).ignored(),
     Key::boolean("remote.log.copy.disable", "false", "Whether copying to remote storage is suspended.").ignored(),
     Key::boolean("remote.log.delete.on.disable", "false", "Whether remote data is deleted when remote storage is disabled.").ignored(),
     Key::boolean("remote.storage.enable", "false", "Whether segments are copied to remote storage.")

@@ -1,4 +1,4 @@
-//! DescribeConfigs: the configs of topics and brokers with their values, sources and synonyms.
+//! DescribeConfigs: the configs of topics, groups and brokers with their values, sources and synonyms.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::cluster::Cluster;
-use crate::config::{BrokerConfig, Key, Layers, Resolved, Update, broker_keys, topic_keys};
+use crate::config::{BrokerConfig, Key, Layers, Resolved, Update, broker_keys, group_keys, topic_keys};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
@@ -84,6 +84,17 @@ fn describe(
                 Some((layers.value_in_topic(key, set, topic.min_insync_replicas), read_only))
             })
         }
+        ConfigResourceKind::Group => {
+            if !authorize(&call.context, Operation::DescribeConfigs, Resource::Group(name)) {
+                return Err(plain(ErrorCode::GroupAuthorizationFailed));
+            }
+            if name.is_empty() {
+                return Err((ErrorCode::InvalidRequest, "the group id is empty".to_owned()));
+            }
+            // The group does not have to exist, so that it can be configured before its first member joins.
+            let set = image.configs.of(ConfigResourceKind::Group, name).map(AsRef::as_ref);
+            lines(group_keys(), |key| Some((layers.group_value(key, set), false)))
+        }
         _ => {
             if !authorize(&call.context, Operation::DescribeConfigs, Resource::Cluster) {
                 return Err(plain(ErrorCode::ClusterAuthorizationFailed));
@@ -114,7 +125,9 @@ fn plain(code: ErrorCode) -> Rejection {
 fn kind(code: i8) -> Result<ConfigResourceKind, Rejection> {
     let kind = u8::try_from(code).ok().and_then(ConfigResourceKind::from_code);
     match kind {
-        Some(kind @ (ConfigResourceKind::Topic | ConfigResourceKind::Broker)) => Ok(kind),
+        Some(kind @ (ConfigResourceKind::Topic | ConfigResourceKind::Broker | ConfigResourceKind::Group)) => {
+            Ok(kind)
+        }
         _ => Err((ErrorCode::InvalidRequest, format!("configs of resource type {code} are not supported"))),
     }
 }

@@ -1,8 +1,8 @@
-//! IncrementalAlterConfigs: changes single configs of topics and brokers. List values can be extended and reduced.
+//! IncrementalAlterConfigs: changes single configs of topics, groups and brokers. Lists can be extended and reduced.
 
 use headwater_controller::{
     ConfigChange, ConfigError, ConfigOperation, ConfigOperationKind, ConfigResource, ConfigResourceKind,
-    Controller, check_topic_name,
+    Controller, METADATA_LEVEL_GROUPS, check_topic_name,
 };
 use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
@@ -13,7 +13,7 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::budgets::TopicLedger;
-use crate::config::{broker_keys, topic_keys, without_effect};
+use crate::config::{broker_keys, group_keys, topic_keys, without_effect};
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
@@ -72,6 +72,9 @@ pub(super) fn config_resource(
         Some(kind @ ConfigResourceKind::Topic) => {
             (kind, Resource::Topic(name), ErrorCode::TopicAuthorizationFailed)
         }
+        Some(kind @ ConfigResourceKind::Group) => {
+            (kind, Resource::Group(name), ErrorCode::GroupAuthorizationFailed)
+        }
         Some(kind @ ConfigResourceKind::Broker) => {
             (kind, Resource::Cluster, ErrorCode::ClusterAuthorizationFailed)
         }
@@ -121,13 +124,10 @@ pub(super) async fn apply(
             let message = "duplicate resource in the request";
             *change = Err((ErrorCode::InvalidRequest, message.to_owned()));
         }
-        if let Ok(ConfigChange { resource, operations }) = change
-            && resource.kind == ConfigResourceKind::Topic
+        if let Ok(requested) = change
+            && let Err(rejection) = admit(call, topic_ledger, controller, requested)
         {
-            let bytes = operations.iter().flat_map(|operation| &operation.value).map(String::len).sum();
-            if let Err(error) = topic_ledger.pay(call.user(), &resource.name, bytes) {
-                *change = Err((ErrorCode::PolicyViolation, error.to_string()));
-            }
+            *change = Err(rejection);
         }
     }
     let valid: Vec<ConfigChange> = changes.iter().filter_map(|change| change.clone().ok()).collect();
@@ -152,10 +152,33 @@ pub(super) async fn apply(
         .collect()
 }
 
+/// Checks that the cluster can store a change, and charges it to its user.
+fn admit(
+    call: &Call,
+    ledger: &TopicLedger,
+    controller: &Controller,
+    change: &ConfigChange,
+) -> Result<(), Rejection> {
+    let values = change.operations.iter().flat_map(|operation| &operation.value);
+    let paid = match change.resource.kind {
+        ConfigResourceKind::Topic => {
+            ledger.pay(call.user(), &change.resource.name, values.map(String::len).sum())
+        }
+        ConfigResourceKind::Group => {
+            let supported = controller.image().require_level(METADATA_LEVEL_GROUPS, "group settings");
+            supported.map_err(|message| (ErrorCode::UnsupportedVersion, message))?;
+            ledger.pay_group_configs(call.user(), &change.resource.name, values.count())
+        }
+        _ => Ok(()),
+    };
+    paid.map_err(|error| (ErrorCode::PolicyViolation, error.to_string()))
+}
+
 /// Logs new settings that have no effect: Kafka's tools show no message when a change succeeds.
 fn note_without_effect(change: &ConfigChange) {
     let keys = match change.resource.kind {
         ConfigResourceKind::Topic => topic_keys(),
+        ConfigResourceKind::Group => group_keys(),
         _ => broker_keys(),
     };
     let set = change.operations.iter().filter(|operation| operation.kind != ConfigOperationKind::Delete);

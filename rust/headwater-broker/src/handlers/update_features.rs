@@ -8,7 +8,7 @@ use headwater_protocol::messages::update_features::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use super::api_versions::TRANSACTION_VERSION;
+use super::api_versions::KAFKA_FEATURES;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
@@ -59,7 +59,11 @@ async fn update(controller: &Controller, request: &UpdateFeaturesRequest) -> Res
                 "level {level} of `{feature}` needs the upgrade type {UPGRADE}"
             )));
         }
-        if (feature.as_str(), *level) != TRANSACTION_VERSION {
+        let derived = KAFKA_FEATURES.iter().find(|(name, max, _)| *name == feature.as_str() && max == level);
+        if let Some((name, _, since)) = derived {
+            let what = format!("the features of `{name}` {level}");
+            controller.image().require_level(*since, &what).map_err(FeatureError::Invalid)?;
+        } else {
             controller.check_feature(feature, *level)?;
             metadata_level = Some(*level);
         }

@@ -49,7 +49,12 @@ async fn api_versions_supports_old_clients() {
             .map(|feature| (&*feature.name, feature.max_version_level))
             .collect();
         let has_features = version >= 3;
-        let finalized = [("headwater.metadata.version", 2), ("transaction.version", 2)];
+        let finalized = [
+            ("headwater.metadata.version", 3),
+            ("group.version", 1),
+            ("share.version", 2),
+            ("transaction.version", 2),
+        ];
         assert_eq!(features, if has_features { &finalized[..] } else { &[] });
         // librdkafka 2.0 rejects a response with features but without an epoch.
         assert_eq!(response.finalized_features_epoch >= 0, has_features);

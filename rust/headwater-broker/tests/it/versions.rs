@@ -166,10 +166,10 @@ async fn features_are_only_advertised_to_clients_that_understand_them() {
         client_software_version: "3.7.0".into(),
         ..ApiVersionsRequest::default()
     };
-    for (version, expected) in [(3, 1), (4, 2)] {
+    for (version, expected) in [(3, 1), (4, 4)] {
         let response = client.call(&request, version).await;
         assert_eq!((response.error_code, response.supported_features.len()), (0, expected), "{version}");
-        assert_eq!(response.finalized_features.len(), 2);
+        assert_eq!(response.finalized_features.len(), 4);
     }
 }
 
@@ -191,7 +191,7 @@ async fn apis_are_advertised_in_the_expected_versions() {
         (ApiKey::SyncGroup, (0, 5)),
         (ApiKey::DescribeGroups, (0, 6)),
         (ApiKey::ListGroups, (0, 5)),
-        (ApiKey::DeleteGroups, (0, 2)),
+        (ApiKey::DeleteGroups, (0, 3)),
         (ApiKey::OffsetDelete, (0, 0)),
         (ApiKey::InitProducerId, (0, 5)),
         (ApiKey::CreateTopics, (2, 7)),

@@ -103,6 +103,13 @@ impl AssignmentStrategy {
     }
 }
 
+impl AutoOffsetReset {
+    /// Parses a value of `auto.offset.reset`.
+    pub fn parse(text: &str) -> Option<Self> {
+        (RESET.parse)(text)
+    }
+}
+
 const RESET: Value<AutoOffsetReset> = Value {
     expects: "earliest, latest, none or by_duration:<ISO 8601 duration>",
     parse: |text| match text {

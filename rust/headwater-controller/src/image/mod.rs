@@ -67,6 +67,23 @@ pub(crate) struct RaftIdOwner {
 }
 
 impl MetadataImage {
+    /// Checks that the cluster has the metadata level that `what`, such as `share groups`, needs.
+    ///
+    /// # Errors
+    /// The message for UNSUPPORTED_VERSION. It is also logged, because some clients only show the error code.
+    pub fn require_level(&self, level: i16, what: &str) -> Result<(), String> {
+        let current = self.features.level(METADATA_FEATURE).unwrap_or(METADATA_LEVEL_FIRST);
+        if current >= level {
+            return Ok(());
+        }
+        let reason = format!(
+            "{what} need `{METADATA_FEATURE}` {level}, but this cluster is at {current}; upgrade all nodes, then run \
+             `headwater cluster upgrade`"
+        );
+        tracing::warn!(%reason, "rejected a request that needs a newer metadata level");
+        Err(reason)
+    }
+
     /// Returns the image of a new cluster.
     pub(crate) fn empty(cluster_id: Uuid) -> MetadataImage {
         MetadataImage {
