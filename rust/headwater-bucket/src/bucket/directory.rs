@@ -1,0 +1,194 @@
+//! A bucket in a directory, with one file per object. Reading needs no lock and no permission to write.
+//!
+//! A new object is written and synced in another folder, and then renamed. A rename replaces an existing file, so a
+//! lock covers the check for one and the rename.
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_env::sync::Mutex;
+use headwater_env::{Env, LockError, OpenMode, crashsafe, is_full, is_out_of_descriptors};
+use headwater_record::Recycler;
+
+use super::{Answer, Bucket, Entry, READ_BYTES_MAX, within};
+use crate::Error;
+
+const INCOMPLETE_FOLDER: &str = ".incomplete";
+const LOCK_FILE: &str = ".lock";
+/// Unused buffers that are kept for later reads, because the page faults of a new buffer cost more than the read.
+const RECYCLED_BYTES_MAX: usize = 8 << 20;
+
+pub(super) struct Directory {
+    location: String,
+    files: Arc<Files>,
+}
+
+struct Files {
+    env: Env,
+    root: PathBuf,
+    buffers: Recycler,
+    /// Whether the incomplete files of earlier writers are gone. Threads also wait here for the lock file.
+    is_prepared: Mutex<bool>,
+}
+
+impl Directory {
+    pub(super) fn new(env: &Env, path: &str) -> Directory {
+        let buffers = Recycler::new(RECYCLED_BYTES_MAX);
+        let files = Files { env: env.clone(), root: path.into(), buffers, is_prepared: Mutex::new(false) };
+        Directory { location: path.to_owned(), files: Arc::new(files) }
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        key: &str,
+        work: impl FnOnce(&Files, &str) -> io::Result<T> + Send + 'static,
+    ) -> crate::Result<T> {
+        let (files, owned) = (self.files.clone(), key.to_owned());
+        self.files.env.blocking(move || work(&files, &owned)).await.map_err(|error| {
+            let text = format!("cannot access `{}`: {error}", self.files.root.join(key).display());
+            if error.kind() == ErrorKind::WouldBlock || is_out_of_descriptors(&error) {
+                Error::Unavailable(text)
+            } else if is_full(&error) {
+                Error::Failed(format!("{text}; free some space there, and try again"))
+            } else {
+                Error::Failed(text)
+            }
+        })
+    }
+}
+
+impl Bucket for Directory {
+    fn location(&self) -> &str {
+        &self.location
+    }
+
+    fn create<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> Answer<'a, ()> {
+        let parts = parts.to_vec();
+        let is_new = self.run(key, move |files, key| files.create(key, &parts));
+        Box::pin(
+            async move { if is_new.await? { Ok(()) } else { Err(Error::Exists { key: key.to_owned() }) } },
+        )
+    }
+
+    fn read<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Answer<'a, Bytes> {
+        let content = self.run(key, move |files, key| if_found(files.read(key, range)));
+        Box::pin(async move { content.await?.ok_or_else(|| Error::Missing { key: key.to_owned() }) })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> Answer<'a, Vec<Entry>> {
+        let after = after.to_owned();
+        Box::pin(self.run(folder, move |files, folder| files.list(folder, &after)))
+    }
+
+    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+        Box::pin(self.run(key, |files, key| {
+            if_found(crashsafe::remove_file_durably(files.env.disk(), &files.root.join(key))).map(drop)
+        }))
+    }
+}
+
+impl Files {
+    /// Returns whether the key was free.
+    fn create(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
+        let (disk, path) = (self.env.disk(), self.root.join(key));
+        let temporary = self.incomplete_folder()?.join(format!("{:016x}", self.env.random_u64()));
+        disk.create_dir_all(crashsafe::parent(&path))?;
+        let outcome = self.write(&temporary, parts).and_then(|()| self.publish(&temporary, &path));
+        if !matches!(outcome, Ok(true)) {
+            // If this fails too, the next writer removes the file.
+            disk.remove_file(&temporary).ok();
+        }
+        let is_new = outcome?;
+        // A name that exists may not be durable yet, because its writer was killed before this step.
+        for folder in path.ancestors().skip(1).take(key.split('/').count()) {
+            disk.sync_dir(folder)?;
+        }
+        Ok(is_new)
+    }
+
+    fn incomplete_folder(&self) -> io::Result<PathBuf> {
+        let (disk, folder) = (self.env.disk(), self.root.join(INCOMPLETE_FOLDER));
+        let mut is_prepared = self.is_prepared.lock();
+        if !*is_prepared {
+            crashsafe::create_dir_all(disk, &folder)?;
+            for entry in disk.read_dir(&folder)? {
+                if_found(disk.remove_file(&folder.join(entry.name)))?;
+            }
+            *is_prepared = true;
+        }
+        Ok(folder)
+    }
+
+    fn write(&self, path: &Path, parts: &[Bytes]) -> io::Result<()> {
+        let file = self.env.disk().open(path, OpenMode::CreateNew)?;
+        let mut position = 0;
+        for part in parts {
+            file.write_all_at(part, position)?;
+            position += part.len() as u64;
+        }
+        file.sync()
+    }
+
+    fn publish(&self, temporary: &Path, path: &Path) -> io::Result<bool> {
+        let disk = self.env.disk();
+        let _turn = self.is_prepared.lock();
+        let _lock = disk.lock(&self.root.join(LOCK_FILE)).map_err(|error| match error {
+            LockError::Io { source, .. } => source,
+            held => io::Error::new(ErrorKind::WouldBlock, held),
+        })?;
+        if disk.exists(path)? {
+            return Ok(false);
+        }
+        match if_found(disk.rename(temporary, path))? {
+            Some(()) => Ok(true),
+            None => {
+                Err(io::Error::new(ErrorKind::WouldBlock, "another writer has removed the incomplete file"))
+            }
+        }
+    }
+
+    fn read(&self, key: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        let file = self.env.disk().open(&self.root.join(key), OpenMode::Read)?;
+        let range = within(range, file.len()?);
+        let size = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+        if size > READ_BYTES_MAX {
+            return Err(io::Error::other(format!("it has more than {READ_BYTES_MAX} bytes")));
+        }
+        // `resize` is slow without optimization.
+        static ZEROS: [u8; 4096] = [0; 4096];
+        let mut buffer = self.buffers.take(size);
+        while buffer.len() < size {
+            buffer.extend_from_slice(&ZEROS[..ZEROS.len().min(size - buffer.len())]);
+        }
+        file.read_exact_at(&mut buffer, range.start)?;
+        Ok(self.buffers.share(buffer))
+    }
+
+    fn list(&self, folder: &str, after: &str) -> io::Result<Vec<Entry>> {
+        let (disk, mut folders, mut entries) = (self.env.disk(), vec![folder.to_owned()], Vec::new());
+        while let Some(folder) = folders.pop() {
+            for entry in if_found(disk.read_dir(&self.root.join(&folder)))?.unwrap_or_default() {
+                let key = format!("{folder}/{}", entry.name);
+                if entry.is_dir {
+                    folders.push(key);
+                } else if key.as_str() > after
+                    && let Some(file) = if_found(disk.open(&self.root.join(&key), OpenMode::Read))?
+                {
+                    entries.push(Entry { key, size: file.len()? });
+                }
+            }
+        }
+        entries.sort_unstable();
+        Ok(entries)
+    }
+}
+
+fn if_found<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

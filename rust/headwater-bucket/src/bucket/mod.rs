@@ -1,0 +1,74 @@
+//! [`Bucket`]: the four operations that a backup needs from a store.
+
+mod directory;
+mod http;
+mod s3;
+pub(crate) mod simulated;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use headwater_env::Env;
+
+use crate::{Error, Result};
+
+/// The most bytes that one read returns. It limits the size of a manifest and of a batch.
+pub(crate) const READ_BYTES_MAX: usize = 1 << 30;
+
+/// The future of a call to a [`Bucket`].
+pub type Answer<'a, T> = BoxFuture<'a, Result<T>>;
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entry {
+    /// Its key, including the folder.
+    pub key: String,
+    /// Its size in bytes.
+    pub size: u64,
+}
+
+/// Objects that never change, under keys with slashes.
+///
+/// Each call makes one attempt, and can fail with [`Error::Unavailable`] or [`Error::Failed`].
+pub trait Bucket: Send + Sync {
+    /// Returns the directory or URL, for messages.
+    fn location(&self) -> &str;
+
+    /// Stores the concatenated `parts` atomically and durably, or fails with [`Error::Exists`].
+    fn create<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> Answer<'a, ()>;
+
+    /// Returns an object, or as much as it has of a range that is not empty. Fails with [`Error::Missing`].
+    fn read<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Answer<'a, Bytes>;
+
+    /// Returns the objects at any depth below `folder` whose keys are greater than `after`, sorted by key.
+    fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> Answer<'a, Vec<Entry>>;
+
+    /// Deletes an object if it exists.
+    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()>;
+}
+
+/// Returns the bucket at a path, a `file://` URL or `s3://BUCKET/PREFIX`, without accessing it.
+///
+/// The endpoint, the region and the credentials of S3 come from the environment variables of AWS.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub fn bucket_at(env: &Env, location: &str) -> Result<Arc<dyn Bucket>> {
+    if let Some(path) = location.strip_prefix("s3://") {
+        return Ok(Arc::new(s3::S3::new(env, path.trim_end_matches('/'))?));
+    }
+    let path = location.strip_prefix("file://").unwrap_or(location);
+    if path.is_empty() || path.contains("://") {
+        return Err(Error::Invalid(format!(
+            "expected a local directory or `s3://BUCKET/PREFIX`, got `{location}`"
+        )));
+    }
+    Ok(Arc::new(directory::Directory::new(env, path)))
+}
+
+/// Returns the part of `range` that an object of `size` bytes has.
+fn within(range: Option<Range<u64>>, size: u64) -> Range<u64> {
+    range.map_or(0..size, |range| range.start.min(size)..range.end.max(range.start).min(size))
+}

@@ -1,0 +1,159 @@
+//! A bucket below a prefix of S3. `object_store` finds the credentials, signs the requests and parses the listings.
+//!
+//! Deliberately absent: multipart uploads, and the library's retries, because a backup retries in the same way for all
+//! stores.
+
+use std::error::Error as StdError;
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use headwater_env::Env;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig};
+
+use super::http::{Connector, element};
+use super::{Answer, Bucket, Entry};
+use crate::{Error, Result};
+
+pub(super) struct S3 {
+    location: String,
+    /// Empty, or ends with a slash.
+    prefix: String,
+    store: AmazonS3,
+}
+
+impl S3 {
+    /// `path` is `BUCKET` or `BUCKET/PREFIX`.
+    pub(super) fn new(env: &Env, path: &str) -> Result<S3> {
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let is_name = |of: char| of.is_ascii_alphanumeric() || ".-_".contains(of);
+        if bucket.is_empty() || !bucket.chars().all(is_name) || prefix.starts_with('/') {
+            // The URL may contain credentials, so the message does not quote it.
+            return Err(Error::Invalid("the URL has no valid bucket; write `s3://BUCKET/PREFIX`".into()));
+        }
+        let builder = AmazonS3Builder::from_env()
+            .with_bucket_name(bucket)
+            .with_allow_http(true)
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_http_connector(Connector(env.clone()));
+        let endpoints = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+        if let Some(endpoint) = endpoints.iter().find_map(|key| builder.get_config_value(key))
+            && !endpoint
+                .parse::<hyper::Uri>()
+                .is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
+        {
+            return Err(Error::Invalid(
+                "AWS_ENDPOINT_URL is invalid; write a URL such as `https://host:9000`".into(),
+            ));
+        }
+        let location = format!("s3://{path}");
+        let store = builder.build().map_err(|error| {
+            Error::Invalid(format!(
+                "cannot use `{location}`: {error}; check the variables that start with AWS_"
+            ))
+        })?;
+        Ok(S3 {
+            location,
+            prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
+            store,
+        })
+    }
+
+    fn path(&self, key: &str) -> Result<Path> {
+        Path::parse(format!("{}{key}", self.prefix))
+            .map_err(|error| Error::Invalid(format!("cannot use `{}`: {error}", self.location)))
+    }
+
+    fn error(&self, key: &str, error: &object_store::Error) -> Error {
+        let about = |problem: &str| format!("cannot access `{}/{key}`: {problem}", self.location);
+        let mut cause: &(dyn StdError + 'static) = error;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        // The library only provides the body of an answer as part of its message.
+        let text = cause.to_string();
+        match (cause.downcast_ref::<Error>(), error, element(&text, "Code")) {
+            (Some(Error::Unavailable(_)), ..) => Error::Unavailable(about(&text)),
+            (_, object_store::Error::AlreadyExists { .. }, _) => Error::Exists { key: key.to_owned() },
+            (_, object_store::Error::NotFound { .. }, None | Some("NoSuchKey")) => {
+                Error::Missing { key: key.to_owned() }
+            }
+            (.., Some(code)) => {
+                // The rest of the body may repeat the headers of the request, with a session token.
+                let message = element(&text, "Message").unwrap_or_default().trim_end_matches('.');
+                Error::Failed(about(&format!("{message} ({code}); {}", hint(code))))
+            }
+            _ => Error::Failed(about(text.lines().next().unwrap_or_default())),
+        }
+    }
+}
+
+fn hint(code: &str) -> &'static str {
+    match code {
+        "NoSuchBucket" => "create the bucket, or check its name and AWS_ENDPOINT_URL",
+        "AccessDenied" => {
+            "reading needs s3:ListBucket and s3:GetObject, writing also s3:PutObject and s3:DeleteObject"
+        }
+        "NotImplemented" => "use a store that supports `If-None-Match`",
+        "XMinioStorageFull" | "QuotaExceeded" => "free some space there, and try again",
+        _ => "check AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+    }
+}
+
+impl Bucket for S3 {
+    fn location(&self) -> &str {
+        &self.location
+    }
+
+    fn create<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> Answer<'a, ()> {
+        let content: PutPayload = parts.iter().cloned().collect();
+        Box::pin(async move {
+            let created = self.store.put_opts(&self.path(key)?, content, PutMode::Create.into()).await;
+            created.map(drop).map_err(|error| self.error(key, &error))
+        })
+    }
+
+    fn read<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Answer<'a, Bytes> {
+        Box::pin(async move {
+            let content =
+                match self.store.get_opts(&self.path(key)?, GetOptions::default().with_range(range)).await {
+                    Ok(found) => found.bytes().await,
+                    Err(error) if element(&error.to_string(), "Code") == Some("InvalidRange") => {
+                        Ok(Bytes::new())
+                    }
+                    Err(error) => Err(error),
+                };
+            content.map_err(|error| self.error(key, &error))
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> Answer<'a, Vec<Entry>> {
+        Box::pin(async move {
+            let (path, mut entries) = (self.path(folder)?, Vec::new());
+            let mut listing = match after {
+                "" => self.store.list(Some(&path)),
+                _ => self.store.list_with_offset(Some(&path), &self.path(after)?),
+            };
+            while let Some(object) = listing.next().await {
+                let object = object.map_err(|error| self.error(folder, &error))?;
+                let key =
+                    object.location.as_ref().strip_prefix(self.prefix.as_str()).filter(|key| *key > after);
+                entries.extend(key.map(|key| Entry { key: key.to_owned(), size: object.size }));
+            }
+            entries.sort_unstable();
+            Ok(entries)
+        })
+    }
+
+    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+        Box::pin(async move {
+            match self.store.delete(&self.path(key)?).await.map_err(|error| self.error(key, &error)) {
+                Err(Error::Missing { .. }) => Ok(()),
+                other => other,
+            }
+        })
+    }
+}

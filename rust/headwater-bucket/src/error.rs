@@ -1,0 +1,74 @@
+//! The errors of buckets and backups.
+
+use std::ops::Range;
+
+use headwater_record::TopicPartition;
+
+/// The result of a call of this crate.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why a bucket or a backup cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The store did not answer, so a write may still take effect: try again.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The store has refused, or is full or unsuitable.
+    #[error("{0}")]
+    Failed(String),
+    /// The location, the requested state or the given batches are wrong.
+    #[error("{0}")]
+    Invalid(String),
+    /// There is no such object.
+    #[error("the object `{key}` is missing")]
+    Missing {
+        /// Its key.
+        key: String,
+    },
+    /// The key is taken, possibly by an earlier attempt of the caller.
+    #[error("the object `{key}` already exists")]
+    Exists {
+        /// The key.
+        key: String,
+    },
+    /// An object differs from what was written.
+    #[error("the object `{key}` is damaged: {reason}")]
+    Damaged {
+        /// Its key.
+        key: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// Another writer has started: stop writing.
+    #[error(
+        "another process has taken over the backup in `{location}`; run only one backup for each location"
+    )]
+    Superseded {
+        /// The directory or URL.
+        location: String,
+    },
+    /// These records cannot be read, but later ones may be intact.
+    #[error("{partition}: cannot read offsets {} to {}: {cause}", offsets.start, offsets.end.saturating_sub(1))]
+    Records {
+        /// Their partition.
+        partition: TopicPartition,
+        /// Their offsets.
+        offsets: Range<i64>,
+        /// [`Error::Missing`] or [`Error::Damaged`].
+        cause: Box<Error>,
+    },
+    /// The manifest lists no object for these records.
+    #[error("{partition}: offsets {} to {} are not in the backup", offsets.start, offsets.end.saturating_sub(1))]
+    Gap {
+        /// Their partition.
+        partition: TopicPartition,
+        /// Their offsets.
+        offsets: Range<i64>,
+    },
+}
+
+impl Error {
+    pub(crate) fn damaged(key: &str, reason: impl ToString) -> Error {
+        Error::Damaged { key: key.to_owned(), reason: reason.to_string() }
+    }
+}
