@@ -126,7 +126,7 @@ def protocol_versions() -> str:
     lines = [
         f"| {name} | {numbers.get(name, '')} | {first} | {last} |"
         for name, first, last in rows
-        if name not in ("Peer", "SchemaRegistry")
+        if int(numbers.get(name, 0)) < 9092  # The APIs of Kafka.
     ]
     return "\n".join(["| API | key | first version | last version |", "|---|---|---|---|", *lines])
 

@@ -11,13 +11,14 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 18] = [
+const LAYERS: [(&str, u8); 19] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),
     ("headwater-schema", 0),
     ("headwater-protocol", 1),
     ("headwater-log", 1),
+    ("headwater-mirror", 1),
     ("headwater-security", 1),
     ("headwater-bucket", 2),
     ("headwater-client", 2),

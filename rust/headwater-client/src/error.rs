@@ -249,7 +249,8 @@ impl ClientError {
         matches!(self, Self::Authentication { .. })
     }
 
-    pub(crate) fn is(&self, code: ErrorCode) -> bool {
+    /// Returns whether the broker rejected the request with this code.
+    pub fn is(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Rejected { code: own, .. } if *own == code)
     }
 }

@@ -31,6 +31,7 @@ pub mod json;
 mod leaders;
 mod link;
 mod metadata;
+pub mod mirror;
 mod net;
 mod offsets;
 pub mod partitioner;

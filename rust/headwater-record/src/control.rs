@@ -7,6 +7,10 @@ use bytes::Bytes;
 
 use crate::{BatchBuilder, BuildError, Compression, RecordView};
 
+/// The producer id of a barrier: an abort marker after which all earlier producers of the log are forgotten. Headwater
+/// writes it after the records that it has copied from another cluster. No producer may use this id.
+pub const BARRIER_PRODUCER_ID: i64 = i64::MAX;
+
 /// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {

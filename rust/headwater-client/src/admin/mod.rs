@@ -15,6 +15,7 @@ mod groups;
 mod health;
 mod lag;
 mod log_dirs;
+mod mirrors;
 mod outcomes;
 mod quorum;
 mod quotas;

@@ -160,11 +160,17 @@ pub enum ApiKey {
     Peer = 9092,
     /// Version 0.
     SchemaRegistry = 9093,
+    /// Version 0.
+    AppendToMirrors = 9094,
+    /// Version 0.
+    AlterMirror = 9095,
+    /// Version 0.
+    DescribeMirrors = 9096,
 }
 
 impl ApiKey {
     /// All APIs, in numeric order.
-    pub const ALL: [ApiKey; 76] = [
+    pub const ALL: [ApiKey; 79] = [
         ApiKey::Produce,
         ApiKey::Fetch,
         ApiKey::ListOffsets,
@@ -241,6 +247,9 @@ impl ApiKey {
         ApiKey::UnregisterController,
         ApiKey::Peer,
         ApiKey::SchemaRegistry,
+        ApiKey::AppendToMirrors,
+        ApiKey::AlterMirror,
+        ApiKey::DescribeMirrors,
     ];
 
     /// Returns the API with this number.
@@ -322,6 +331,9 @@ impl ApiKey {
             94 => ApiKey::UnregisterController,
             9092 => ApiKey::Peer,
             9093 => ApiKey::SchemaRegistry,
+            9094 => ApiKey::AppendToMirrors,
+            9095 => ApiKey::AlterMirror,
+            9096 => ApiKey::DescribeMirrors,
             _ => return None,
         })
     }
@@ -405,6 +417,9 @@ impl ApiKey {
             ApiKey::UnregisterController => "UnregisterController",
             ApiKey::Peer => "Peer",
             ApiKey::SchemaRegistry => "SchemaRegistry",
+            ApiKey::AppendToMirrors => "AppendToMirrors",
+            ApiKey::AlterMirror => "AlterMirror",
+            ApiKey::DescribeMirrors => "DescribeMirrors",
         }
     }
 
@@ -487,6 +502,9 @@ impl ApiKey {
             ApiKey::UnregisterController => 0..=0,
             ApiKey::Peer => 0..=0,
             ApiKey::SchemaRegistry => 0..=0,
+            ApiKey::AppendToMirrors => 0..=0,
+            ApiKey::AlterMirror => 0..=0,
+            ApiKey::DescribeMirrors => 0..=0,
         }
     }
 
@@ -569,6 +587,9 @@ impl ApiKey {
             ApiKey::UnregisterController => Some(0),
             ApiKey::Peer => Some(0),
             ApiKey::SchemaRegistry => Some(0),
+            ApiKey::AppendToMirrors => Some(0),
+            ApiKey::AlterMirror => Some(0),
+            ApiKey::DescribeMirrors => Some(0),
         }
     }
 

@@ -68,8 +68,18 @@ const OURS: [(&str, &str); 7] = [
 ];
 
 /// Messages that only Headwater has, between the nodes of a cluster.
-const OUR_MESSAGES: [&str; 4] =
-    ["PeerRequest", "PeerResponse", "SchemaRegistryRequest", "SchemaRegistryResponse"];
+const OUR_MESSAGES: [&str; 10] = [
+    "AlterMirrorRequest",
+    "AlterMirrorResponse",
+    "AppendToMirrorsRequest",
+    "AppendToMirrorsResponse",
+    "DescribeMirrorsRequest",
+    "DescribeMirrorsResponse",
+    "PeerRequest",
+    "PeerResponse",
+    "SchemaRegistryRequest",
+    "SchemaRegistryResponse",
+];
 
 /// The definitions to use from `kafka-storage`; the others belong to tiered storage.
 const STORAGE_ONLY: [&str; 1] = ["ProducerSnapshot"];

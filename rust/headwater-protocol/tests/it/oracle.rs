@@ -188,13 +188,14 @@ oracles! {
 }
 
 /// Returns whether `kafka-protocol` 0.18 lacks a message or decodes it incorrectly: in its LeaderChangeMessage,
-/// the field `version` replaces the message's version. `Peer` and `SchemaRegistry` exist only in Headwater.
+/// the field `version` replaces the message's version. The APIs from key 9092 on exist only in Headwater.
 fn without_oracle(name: &str) -> bool {
     let record = name.ends_with("Key") || name.ends_with("Value");
     record
         || name.starts_with("StreamsGroup")
         || name.starts_with("UnregisterController")
         || name.starts_with("SchemaRegistry")
+        || name.contains("Mirror")
         || [
             "ControlRecordTypeSchema",
             "LeaderChangeMessage",

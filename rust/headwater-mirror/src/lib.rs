@@ -1,0 +1,186 @@
+//! The state of a mirror, which is a topic that receives the batches of another topic. Clients, brokers and the
+//! controller share these types. `docs/copies.md` explains the design.
+//!
+//! ```text
+//!   no topic ──Start──▶ Mirroring ──Promote──▶ Promoting ──all barriers──▶ Promoted    ordinary topic
+//!                           ▲                                                 ▲ │           ▲ │
+//!                           │                                    MakeWritable │ ▼           │ │ MakeReadOnly
+//!                           └────────────── Start, reversed ──────────────── ReadOnly ──────┘◀┘
+//! ```
+//!
+//! Requests and metadata records contain these types as postcard. So a released type never changes: a new variant goes
+//! at the end, and a new field needs new versions of the requests and the records.
+//!
+//! Deliberately absent: I/O, clocks, and the transitions above, which the controller decides.
+
+mod partition;
+
+use std::collections::BTreeMap;
+
+use headwater_record::Uuid;
+pub use partition::{ABORTED_MAX, Aborted, Gap, MirrorPartition, PartitionChange, Promotion, Report};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The maximum size of all notes of a mirror, in bytes.
+pub const NOTES_BYTES_MAX: usize = 64 << 10;
+/// The memory of a note, besides its text.
+const NOTE_BYTES: usize = 64;
+
+/// The topic that a mirror copies.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The id of its cluster.
+    pub cluster_id: String,
+    /// Its name.
+    pub topic: String,
+    /// Its id; zero if its cluster has no topic ids.
+    pub topic_id: Uuid,
+}
+
+/// Who may write to a topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorState {
+    /// Only the current copier.
+    #[default]
+    Mirroring,
+    /// Nobody, while the leaders abort open transactions and write their barriers.
+    Promoting,
+    /// Producers, as in any other topic.
+    Promoted,
+    /// Nobody, but open transactions can end. A source is in this state during a planned switch.
+    ReadOnly,
+}
+
+impl MirrorState {
+    /// Returns the name in JSON and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            MirrorState::Mirroring => "mirroring",
+            MirrorState::Promoting => "promoting",
+            MirrorState::Promoted => "promoted",
+            MirrorState::ReadOnly => "read_only",
+        }
+    }
+
+    /// Returns whether the producer ids and the log start are still those of the source.
+    pub fn is_copy(self) -> bool {
+        matches!(self, MirrorState::Mirroring | MirrorState::Promoting)
+    }
+}
+
+/// What the cluster's metadata says about a topic that is or was a mirror, or is read-only.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mirror {
+    /// The name of the topic.
+    pub topic: String,
+    /// The id of the topic.
+    pub topic_id: Uuid,
+    /// What it copies; empty for a read-only topic that never was a mirror.
+    pub source: Source,
+    /// Who may write to it.
+    pub state: MirrorState,
+    /// The number of copiers that have started. Only the latest one may write.
+    pub generation: i32,
+    /// A random id of the latest start, so that repeating its request does not count as another one.
+    pub copier: Uuid,
+    /// Whether a copier should be running at all times.
+    pub is_continuous: bool,
+    /// What a copier wants its successors to know.
+    pub notes: BTreeMap<String, String>,
+    /// All partitions of the topic, by index.
+    pub partitions: Vec<MirrorPartition>,
+}
+
+impl Mirror {
+    /// Returns the partition with this index.
+    pub fn partition(&self, index: i32) -> Option<&MirrorPartition> {
+        self.partitions.get(usize::try_from(index).ok()?)
+    }
+
+    /// Returns the size of the notes, as [`NOTES_BYTES_MAX`] counts it.
+    pub fn notes_bytes(&self) -> usize {
+        self.notes.iter().map(|(key, value)| NOTE_BYTES + key.len() + value.len()).sum()
+    }
+
+    /// Returns an estimate of its memory.
+    pub fn bytes_in_memory(&self) -> usize {
+        let partitions: usize = self.partitions.iter().map(MirrorPartition::bytes_in_memory).sum();
+        size_of::<Mirror>() + self.notes_bytes() + partitions
+    }
+
+    /// Checks that the copier of `generation` may still write.
+    ///
+    /// # Errors
+    /// Why it must stop.
+    pub fn check_copier(&self, generation: i32) -> Result<(), String> {
+        let topic = &self.topic;
+        match self.state {
+            MirrorState::Mirroring if generation == self.generation => Ok(()),
+            MirrorState::Mirroring => Err(format!("another copier has taken over `{topic}`; run only one")),
+            MirrorState::ReadOnly => Err(format!("`{topic}` is not a mirror")),
+            _ => Err(format!("`{topic}` was promoted and accepts no more copied records")),
+        }
+    }
+}
+
+/// What a starting copier is going to do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// What it copies.
+    pub source: Source,
+    /// Whether it keeps following the source.
+    pub is_continuous: bool,
+    /// Whether a read-only topic may become the mirror. The copier must have checked that the source continues its logs.
+    pub reverses: bool,
+}
+
+/// A change of a mirror. Each is safe to repeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Creates the topic as a mirror, or replaces the copier of an existing one.
+    Start {
+        /// What the copier is going to do.
+        start: Start,
+        /// See [`Mirror::copier`].
+        copier: Uuid,
+        /// The minimum number of partitions.
+        partitions: i32,
+        /// The replication factor of a new topic; -1 for the default.
+        replication_factor: i16,
+        /// The settings of a new topic.
+        configs: BTreeMap<String, String>,
+    },
+    /// Changes partitions by index, all or none.
+    Partitions(Vec<(i32, PartitionChange)>),
+    /// Adds partitions if there are fewer.
+    Grow {
+        /// The minimum number of partitions.
+        count: i32,
+    },
+    /// Sets or removes one of [`Mirror::notes`].
+    Note {
+        /// Its name.
+        key: String,
+        /// Its text; `None` removes it.
+        value: Option<String>,
+    },
+    /// Begins the promotion, which the cluster completes.
+    Promote,
+    /// Makes a writable topic read-only.
+    MakeReadOnly,
+    /// Makes a read-only topic writable.
+    MakeWritable,
+}
+
+/// Encodes a type of this crate.
+pub fn encode(value: &impl Serialize) -> Vec<u8> {
+    // Only sequences of unknown length can fail, and these types have none.
+    postcard::to_extend(value, Vec::new()).unwrap_or_default()
+}
+
+/// Decodes what [`encode`] returned; `None` for invalid bytes.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    postcard::take_from_bytes(bytes).ok().and_then(|(value, rest)| rest.is_empty().then_some(value))
+}
