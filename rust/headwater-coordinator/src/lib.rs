@@ -14,7 +14,7 @@
 //! values are fields of the requests that need them. The runtime that drives a [`Shard`] appends its records to a log,
 //! passes them to [`Shard::replay`], and sends the replies once the records are committed.
 //!
-//! Deliberately absent: the consumer protocol of KIP-848 (its records are kept unchanged) and share groups.
+//! Deliberately absent: streams groups (KIP-1071). Their records are kept unchanged.
 
 pub mod groups;
 mod partitioning;

@@ -27,6 +27,13 @@ impl<K: Clone + Ord + Hash> TimerQueue<K> {
         self.by_time.insert((deadline_ms, key));
     }
 
+    /// Sets the deadline of `key`, unless it has one.
+    pub fn schedule_if_absent(&mut self, key: K, deadline_ms: i64) {
+        if !self.by_key.contains_key(&key) {
+            self.schedule(key, deadline_ms);
+        }
+    }
+
     /// Removes the deadline of `key`. Returns whether there was one.
     pub fn cancel(&mut self, key: &K) -> bool {
         match self.by_key.remove(key) {

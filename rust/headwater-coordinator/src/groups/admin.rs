@@ -1,27 +1,24 @@
-//! DescribeGroups, ListGroups and DeleteGroups.
+//! DescribeGroups, ConsumerGroupDescribe, ListGroups and DeleteGroups.
 
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::GroupShard;
 use super::error::GroupError;
 use super::group::Group;
 use super::message::{DescribedGroup, DescribedMember, GroupReply, ListRequest, ListedGroup, Name};
 use super::records;
 use super::state::GroupState;
+use super::{GroupShard, GroupType};
 use crate::shard::{Decision, Record, ReplyToken};
-
-/// The type of all groups here, as ListGroups reports it.
-pub const CLASSIC_GROUP_TYPE: &str = "classic";
 
 impl GroupShard {
     pub(super) fn describe(&self, group_ids: Vec<Name>) -> GroupReply {
         let describe = |group_id: Name| match self.groups.get(&group_id) {
             Some(group) => describe_group(group),
             None => DescribedGroup {
+                error: Some(self.not_found(&group_id)),
                 group_id,
-                error: Some(GroupError::GroupIdNotFound),
                 state: GroupState::Dead,
                 protocol_type: Name::default(),
                 protocol: Name::default(),
@@ -31,28 +28,31 @@ impl GroupShard {
         GroupReply::Describe(group_ids.into_iter().map(describe).collect())
     }
 
+    pub(super) fn describe_consumers(&self, group_ids: &[Name]) -> GroupReply {
+        let describe = |id: &Name| {
+            self.consumer.get(id).map(|group| group.describe(&self.config)).ok_or_else(|| self.not_found(id))
+        };
+        GroupReply::DescribeConsumers(group_ids.iter().map(describe).collect())
+    }
+
     pub(super) fn list(&self, request: &ListRequest) -> GroupReply {
         let passes = |filter: &[Name], name: &str| {
             filter.is_empty() || filter.iter().any(|requested| requested.eq_ignore_ascii_case(name))
         };
-        if !passes(&request.types, CLASSIC_GROUP_TYPE) {
-            return GroupReply::List(Vec::new());
-        }
-        // The filter can be long, so check it once for each state.
-        let mut states = HashMap::new();
-        let listed = self
-            .groups
-            .values()
-            .filter(|group| {
-                *states.entry(group.state().name()).or_insert_with_key(|state| passes(&request.states, state))
+        let classic = self.groups.values().map(|group| ListedGroup {
+            group_id: group.id.clone(),
+            group_type: GroupType::Classic,
+            protocol_type: group.protocol_type.clone().unwrap_or_default(),
+            state: group.state(),
+        });
+        // The filters can be long, so check them once for each type and state.
+        let mut checked = HashMap::new();
+        let listed = classic.chain(self.consumer.list()).filter(|group| {
+            *checked.entry((group.group_type, group.state)).or_insert_with(|| {
+                passes(&request.types, group.group_type.name()) && passes(&request.states, group.state.name())
             })
-            .map(|group| ListedGroup {
-                group_id: group.id.clone(),
-                protocol_type: group.protocol_type.clone().unwrap_or_default(),
-                state: group.state(),
-            })
-            .collect();
-        GroupReply::List(listed)
+        });
+        GroupReply::List(listed.collect())
     }
 
     pub(super) fn delete_groups(&self, token: ReplyToken, group_ids: Vec<Name>) -> Decision<Self> {
@@ -60,9 +60,10 @@ impl GroupShard {
         let mut results = Vec::with_capacity(group_ids.len());
         let mut deleted = HashSet::new();
         for group_id in group_ids {
-            let result = match self.groups.get(&group_id) {
+            let is_empty = self.groups.get(&group_id).map(|group| group.state() == GroupState::Empty);
+            let result = match is_empty.or(self.consumer.get(&group_id).map(|group| group.is_empty())) {
                 None => Err(GroupError::GroupIdNotFound),
-                Some(group) if group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
+                Some(false) => Err(GroupError::NonEmptyGroup),
                 Some(_) if !deleted.insert(group_id.clone()) => Ok(()),
                 Some(_) => {
                     self.forget_group(&group_id, &mut written);
@@ -86,6 +87,7 @@ impl GroupShard {
             }
         }
         written.extend(records::group_tombstone(group_id));
+        written.extend(self.consumer.tombstones(group_id));
     }
 }
 

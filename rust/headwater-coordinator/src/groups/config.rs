@@ -1,5 +1,7 @@
 //! The settings of group coordination, by their Kafka names.
 
+use super::{Catalog, ConsumerConfig};
+
 /// Settings of group coordination. `Default` gives Kafka's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
@@ -17,6 +19,10 @@ pub struct GroupConfig {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`, default 600,000 (10 minutes).
     pub offsets_retention_check_interval_ms: i64,
+    /// The settings of consumer groups.
+    pub consumer: ConsumerConfig,
+    /// Topics and group configs. The shard replaces them when a request brings newer ones.
+    pub catalog: Catalog,
 }
 
 /// The maximum size of the records for one commit, in bytes. The coordinator holds them in memory.
@@ -43,6 +49,8 @@ impl Default for GroupConfig {
             offset_metadata_units_max: 4_096,
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
             offsets_retention_check_interval_ms: 600_000,
+            consumer: ConsumerConfig::default(),
+            catalog: Catalog::default(),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The durable state of a group shard: groups, committed offsets, offsets of open transactions, and records of unknown
-//! types.
+//! The durable state of a group shard: classic groups, committed offsets, offsets of open transactions, and all other
+//! records in encoded form.
 //!
 //! Only replay changes it. The undo log keeps the previous value of every uncommitted change, so a failed append can be
 //! reverted and a reader can see the last committed offsets.
@@ -14,7 +14,7 @@ use headwater_record::Uuid;
 
 use super::message::{Name, topic_ids_match};
 use super::records::{self, Key};
-use crate::shard::{EndTransaction, RecordPosition, ReplayError};
+use crate::shard::{EndTransaction, Record, RecordPosition, ReplayError};
 
 /// The last record of a group. The value is kept in encoded form, because a snapshot writes it again.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,14 +76,14 @@ enum Undo {
     Foreign(Bytes, Option<StoredGroup>),
 }
 
-/// A position between two keys for reading the state in chunks: groups, then offsets, then records of unknown types.
+/// A position between two keys for reading the state in chunks: groups, then offsets, then all other records.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SnapshotCursor {
     /// After the record of this group.
     Group(Name),
     /// After the offset of this group, topic and partition.
     Offset(Name, Name, i32),
-    /// After the record of an unknown type with this key.
+    /// After the record of another type with this key.
     Foreign(Bytes),
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct DurableState {
     offsets: BTreeMap<Name, GroupOffsets>,
     /// Offsets committed in transactions that are still open, by producer id.
     pending: BTreeMap<i64, BTreeMap<OffsetKey, CommittedOffset>>,
-    /// Records with keys of unknown types, kept so that a snapshot does not lose them.
+    /// The records of the other types of group and of unknown types, for snapshots and for reverting.
     foreign: BTreeMap<Bytes, StoredGroup>,
     /// Uncommitted changes, oldest first.
     undo_log: VecDeque<(i64, Undo)>,
@@ -112,6 +112,8 @@ pub(crate) enum ReplayedChange {
     GroupSet,
     /// The group's record was removed.
     GroupRemoved(Name),
+    /// Another record was set or removed. It has not been decoded.
+    Foreign(Record),
 }
 
 impl DurableState {
@@ -144,9 +146,10 @@ impl DurableState {
                 let new =
                     value.map(|value| StoredGroup { position: offset, value: Bytes::copy_from_slice(value) });
                 let key = Bytes::copy_from_slice(key);
+                let record = Record { key: key.clone(), value: new.as_ref().map(|new| new.value.clone()) };
                 let previous = put(&mut self.foreign, key.clone(), new);
                 self.undo_log.push_back((offset, Undo::Foreign(key, previous)));
-                Ok(ReplayedChange::Nothing)
+                Ok(ReplayedChange::Foreign(record))
             }
         }
     }
@@ -259,9 +262,10 @@ impl DurableState {
         self.undo_log.front().is_some_and(|(position, _)| *position < self.loaded_end)
     }
 
-    /// Reverts everything replayed at `offset` and after. Returns the affected groups.
-    pub(crate) fn revert(&mut self, offset: i64) -> BTreeSet<Name> {
-        let mut groups = BTreeSet::new();
+    /// Reverts everything replayed at `offset` and after. Returns the groups whose offsets or classic records were
+    /// affected, and the other records that were restored.
+    pub(crate) fn revert(&mut self, offset: i64) -> (BTreeSet<Name>, Vec<Record>) {
+        let (mut groups, mut restored) = (BTreeSet::new(), Vec::new());
         while self.undo_log.back().is_some_and(|(position, _)| *position >= offset) {
             let Some((_, undo)) = self.undo_log.pop_back() else { break };
             match undo {
@@ -278,11 +282,15 @@ impl DurableState {
                     self.put_pending(producer, key, previous);
                 }
                 Undo::Foreign(key, previous) => {
+                    restored.push(Record {
+                        key: key.clone(),
+                        value: previous.as_ref().map(|old| old.value.clone()),
+                    });
                     put(&mut self.foreign, key, previous);
                 }
             }
         }
-        groups
+        (groups, restored)
     }
 
     /// Returns the committed values of offsets with uncommitted changes: for each, the oldest value in the undo log.

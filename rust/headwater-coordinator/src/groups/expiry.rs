@@ -7,6 +7,7 @@
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::GroupShard;
+use super::consumer::ConsumerGroup;
 use super::durable::CommittedOffset;
 use super::group::Group;
 use super::message::Name;
@@ -24,6 +25,8 @@ enum Retention {
     SinceCommit,
     /// When the group became empty; -1 when unknown.
     SinceEmpty(i64),
+    /// At the commit, but not before this time.
+    NotBefore(i64),
 }
 
 impl GroupShard {
@@ -31,8 +34,15 @@ impl GroupShard {
     pub(super) fn expire(&self, now_ms: i64, after: Option<&Name>) -> (Decision<Self>, Option<Name>) {
         let mut written = Vec::new();
         let from = after.map_or(Unbounded, Excluded);
-        for (group_id, group) in self.groups.range::<Name, _>((from, Unbounded)) {
-            self.expire_group(now_ms, group, &mut written);
+        let mut classic = self.groups.range::<Name, _>((from, Unbounded)).map(|(id, _)| id).peekable();
+        let mut consumer = self.consumer.after(after).map(|(id, _)| id).peekable();
+        while let Some(group_id) =
+            classic.next_if(|id| consumer.peek().is_none_or(|other| id < other)).or_else(|| consumer.next())
+        {
+            if self.expire_group(now_ms, group_id, &mut written) {
+                written.extend(records::group_tombstone(group_id));
+                written.extend(self.consumer.tombstones(group_id));
+            }
             if written.len() >= EXPIRY_RECORDS_MAX {
                 return (Decision { records: written, ..Decision::default() }, Some(group_id.clone()));
             }
@@ -40,27 +50,36 @@ impl GroupShard {
         (Decision { records: written, ..Decision::default() }, None)
     }
 
-    fn expire_group(&self, now_ms: i64, group: &Group, written: &mut Vec<Record>) {
-        let retention = retention_of(group);
-        let mut all_expired = !self.durable.has_open_transaction(&group.id);
-        for (topic, partitions) in self.durable.offsets_of(&group.id).into_iter().flatten() {
-            if matches!(retention, Retention::Kept) || group.is_subscribed_to(topic) {
+    /// Adds tombstones for the expired offsets of a group. Returns whether it has neither members nor other offsets.
+    fn expire_group(&self, now_ms: i64, group_id: &Name, written: &mut Vec<Record>) -> bool {
+        let (classic, consumer) = (self.groups.get(group_id), self.consumer.get(group_id));
+        let (retention, is_empty) = match (classic, consumer) {
+            (Some(group), _) => {
+                (retention_of(group), group.state() == GroupState::Empty && group.pending_join.is_empty())
+            }
+            (None, Some(group)) => (consumer_retention_of(group), group.is_empty()),
+            (None, None) => return false,
+        };
+        let mut all_expired = !self.durable.has_open_transaction(group_id);
+        for (topic, partitions) in self.durable.offsets_of(group_id).into_iter().flatten() {
+            if matches!(retention, Retention::Kept)
+                || classic.is_some_and(|group| group.is_subscribed_to(topic))
+                || consumer.is_some_and(|group| group.is_subscribed_to(topic))
+            {
                 all_expired = false;
                 continue;
             }
             for (partition, offset) in partitions {
                 if self.is_expired(now_ms, &retention, offset)
-                    && !self.durable.has_pending(&group.id, topic, *partition)
+                    && !self.durable.has_pending(group_id, topic, *partition)
                 {
-                    written.extend(records::offset_tombstone(&group.id, topic, *partition));
+                    written.extend(records::offset_tombstone(group_id, topic, *partition));
                 } else {
                     all_expired = false;
                 }
             }
         }
-        if all_expired && group.state() == GroupState::Empty && group.pending_join.is_empty() {
-            written.extend(records::group_tombstone(&group.id));
-        }
+        all_expired && is_empty
     }
 
     fn is_expired(&self, now_ms: i64, retention: &Retention, offset: &CommittedOffset) -> bool {
@@ -69,6 +88,7 @@ impl GroupShard {
         }
         let since = match retention {
             Retention::Kept => return false,
+            Retention::NotBefore(since) => offset.commit_timestamp_ms.max(*since),
             Retention::SinceEmpty(since) if *since >= 0 => *since,
             Retention::SinceEmpty(_) | Retention::SinceCommit => offset.commit_timestamp_ms,
         };
@@ -88,5 +108,15 @@ fn retention_of(group: &Group) -> Retention {
         Retention::SinceCommit
     } else {
         Retention::Kept
+    }
+}
+
+/// Kafka counts from the commit even if the group has just become empty, so a restart can lose the offsets of idle
+/// partitions. Here they are kept as long as those of a classic group.
+fn consumer_retention_of(group: &ConsumerGroup) -> Retention {
+    match group.unchanged_since_ms() {
+        _ if !group.is_empty() => Retention::SinceCommit,
+        Some(since_ms) => Retention::NotBefore(since_ms),
+        None => Retention::Kept,
     }
 }

@@ -3,13 +3,14 @@
 use bytes::Bytes;
 
 use super::config::MEMBER_METADATA_BYTES_MAX;
+use super::consumer::Context;
 use super::error::GroupError;
 use super::group::{Group, Member};
 use super::message::{GroupReply, JoinReply, JoinRequest, Name, SyncReply};
 use super::rebalance::Step;
 use super::records::NAME_BYTES_MAX;
 use super::state::GroupState;
-use super::{Continuation, GroupShard, GroupThen, StaticReplacement, records};
+use super::{Continuation, GroupShard, GroupThen, GroupType, StaticReplacement, records};
 use crate::shard::{Decision, ReplyToken};
 
 /// The longest name in a group record, minus what a member id adds to it (`-` and a UUID).
@@ -24,6 +25,13 @@ impl GroupShard {
             return reject(request.member_id, error);
         }
         let group_id = request.group_id.clone();
+        if self.group_type(&group_id) == Some(GroupType::Share) {
+            return reject(request.member_id, GroupError::InconsistentGroupProtocol);
+        }
+        if self.consumer.get(&group_id).is_some_and(|group| !group.is_empty()) {
+            let joined = self.consumer.join(Context { now_ms, config: &self.config }, token, &request);
+            return joined.unwrap_or_else(|error| reject(request.member_id, error));
+        }
         let is_new_group = !self.groups.contains_key(&group_id);
         if is_new_group && !request.member_id.is_empty() {
             return reject(request.member_id, GroupError::UnknownMemberId);
@@ -42,6 +50,8 @@ impl GroupShard {
             // Write the group first: offsets and members need an existing group.
             let value = Group::new(group_id.clone(), now_ms).to_value(|_| Default::default());
             decision.records.extend(records::group_record(&group_id, &value));
+            // An empty consumer group becomes classic, and keeps its offsets.
+            decision.records.extend(self.consumer.tombstones(&group_id));
             decision.then = Some(GroupThen(Continuation::NewGroup(group_id)));
         }
         decision
@@ -98,7 +108,7 @@ impl Step<'_> {
     fn has_room_for(&self, member_id: &str) -> bool {
         let member = self.group.member(member_id);
         match self.group.state() {
-            GroupState::Empty | GroupState::Dead => true,
+            GroupState::Empty | GroupState::Dead | GroupState::Assigning | GroupState::Reconciling => true,
             // Counting only the members that have rejoined makes a group that is too large drop its slowest members.
             GroupState::PreparingRebalance => {
                 member.is_some_and(|member| member.awaiting_join.is_some())
@@ -155,7 +165,7 @@ impl Step<'_> {
             // The leader joins again when it needs a new assignment, for example because the number of partitions
             // changed.
             GroupState::Stable => self.group.is_leader(&member_id) || !is_unchanged,
-            GroupState::Empty | GroupState::Dead => {
+            GroupState::Empty | GroupState::Dead | GroupState::Assigning | GroupState::Reconciling => {
                 self.reject_join(token, member_id, GroupError::UnknownMemberId);
                 return;
             }

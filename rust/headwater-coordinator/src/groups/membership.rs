@@ -1,6 +1,7 @@
 //! Heartbeat and LeaveGroup.
 
 use super::GroupShard;
+use super::consumer::Context;
 use super::error::GroupError;
 use super::message::{GroupReply, HeartbeatRequest, LeaveRequest, LeavingMember, LeftMember, Name};
 use super::rebalance::Step;
@@ -17,9 +18,9 @@ impl GroupShard {
         let result = if request.group_id.is_empty() {
             Err(GroupError::InvalidGroupId)
         } else {
-            match self.step(now_ms, &request.group_id) {
-                None => Err(GroupError::UnknownMemberId),
-                Some(mut step) => step.heartbeat(&request),
+            match self.step(now_ms, &request.group_id).map(|mut step| step.heartbeat(&request)) {
+                None => self.consumer.classic_heartbeat(Context { now_ms, config: &self.config }, &request),
+                Some(result) => result,
             }
         };
         Decision::reply(token, GroupReply::Heartbeat(result))
@@ -33,12 +34,15 @@ impl GroupShard {
                 found.map(|id| LeavingMember { member_id: id.clone(), group_instance_id: None }).collect();
             (!members.is_empty()).then(|| LeaveRequest { group_id: group.id.clone(), members })
         });
-        GroupReply::FindMembers(requests.collect())
+        GroupReply::FindMembers(requests.chain(self.consumer.find_members(endings)).collect())
     }
 
     pub(super) fn leave(&mut self, now_ms: i64, token: ReplyToken, request: LeaveRequest) -> Decision<Self> {
         if request.group_id.is_empty() {
             return Decision::reply(token, GroupReply::Leave(Err(GroupError::InvalidGroupId)));
+        }
+        if self.consumer.get(&request.group_id).is_some() {
+            return self.consumer.leave(Context { now_ms, config: &self.config }, token, request);
         }
         let Some(mut step) = self.step(now_ms, &request.group_id) else {
             let unknown = |member| left(member, Some(GroupError::UnknownMemberId));
@@ -50,7 +54,7 @@ impl GroupShard {
             match step.group.state() {
                 GroupState::Stable | GroupState::CompletingRebalance => step.prepare_rebalance(),
                 GroupState::PreparingRebalance => step.complete_join_if_all_joined(),
-                GroupState::Empty | GroupState::Dead => {}
+                GroupState::Empty | GroupState::Dead | GroupState::Assigning | GroupState::Reconciling => {}
             }
         }
         let mut decision = step.out;
@@ -75,7 +79,9 @@ impl Step<'_> {
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             // Members send heartbeats while they wait for the assignment.
             GroupState::CompletingRebalance | GroupState::Stable => Ok(()),
-            GroupState::Empty | GroupState::Dead => Err(GroupError::UnknownMemberId),
+            GroupState::Empty | GroupState::Dead | GroupState::Assigning | GroupState::Reconciling => {
+                Err(GroupError::UnknownMemberId)
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use headwater_record::Uuid;
 
 use super::error::GroupError;
 use super::state::GroupState;
+use super::{Catalog, ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumerGroup, GroupType};
 pub use crate::shard::Name;
 use crate::shard::OpenTransaction;
 
@@ -38,8 +39,14 @@ pub enum GroupRequest {
     Delete(Vec<Name>),
     /// Deletes the offsets of deleted topics, given by name and id. Answered with [`GroupReply::TopicsDeleted`].
     TopicsDeleted(Vec<(Name, Uuid)>),
-    /// Finds the members whose ids end in one of these texts. Answered with [`GroupReply::FindMembers`].
+    /// Finds the members whose ids or users end in one of these texts. Answered with [`GroupReply::FindMembers`].
     FindMembers(Arc<[String]>),
+    /// Topics or group configs have changed. Answered with [`GroupReply::Metadata`].
+    Metadata(Catalog),
+    /// ConsumerGroupHeartbeat. Answered with [`GroupReply::ConsumerHeartbeat`] or [`GroupReply::MatchPattern`].
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>),
+    /// ConsumerGroupDescribe, the groups of this shard. Answered with [`GroupReply::DescribeConsumers`].
+    DescribeConsumers(Vec<Name>),
 }
 
 /// The answer to a [`GroupRequest`].
@@ -69,6 +76,16 @@ pub enum GroupReply {
     TopicsDeleted,
     /// To [`GroupRequest::FindMembers`]: the requests that remove them.
     FindMembers(Vec<LeaveRequest>),
+    /// To [`GroupRequest::Metadata`].
+    Metadata,
+    /// To [`GroupRequest::ConsumerHeartbeat`].
+    ConsumerHeartbeat(ConsumerHeartbeatReply),
+    /// To [`GroupRequest::ConsumerHeartbeat`]: repeat the request with the topics that match this pattern.
+    MatchPattern(Name),
+    /// To [`GroupRequest::DescribeConsumers`], in the order of the request.
+    DescribeConsumers(Vec<Result<DescribedConsumerGroup, GroupError>>),
+    /// The error of a request whose reply has no field for one.
+    Failed(GroupError),
 }
 
 /// JoinGroup.
@@ -238,11 +255,11 @@ pub struct CommitRequest {
     pub member_id: Name,
     /// Its `group.instance.id`.
     pub group_instance_id: Option<Name>,
-    /// Its generation; -1 for a consumer without group membership.
+    /// Its generation or member epoch; -1 for a consumer without group membership.
     pub generation_id: i32,
     /// How long to keep the offsets, if the client sets it (versions 2 to 4); `None` for the broker's setting.
     pub retention_ms: Option<i64>,
-    /// Whether the client understands GROUP_ID_NOT_FOUND (version 9 and later).
+    /// Whether the client understands GROUP_ID_NOT_FOUND and member epochs (OffsetCommit 9, TxnOffsetCommit 6).
     pub understands_group_id_not_found: bool,
     /// The transaction that contains the commit, if any: the offsets take effect when it is committed.
     pub transaction: Option<OpenTransaction>,
@@ -293,6 +310,8 @@ pub struct FetchRequest {
     /// Wait for commits in progress, and return an error for partitions with an open transaction. Otherwise the reply
     /// contains the offsets that were committed before these.
     pub require_stable: bool,
+    /// The member and its epoch, if the request names one. Only consumer groups check them.
+    pub member: Option<(Name, i32)>,
 }
 
 /// Committed offsets of one topic.
@@ -342,7 +361,7 @@ pub struct DeleteOffsetsRequest {
 pub struct DescribedGroup {
     /// The group.
     pub group_id: Name,
-    /// [`GroupError::GroupIdNotFound`] when there is no such group (its state is then `Dead`).
+    /// Set when there is no such classic group (its state is then `Dead`).
     pub error: Option<GroupError>,
     /// Its state.
     pub state: GroupState,
@@ -385,6 +404,8 @@ pub struct ListRequest {
 pub struct ListedGroup {
     /// The group.
     pub group_id: Name,
+    /// Its type.
+    pub group_type: GroupType,
     /// Its protocol type; empty when it has none.
     pub protocol_type: Name,
     /// Its state.

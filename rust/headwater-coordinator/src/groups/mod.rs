@@ -1,8 +1,9 @@
-//! Classic consumer groups (the protocol before KIP-848), compatible with Apache Kafka 4.3.
+//! Groups and their offsets, compatible with Apache Kafka 4. The files in this directory contain what all types of
+//! group share, and the rules of classic groups. Each other type has a subdirectory.
 //!
 //! A [`GroupShard`] holds all groups whose ids map to one partition of `__consumer_offsets`. Its durable state comes
 //! from the records in the log: the last record of each group, committed offsets, and offsets of open transactions. Its
-//! live state is one `Group` per group, with its members, their waiting requests, and timers.
+//! live state is one `Group` per classic group, with its members, their waiting requests, and timers.
 //!
 //! When a write fails:
 //!
@@ -15,7 +16,9 @@
 //! | offsets, deletions | the client gets the error, the state is unchanged |
 
 mod admin;
+mod catalog;
 mod config;
+mod consumer;
 mod durable;
 mod error;
 mod expiry;
@@ -31,13 +34,19 @@ mod snapshot;
 mod state;
 mod subscription;
 mod sync;
+mod types;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::convert::Infallible;
 
-pub use admin::CLASSIC_GROUP_TYPE;
 use bytes::Bytes;
+pub use catalog::{Catalog, Metadata, Partition, Partitions, Topic, by_topic};
 pub use config::{GroupConfig, MEMBER_METADATA_BYTES_MAX};
+pub use consumer::{
+    Assignor, ConsumerConfig, ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumer,
+    DescribedConsumerGroup,
+};
+use consumer::{ConsumerGroups, Context};
 pub use durable::SnapshotCursor;
 use durable::{DurableState, ReplayedChange};
 pub use error::GroupError;
@@ -45,6 +54,7 @@ use group::{Group, Member};
 pub use message::*;
 use rebalance::Step;
 pub use state::GroupState;
+pub use types::GroupType;
 
 use crate::shard::{
     Decision, EndTransaction, RecordPosition, Rejection, ReplayError, ReplyToken, Shard, SnapshotChunk,
@@ -62,6 +72,8 @@ enum Timer {
     Sync(Name),
     /// The next search for expired offsets.
     Expiry,
+    /// Sends the replies that a replay has left.
+    Unsent,
 }
 
 /// Work that remains once records are committed or have failed. See the table in the module documentation.
@@ -73,6 +85,8 @@ enum Continuation {
     NewGroup(Name),
     Assignment(Assignment),
     StaticMember(Box<StaticReplacement>),
+    /// A write for a consumer group, and the request that waits for it.
+    Consumer(Name, Option<ReplyToken>),
 }
 
 /// An assignment that is being written to the log.
@@ -94,14 +108,19 @@ struct StaticReplacement {
     supports_skipping: bool,
 }
 
-/// All classic groups of one partition of `__consumer_offsets`.
+/// All groups of one partition of `__consumer_offsets`.
 #[derive(Debug)]
 pub struct GroupShard {
     config: GroupConfig,
     durable: DurableState,
-    /// Live groups: complete after loading, empty before.
+    /// Live classic groups: complete after loading, empty before.
     groups: BTreeMap<Name, Group>,
     timers: TimerQueue<Timer>,
+    consumer: ConsumerGroups,
+    /// Replies to the members of a classic group that has changed its type.
+    unsent: Vec<(ReplyToken, GroupReply)>,
+    /// The time of the latest event, for the timers that a replay starts.
+    now_ms: i64,
     is_loaded: bool,
     /// The last group that the search for expired offsets has handled.
     expiry_after: Option<Name>,
@@ -115,6 +134,9 @@ impl GroupShard {
             durable: DurableState::default(),
             groups: BTreeMap::new(),
             timers: TimerQueue::default(),
+            consumer: ConsumerGroups::default(),
+            unsent: Vec::new(),
+            now_ms: 0,
             is_loaded: false,
             expiry_after: None,
         }
@@ -126,10 +148,10 @@ impl GroupShard {
         Some(Step { group, timers, config, now_ms, out: Decision::default() })
     }
 
-    /// Creates the live group for a durable group, if there is none. After loading it gets the members of its last
-    /// record; later it gets none, because only groups without members are ever removed and restored.
+    /// Creates the live group for a durable group, if there is none. After loading or a change of type it gets
+    /// the members of its last record. Otherwise it gets none, because only empty groups are removed and restored.
     fn ensure_live(&mut self, group_id: &Name, with_members: bool) {
-        if self.groups.contains_key(group_id) {
+        if self.group_type(group_id).is_some() {
             return;
         }
         let group = match self.durable.group_value(group_id) {
@@ -193,12 +215,16 @@ impl GroupShard {
             if *group_id != group.id {
                 return Err(format!("group {} is stored under the id {group_id}", group.id));
             }
+            if self.group_type(group_id) != Some(GroupType::Classic) {
+                return Err(format!("group {group_id} has two types"));
+            }
             group.validate()?;
         }
         let durable_ids = self.durable.group_ids().chain(self.durable.ids_with_offsets());
-        if let Some(missing) = durable_ids.into_iter().find(|id| !self.groups.contains_key(*id)) {
+        if let Some(missing) = durable_ids.into_iter().find(|id| self.group_type(id).is_none()) {
             return Err(format!("group {missing} is in the log but not live"));
         }
+        self.consumer.validate()?;
         self.validate_timers()
     }
 
@@ -206,7 +232,7 @@ impl GroupShard {
         let watched: HashSet<&Timer> = self.timers.keys().collect();
         for timer in &watched {
             let is_justified = match timer {
-                Timer::Expiry => true,
+                Timer::Expiry | Timer::Unsent => true,
                 Timer::Join(group_id) => {
                     self.groups.get(group_id).is_some_and(|g| g.state() == GroupState::PreparingRebalance)
                 }
@@ -262,6 +288,7 @@ impl Shard for GroupShard {
     type Cursor = SnapshotCursor;
 
     fn handle(&mut self, now_ms: i64, token: ReplyToken, request: GroupRequest) -> Decision<Self> {
+        self.now_ms = now_ms;
         match request {
             GroupRequest::Join(request) => self.join(now_ms, token, request),
             GroupRequest::Sync(request) => self.sync(now_ms, token, request),
@@ -275,17 +302,31 @@ impl Shard for GroupShard {
             GroupRequest::Delete(group_ids) => self.delete_groups(token, group_ids),
             GroupRequest::FindMembers(endings) => Decision::reply(token, self.find_members(&endings)),
             GroupRequest::TopicsDeleted(topics) => self.forget_topics(token, &topics),
+            GroupRequest::Metadata(catalog) => {
+                self.adopt(&catalog);
+                Decision::reply(token, GroupReply::Metadata)
+            }
+            GroupRequest::ConsumerHeartbeat(request) => self.consumer_heartbeat(token, *request),
+            GroupRequest::DescribeConsumers(group_ids) => {
+                Decision::reply(token, self.describe_consumers(&group_ids))
+            }
         }
     }
 
     fn next_deadline(&self) -> Option<i64> {
-        self.timers.next_deadline()
+        [self.timers.next_deadline(), self.consumer.timers.next_deadline()].into_iter().flatten().min()
     }
 
     fn on_time(&mut self, now_ms: i64) -> Decision<Self> {
-        let Some(timer) = self.timers.pop_due(now_ms) else { return Decision::default() };
+        self.now_ms = now_ms;
+        let Some(timer) = self.timers.pop_due(now_ms) else {
+            return self.consumer.on_time(Context { now_ms, config: &self.config }).unwrap_or_default();
+        };
         let group_id = match &timer {
             Timer::Expiry => return self.expire_offsets(now_ms),
+            Timer::Unsent => {
+                return Decision { replies: std::mem::take(&mut self.unsent), ..Decision::default() };
+            }
             Timer::Session(group_id, _) | Timer::Join(group_id) | Timer::Sync(group_id) => group_id,
         };
         let Some(mut step) = self.step(now_ms, group_id) else { return Decision::default() };
@@ -293,20 +334,28 @@ impl Shard for GroupShard {
             Timer::Session(_, member_id) => step.session_is_over(member_id),
             Timer::Join(_) => step.join_time_is_up(),
             Timer::Sync(_) => step.sync_time_is_up(),
-            Timer::Expiry => {}
+            Timer::Expiry | Timer::Unsent => {}
         }
         step.out
     }
 
     fn clock_moved(&mut self, by_ms: i64) {
         self.timers.shift(by_ms);
+        self.consumer.timers.shift(by_ms);
     }
 
     fn resume(&mut self, now_ms: i64, then: GroupThen, outcome: Result<(), Rejection>) -> Decision<Self> {
+        self.now_ms = now_ms;
         let group_id = match &then.0 {
+            Continuation::Consumer(group_id, token) => {
+                let Err(rejection) = outcome else { return Decision::default() };
+                let context = Context { now_ms, config: &self.config };
+                return self.consumer.not_written(context, group_id, *token, rejection);
+            }
             Continuation::NewGroup(group_id) => {
                 if outcome.is_err() {
                     self.forget_new_group(group_id);
+                    self.settle(group_id);
                 }
                 return Decision::default();
             }
@@ -320,7 +369,7 @@ impl Shard for GroupShard {
             (Continuation::StaticMember(replacement), Err(rejection)) => {
                 step.static_member_not_written(replacement, rejection.into());
             }
-            (Continuation::NewGroup(_), _) => {}
+            (Continuation::NewGroup(_) | Continuation::Consumer(..), _) => {}
         }
         step.out
     }
@@ -331,14 +380,20 @@ impl Shard for GroupShard {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), ReplayError> {
-        let touched = self.durable.replay(position, key, value)?;
-        if self.is_loaded {
-            match touched {
-                ReplayedChange::OffsetSet(group_id) => self.ensure_live(&group_id, false),
-                ReplayedChange::GroupRemoved(group_id) => self.drop_live(&group_id),
-                // The request that wrote this record has already changed the live group.
-                ReplayedChange::GroupSet | ReplayedChange::Nothing => {}
-            }
+        match self.durable.replay(position, key, value)? {
+            ReplayedChange::Foreign(record) => match self.apply(&record.key, record.value.as_ref()) {
+                Ok(Some(group_id)) => self.settle(&group_id),
+                Ok(None) => {}
+                Err(error) => {
+                    self.durable.revert(position.offset);
+                    return Err(ReplayError::Damaged { offset: position.offset, what: error.to_string() });
+                }
+            },
+            _ if !self.is_loaded => {}
+            ReplayedChange::OffsetSet(group_id) => self.ensure_live(&group_id, false),
+            ReplayedChange::GroupRemoved(group_id) => self.drop_live(&group_id),
+            // The request that wrote this record has already changed the live group.
+            ReplayedChange::GroupSet | ReplayedChange::Nothing => {}
         }
         Ok(())
     }
@@ -352,7 +407,14 @@ impl Shard for GroupShard {
     }
 
     fn revert(&mut self, offset: i64) {
-        for group_id in self.durable.revert(offset) {
+        let (group_ids, restored) = self.durable.revert(offset);
+        for record in restored {
+            // Decoding cannot fail: the record was replayed before.
+            if let Ok(Some(group_id)) = self.apply(&record.key, record.value.as_ref()) {
+                self.settle(&group_id);
+            }
+        }
+        for group_id in group_ids {
             if self.is_loaded {
                 self.ensure_live(&group_id, false);
                 self.drop_if_unused(&group_id);
@@ -362,30 +424,28 @@ impl Shard for GroupShard {
 
     fn loaded(&mut self, now_ms: i64) -> Decision<Self> {
         self.is_loaded = true;
+        self.now_ms = now_ms;
         self.durable.loaded();
         let known = self.durable.group_ids().chain(self.durable.ids_with_offsets());
         let group_ids: BTreeSet<Name> = known.cloned().collect();
-        for group_id in &group_ids {
-            self.ensure_live(group_id, true);
-            let Some(mut step) = self.step(now_ms, group_id) else { continue };
-            for member_id in step.group.member_ids() {
-                step.refresh_session(&member_id);
-            }
-            if step.group.size() > step.config.size_max {
-                // The group exceeds a lowered `group.max.size`: rebalance, so that it drops members.
-                step.prepare_rebalance();
-            }
-        }
+        group_ids.iter().for_each(|group_id| self.settle(group_id));
+        self.consumer.loaded(Context { now_ms, config: &self.config });
         let first_check = now_ms.saturating_add(self.config.offsets_retention_check_interval_ms);
         self.timers.schedule(Timer::Expiry, first_check);
-        Decision::default()
+        // An interrupted migration can leave the classic record of a consumer group.
+        let replaced = self.durable.group_ids().filter(|id| self.consumer.get(id).is_some());
+        Decision {
+            records: replaced.filter_map(|id| records::group_tombstone(id)).collect(),
+            ..Decision::default()
+        }
     }
 
     fn unload(&mut self) -> Vec<ReplyToken> {
         self.timers.clear();
         let groups = std::mem::take(&mut self.groups);
         let members = groups.values().flat_map(Group::members);
-        members.flat_map(|member| [member.awaiting_join, member.awaiting_sync]).flatten().collect()
+        let classic = members.flat_map(|member| [member.awaiting_join, member.awaiting_sync]).flatten();
+        classic.chain(self.unsent.drain(..).map(|(token, _)| token)).chain(self.consumer.unload()).collect()
     }
 
     fn snapshot(&self, after: Option<SnapshotCursor>, bytes_max: usize) -> SnapshotChunk<SnapshotCursor> {
@@ -397,7 +457,7 @@ impl Shard for GroupShard {
     }
 
     fn live(&self) -> usize {
-        self.groups.len()
+        self.groups.len() + self.consumer.count()
     }
 
     fn live_records(&self) -> usize {

@@ -6,7 +6,6 @@ use headwater_protocol::Str;
 use headwater_protocol::records::offset_commit::OffsetCommitValue;
 use headwater_record::Uuid;
 
-use super::GroupShard;
 use super::config::COMMIT_BYTES_MAX;
 use super::durable::CommittedOffset;
 use super::error::GroupError;
@@ -16,6 +15,7 @@ use super::message::{
 };
 use super::records::{self, NAME_BYTES_MAX};
 use super::state::GroupState;
+use super::{GroupShard, GroupType};
 use crate::shard::{Decision, ReplyToken};
 
 impl GroupShard {
@@ -74,6 +74,12 @@ impl GroupShard {
         if request.group_id.len() > NAME_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
         }
+        if let Some(group) = self.consumer.get(&request.group_id) {
+            return group.check_commit(request);
+        }
+        if self.group_type(&request.group_id) == Some(GroupType::Share) {
+            return Err(GroupError::WrongType(GroupType::Share));
+        }
         let is_anonymous = request.generation_id < 0;
         let Some(group) = self.groups.get(&request.group_id) else {
             // A consumer without group membership creates the group with its first commit.
@@ -113,6 +119,12 @@ impl GroupShard {
     /// contains the latest offsets and is sent when these are committed. A new coordinator also waits, because it does
     /// not know yet which offsets were committed before.
     pub(super) fn fetch_offsets(&self, token: ReplyToken, request: &FetchRequest) -> Decision<Self> {
+        if let Some((member_id, epoch)) = &request.member
+            && let Some(group) = self.consumer.get(&request.group_id)
+            && let Err(error) = group.check_fetch(member_id, *epoch)
+        {
+            return Decision::reply(token, GroupReply::Failed(error));
+        }
         let waits = request.require_stable || self.durable.has_uncommitted_loaded_changes();
         let view = match waits {
             true => HashMap::new(),
@@ -195,17 +207,21 @@ impl GroupShard {
         if request.group_id.is_empty() {
             return reject(GroupError::InvalidGroupId);
         }
-        let Some(group) = self.groups.get(&request.group_id) else {
-            return reject(GroupError::GroupIdNotFound);
-        };
-        if group.state() != GroupState::Empty && !group.uses_consumer_protocol() {
+        let (classic, consumer) = (self.groups.get(&request.group_id), self.consumer.get(&request.group_id));
+        if classic.is_none() && consumer.is_none() {
+            return reject(self.not_found(&request.group_id));
+        }
+        if classic.is_some_and(|group| group.state() != GroupState::Empty && !group.uses_consumer_protocol())
+        {
             return reject(GroupError::NonEmptyGroup);
         }
         let mut written = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
         let mut deleted = HashSet::new();
         for (topic, partitions) in request.topics {
-            let error = group.is_subscribed_to(&topic).then_some(GroupError::GroupSubscribedToTopic);
+            let is_subscribed = classic.is_some_and(|group| group.is_subscribed_to(&topic))
+                || consumer.is_some_and(|group| group.is_subscribed_to(&topic));
+            let error = is_subscribed.then_some(GroupError::GroupSubscribedToTopic);
             if error.is_none() {
                 let known = |partition: &&i32| {
                     self.durable.offset(&request.group_id, &topic, **partition).is_some()

@@ -61,6 +61,21 @@ pub(crate) fn group_tombstone(group: &str) -> Option<Record> {
     Some(Record { key: group_key(group).ok()?, value: None })
 }
 
+/// Returns a record whose value has version 0, or a tombstone. `None` when a name is too long for a record.
+pub(crate) fn record<K: RecordKey>(key: &K, value: Option<&K::Value>) -> Option<Record> {
+    let value = value.map(|value| encode_versioned(value, 0)).transpose().ok()?;
+    Some(Record { key: encode_key(key).ok()?, value })
+}
+
+/// Decodes a record of the type of `K`.
+pub(crate) fn decode<K: RecordKey>(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<(K, Option<K::Value>), DecodeError> {
+    let value = value.cloned().map(decode_versioned::<K::Value>).transpose()?;
+    Ok((decode_whole_key(key.clone())?, value.map(|(_, value)| value)))
+}
+
 fn offset_key(group: &str, topic: &str, partition: i32) -> Result<Bytes, EncodeError> {
     encode_key(&OffsetCommitKey { group: Str::from(group), topic: Str::from(topic), partition })
 }

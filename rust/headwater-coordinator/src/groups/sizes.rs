@@ -12,16 +12,18 @@ use super::message::{CommitRequest, GroupRequest, JoinRequest, Name};
 
 const GROUP_BYTES: usize = 3072;
 /// A member or a pending member id, with its timers and its waiting request.
-const MEMBER_BYTES: usize = 2048;
+pub(super) const MEMBER_BYTES: usize = 2048;
 /// The smallest map for the offsets of a topic.
 const TOPIC_BYTES: usize = 1024;
 const OFFSET_BYTES: usize = 192;
 /// An entry with a name in a list or a set.
-const ENTRY_BYTES: usize = 64;
+pub(super) const ENTRY_BYTES: usize = 64;
+/// A partition that the coordinator assigns: in the target, the assignment, their records, and the index of owners.
+pub(super) const PARTITION_BYTES: usize = 192;
 /// What members send is kept in the live group and in its record.
 const COPIES: usize = 2;
 
-fn group_bytes(id: &str) -> usize {
+pub(super) fn group_bytes(id: &str) -> usize {
     GROUP_BYTES + 4 * id.len()
 }
 
@@ -34,7 +36,7 @@ fn stored_bytes(group: &str, topic: &str, offset: &CommittedOffset) -> usize {
     offset_bytes(group, topic, offset.metadata.as_deref().unwrap_or_default())
 }
 
-fn protocols_bytes(protocols: &[(Name, Bytes)]) -> usize {
+pub(super) fn protocols_bytes(protocols: &[(Name, Bytes)]) -> usize {
     let one = |(name, metadata): &(Name, Bytes)| {
         // A subscription starts with its version and the number of its topics, which the group keeps in a set.
         let count =
@@ -69,6 +71,7 @@ pub(super) fn request_bytes(request: &GroupRequest) -> usize {
             });
             all.sum::<usize>().min(4 * COMMIT_BYTES_MAX)
         }
+        GroupRequest::ConsumerHeartbeat(heartbeat) => heartbeat.bytes(),
         _ => 0,
     }
 }
@@ -78,7 +81,19 @@ impl GroupShard {
         let pending = self.durable.pending_offsets();
         let pending =
             pending.map(|((group, topic, _), offset)| (group.clone(), stored_bytes(group, topic, offset)));
-        self.groups.values().map(|group| (group.id.clone(), self.size_of(group))).chain(pending).collect()
+        let classic = self.groups.values().map(|group| (&group.id, self.size_of(group)));
+        let consumer = self.consumer.after(None).map(|(id, group)| (id, group.bytes(id)));
+        let groups = classic
+            .chain(consumer)
+            .map(|(id, bytes)| (id.clone(), group_bytes(id) + bytes + self.offsets_bytes(id)));
+        groups.chain(pending).collect()
+    }
+
+    fn offsets_bytes(&self, group_id: &str) -> usize {
+        let topics = self.durable.offsets_of(group_id).into_iter().flatten().map(|(topic, offsets)| {
+            TOPIC_BYTES + offsets.values().map(|offset| stored_bytes(group_id, topic, offset)).sum::<usize>()
+        });
+        topics.sum()
     }
 
     fn size_of(&self, group: &Group) -> usize {
@@ -86,13 +101,10 @@ impl GroupShard {
         let pending = group.pending_join.iter().map(|id| MEMBER_BYTES + id.len());
         let live = members.chain(pending).sum::<usize>()
             + COPIES * group.protocol_type.as_deref().map_or(0, str::len);
-        let offsets = self.durable.offsets_of(&group.id).into_iter().flatten().map(|(topic, offsets)| {
-            TOPIC_BYTES + offsets.values().map(|offset| stored_bytes(&group.id, topic, offset)).sum::<usize>()
-        });
         // The record and the subscription can be those of members that have left.
         let earlier = COPIES * self.durable.group_record_bytes(&group.id)
             + group.subscribed_topics().map(|topic| ENTRY_BYTES + topic.len()).sum::<usize>();
-        group_bytes(&group.id) + live.max(earlier) + offsets.sum::<usize>()
+        live.max(earlier)
     }
 
     pub(super) fn group_growth<'a>(&self, request: &'a GroupRequest) -> Option<(&'a Name, usize)> {
@@ -106,13 +118,19 @@ impl GroupShard {
                 (&sync.group_id, COPIES * new.saturating_sub(old.sum()))
             }
             GroupRequest::CommitOffsets(commit) => (&commit.group_id, self.commit_growth(commit)),
+            GroupRequest::ConsumerHeartbeat(heartbeat) => {
+                (&heartbeat.group_id, self.consumer.growth(heartbeat))
+            }
             _ => return None,
         };
-        Some((id, bytes + if self.groups.contains_key(id) { 0 } else { group_bytes(id) }))
+        Some((id, bytes + if self.group_type(id).is_some() { 0 } else { group_bytes(id) }))
     }
 
     fn join_growth(&self, join: &JoinRequest) -> usize {
         let new = joined_bytes(&join.client_id, join.group_instance_id.as_deref(), &join.protocols);
+        if let Some(group) = self.consumer.get(&join.group_id).filter(|group| !group.is_empty()) {
+            return group.join_growth(&self.config.catalog, join, new);
+        }
         let known = self.groups.get(&join.group_id).and_then(|group| {
             let of_instance = join.group_instance_id.as_ref().and_then(|id| group.static_member_id(id));
             Some((group, group.member(of_instance.unwrap_or(&join.member_id))?))

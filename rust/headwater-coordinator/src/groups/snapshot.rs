@@ -1,6 +1,6 @@
 //! Writes the live state as records, in chunks.
 //!
-//! A rewrite of the log covers groups, offsets and records of unknown types in key order. Each chunk contains the state
+//! A rewrite of the log covers classic groups, offsets and all other records in key order. Each chunk contains the state
 //! at the time it is made. A write between two chunks is therefore later in the log than the chunks before it, and
 //! already included in the chunks after it.
 

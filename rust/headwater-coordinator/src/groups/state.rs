@@ -1,4 +1,4 @@
-//! The states of a classic group and the transitions between them.
+//! The states of groups, and the transitions of a classic group.
 //!
 //! ```text
 //!               join                        all joined, or timeout
@@ -22,6 +22,10 @@ pub enum GroupState {
     PreparingRebalance,
     /// All members have joined; waiting for the leader's assignment.
     CompletingRebalance,
+    /// A consumer group waits for a new target assignment.
+    Assigning,
+    /// Members of a consumer group are moving to their targets.
+    Reconciling,
     /// Members have their assignments.
     Stable,
     /// The group has been removed.
@@ -30,10 +34,12 @@ pub enum GroupState {
 
 impl GroupState {
     /// All states.
-    pub const ALL: [GroupState; 5] = [
+    pub const ALL: [GroupState; 7] = [
         GroupState::Empty,
         GroupState::PreparingRebalance,
         GroupState::CompletingRebalance,
+        GroupState::Assigning,
+        GroupState::Reconciling,
         GroupState::Stable,
         GroupState::Dead,
     ];
@@ -44,12 +50,14 @@ impl GroupState {
             GroupState::Empty => "Empty",
             GroupState::PreparingRebalance => "PreparingRebalance",
             GroupState::CompletingRebalance => "CompletingRebalance",
+            GroupState::Assigning => "Assigning",
+            GroupState::Reconciling => "Reconciling",
             GroupState::Stable => "Stable",
             GroupState::Dead => "Dead",
         }
     }
 
-    /// Returns whether a group may change from `self` to `next`. This is the complete list of transitions.
+    /// Returns whether a classic group may change from `self` to `next`. This list is complete.
     pub fn may_become(self, next: GroupState) -> bool {
         use GroupState::{CompletingRebalance, Dead, Empty, PreparingRebalance, Stable};
         matches!(

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
+use super::consumer::Context;
 use super::error::GroupError;
 use super::message::{GroupReply, Name, SyncReply, SyncRequest};
 use super::rebalance::Step;
@@ -16,6 +17,11 @@ impl GroupShard {
         let reject = |error| Decision::reply(token, GroupReply::Sync(SyncReply::error(error)));
         if request.group_id.is_empty() {
             return reject(GroupError::InvalidGroupId);
+        }
+        if self.consumer.get(&request.group_id).is_some() {
+            let synced = self.consumer.sync(Context { now_ms, config: &self.config }, request);
+            return synced
+                .map_or_else(reject, |reply| Decision::write(Vec::new(), token, GroupReply::Sync(reply)));
         }
         let Some(mut step) = self.step(now_ms, &request.group_id) else {
             return reject(GroupError::UnknownMemberId);
@@ -41,13 +47,14 @@ impl Step<'_> {
         if request.generation_id != group.generation {
             return Err(GroupError::IllegalGeneration);
         }
+        // This comes first, because the members of a former consumer group may have joined with different protocols.
+        if group.state() == GroupState::PreparingRebalance {
+            return Err(GroupError::RebalanceInProgress);
+        }
         if differs(&request.protocol_type, &group.protocol_type)
             || differs(&request.protocol_name, &group.protocol_name)
         {
             return Err(GroupError::InconsistentGroupProtocol);
-        }
-        if group.state() == GroupState::PreparingRebalance {
-            return Err(GroupError::RebalanceInProgress);
         }
         Ok(())
     }

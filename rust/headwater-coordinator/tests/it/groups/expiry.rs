@@ -62,7 +62,7 @@ fn offsets_expire_for_topics_a_group_no_longer_subscribes_to() {
         driver.heartbeat(&id, 1).expect("alive");
     }
     assert_eq!(driver.committed(), -1);
-    let request = FetchRequest { group_id: "g".into(), topics: None, require_stable: false };
+    let request = FetchRequest { group_id: "g".into(), topics: None, require_stable: false, member: None };
     assert!(matches!(
         driver.request(GroupRequest::FetchOffsets(request)),
         GroupReply::FetchOffsets(topics) if topics.len() == 1

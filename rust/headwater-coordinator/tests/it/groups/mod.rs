@@ -14,6 +14,7 @@ mod sync;
 use bytes::Bytes;
 use headwater_coordinator::ReplyToken;
 use headwater_coordinator::groups::*;
+use headwater_record::Uuid;
 
 use crate::driver::TestShard;
 
@@ -31,7 +32,55 @@ impl TestShard for GroupShard {
     }
 }
 
+/// Topics, and configs that apply to every group.
+struct TestMetadata {
+    version: u64,
+    topics: Vec<Topic>,
+    configs: Vec<(String, String)>,
+}
+
+impl Metadata for TestMetadata {
+    fn version(&self) -> u64 {
+        self.version
+    }
+
+    fn topic(&self, name: &str) -> Option<Topic> {
+        self.topics.iter().find(|topic| *topic.name == *name).cloned()
+    }
+
+    fn topic_by_id(&self, id: Uuid) -> Option<Topic> {
+        self.topics.iter().find(|topic| topic.id == id).cloned()
+    }
+
+    fn group_config(&self, _: &str, key: &str) -> Option<String> {
+        self.configs.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone())
+    }
+}
+
+/// The id of a topic contains its name.
+fn topic_id(name: &str) -> Uuid {
+    let mut bytes = [0; 16];
+    bytes[..name.len()].copy_from_slice(name.as_bytes());
+    Uuid::from_bytes(bytes)
+}
+
 impl Driver {
+    fn set_topics(&mut self, topics: &[(&str, i32)]) {
+        self.set_metadata(topics, &[]);
+    }
+
+    fn set_metadata(&mut self, topics: &[(&str, i32)], configs: &[(&str, &str)]) {
+        let topic =
+            |&(name, partitions): &(&str, i32)| Topic { name: name.into(), id: topic_id(name), partitions };
+        self.config.catalog = Catalog::new(TestMetadata {
+            version: self.config.catalog.version() + 1,
+            topics: topics.iter().map(topic).collect(),
+            configs: configs.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        });
+        self.send(GroupRequest::Metadata(self.config.catalog.clone()));
+        self.advance(0);
+    }
+
     fn joined(&mut self, token: ReplyToken) -> JoinReply {
         match self.outcome(token).expect("an answer") {
             Ok(GroupReply::Join(reply)) => reply,
@@ -91,6 +140,7 @@ impl Driver {
             group_id: "g".into(),
             topics: Some(vec![("t".into(), vec![0])]),
             require_stable: false,
+            member: None,
         };
         match self.request(GroupRequest::FetchOffsets(request)) {
             GroupReply::FetchOffsets(topics) => topics[0].partitions[0].offset,
@@ -173,7 +223,7 @@ fn commit_request(member: &str, generation: i32, offset: i64) -> CommitRequest {
         transaction: None,
         topics: vec![CommitTopic {
             topic: "t".into(),
-            topic_id: headwater_record::Uuid::ZERO,
+            topic_id: Uuid::ZERO,
             partitions: vec![CommitPartition {
                 partition: 0,
                 offset,

@@ -11,7 +11,7 @@ fn fetch(
     topics: Option<Vec<(Name, Vec<i32>)>>,
     require_stable: bool,
 ) -> Vec<FetchedTopic> {
-    let request = FetchRequest { group_id: "g".into(), topics, require_stable };
+    let request = FetchRequest { group_id: "g".into(), topics, require_stable, member: None };
     match driver.request(GroupRequest::FetchOffsets(request)) {
         GroupReply::FetchOffsets(topics) => topics,
         other => panic!("{other:?}"),
@@ -67,6 +67,7 @@ fn a_new_coordinator_waits_until_the_offsets_in_its_log_are_committed() {
         group_id: "g".into(),
         topics: Some(vec![("t".into(), vec![0])]),
         require_stable: false,
+        member: None,
     };
     let token = driver.send(GroupRequest::FetchOffsets(request));
     assert!(driver.is_waiting(token));
@@ -148,7 +149,7 @@ fn a_plain_fetch_sees_committed_offsets_and_a_stable_one_waits_for_pending_ones(
     driver.send(GroupRequest::CommitOffsets(other));
     assert_eq!(driver.committed(), 1);
     assert_eq!(fetch(&mut driver, None, false).len(), 1, "the other topic is not committed yet");
-    let request = FetchRequest { group_id: "g".into(), topics: None, require_stable: true };
+    let request = FetchRequest { group_id: "g".into(), topics: None, require_stable: true, member: None };
     let stable = driver.send(GroupRequest::FetchOffsets(request));
     assert!(driver.is_waiting(stable));
     driver.commit();

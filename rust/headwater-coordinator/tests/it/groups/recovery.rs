@@ -54,7 +54,7 @@ fn a_chunked_snapshot_restores_the_same_state() {
         }
     }
     let foreign = RecordPosition::plain(driver.log.len() as i64);
-    driver.shard.replay(foreign, b"\0\x05\0\x01g", Some(b"kept")).expect("kept");
+    driver.shard.replay(foreign, b"\0\x11\0\x01g", Some(b"kept")).expect("kept");
 
     let whole = all(&driver.shard);
     assert_eq!(whole.len(), 3 * 7 + 2);
@@ -126,7 +126,8 @@ fn transactional_offsets_take_effect_with_the_commit_marker() {
 #[test]
 fn damaged_records_are_reported_and_change_nothing() {
     let mut shard = GroupShard::new(GroupConfig::default());
-    let damaged: [(&[u8], Option<&[u8]>); 4] = [
+    let damaged: [(&[u8], Option<&[u8]>); 5] = [
+        (b"\0\x03\0\x01g", Some(b"\0\0\0")),
         (b"", None),
         (b"\0\x01\0\x05g", None),
         (b"\0\x01\0\x01g\0\x01t\0\0\0\0", Some(b"\0\x09")),
