@@ -3,9 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_coordinator::groups::{GroupConfig, GroupShard};
+use headwater_controller::{MetadataImage, TopicImage};
+use headwater_coordinator::groups::{
+    Assignor, Catalog, ConsumerConfig, GroupConfig, GroupShard, Metadata, Topic,
+};
+use headwater_record::Uuid;
 
 use super::{Coordinator, CoordinatorContext, OFFSETS, RuntimeSettings};
+use crate::config::BrokerConfig;
 use crate::metrics::CoordinatorMetrics;
 
 /// Coordinates all groups whose partitions this broker leads.
@@ -28,7 +33,66 @@ impl GroupCoordinator {
             offset_metadata_units_max: config.count("offset.metadata.max.bytes"),
             offsets_retention_ms: config.long("offsets.retention.minutes").saturating_mul(60_000),
             offsets_retention_check_interval_ms: config.long("offsets.retention.check.interval.ms"),
+            consumer: consumer_config(config),
+            catalog: Catalog::default(),
         };
-        Coordinator::new(context, metrics, settings, &OFFSETS, move || GroupShard::new(group_config.clone()))
+        let (config, cluster) = (config.clone(), context.cluster.clone());
+        Coordinator::new(context, metrics, settings, &OFFSETS, move || {
+            let catalog = Catalog::new(View { image: cluster.controller.image(), config: config.clone() });
+            GroupShard::new(GroupConfig { catalog, ..group_config.clone() })
+        })
+    }
+
+    /// Returns the current topics and group configs.
+    pub(crate) fn catalog(&self) -> Catalog {
+        self.catalog_of(self.context.cluster.controller.image())
+    }
+
+    /// Returns the topics and group configs of `image`.
+    pub(crate) fn catalog_of(&self, image: Arc<MetadataImage>) -> Catalog {
+        Catalog::new(View { image, config: self.context.config.clone() })
+    }
+}
+
+fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
+    let assignors = config.text("group.consumer.assignors").unwrap_or_default();
+    let policy = config.text("group.consumer.migration.policy").unwrap_or_default();
+    ConsumerConfig {
+        assignors: assignors.split(',').map(str::trim).filter_map(Assignor::from_name).collect(),
+        may_upgrade: matches!(policy.as_str(), "bidirectional" | "upgrade"),
+        may_downgrade: matches!(policy.as_str(), "bidirectional" | "downgrade"),
+        size_max: config.count("group.consumer.max.size"),
+    }
+}
+
+/// The metadata as shards see it.
+struct View {
+    image: Arc<MetadataImage>,
+    config: Arc<BrokerConfig>,
+}
+
+impl Metadata for View {
+    fn version(&self) -> u64 {
+        self.image.index
+    }
+
+    fn topic(&self, name: &str) -> Option<Topic> {
+        self.image.topics.by_name(name).map(|topic| to_topic(topic))
+    }
+
+    fn topic_by_id(&self, id: Uuid) -> Option<Topic> {
+        self.image.topics.by_id(id).map(|topic| to_topic(topic))
+    }
+
+    fn group_config(&self, group_id: &str, key: &str) -> Option<String> {
+        self.config.group_value(&self.image, group_id, key)
+    }
+}
+
+fn to_topic(topic: &TopicImage) -> Topic {
+    Topic {
+        name: topic.name.clone(),
+        id: topic.id,
+        partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
     }
 }

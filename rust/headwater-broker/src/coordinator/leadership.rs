@@ -1,5 +1,5 @@
 //! The task that follows metadata changes. It loads and unloads coordinators as this broker gains and loses
-//! partitions of the internal topics, and notifies group coordinators of deleted topics.
+//! partitions of the internal topics, and notifies group coordinators of changed topics and configs.
 //!
 //! A broker that is cut off from the metadata quorum cannot learn that it has lost its partitions. It unloads all
 //! coordinators when others may have taken over; see [`isolation`](crate::cluster::isolation).
@@ -39,7 +39,7 @@ impl Leadership {
             applied.borrow_and_update();
             let is_isolated = context.session_expiry.is_isolated();
             self.follow(is_isolated);
-            self.forget_deleted_topics(context.cluster.controller.image()).await;
+            self.report_changes(context.cluster.controller.image()).await;
             tokio::select! { biased;
                 () = context.tasks.stop.cancelled() => return,
                 changed = applied.changed() => if changed.is_err() { return },
@@ -61,8 +61,14 @@ impl Leadership {
         });
     }
 
-    async fn forget_deleted_topics(&mut self, image: Arc<MetadataImage>) {
+    async fn report_changes(&mut self, image: Arc<MetadataImage>) {
         let before = std::mem::replace(&mut self.image, image);
+        if !Arc::ptr_eq(&before.topics, &self.image.topics)
+            || !Arc::ptr_eq(&before.configs, &self.image.configs)
+        {
+            let catalog = self.groups.catalog();
+            self.groups.runtime.notify_all(|| GroupRequest::Metadata(catalog.clone())).await;
+        }
         let deleted: Vec<(Name, Uuid)> = (self.image.topics.changed_since(&before.topics))
             .filter_map(|(old, new)| old.filter(|_| new.is_none()))
             .map(|topic| (topic.name.clone(), topic.id))

@@ -6,8 +6,7 @@
 //!                Leadership                            └──▶ effects: the markers that end a transaction
 //! ```
 //!
-//! `docs/tasks.md` lists the tasks. Each kind of coordinator consists of a shard, a topic and settings. Share groups
-//! could be added as a third kind.
+//! `docs/tasks.md` lists the tasks. Each kind of coordinator consists of a shard, a topic and settings.
 
 mod actor;
 mod batch;
@@ -39,7 +38,7 @@ use headwater_env::Env;
 pub(crate) use leadership::Leadership;
 pub(crate) use marker::Marker;
 pub(crate) use pending_markers::PendingMarkers;
-pub(crate) use removed_users::member_id_of;
+pub(crate) use removed_users::{member_id_ending, member_id_of};
 use runtime::{CoordinatorRuntime, RuntimeSettings, Term};
 use topic::StateTopic;
 pub(crate) use topic::{OFFSETS, TRANSACTIONS};

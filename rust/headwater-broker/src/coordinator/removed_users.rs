@@ -2,7 +2,7 @@
 //! partitions until a session timeout that they have chosen themselves.
 //!
 //! The last twelve digits of a member id are a hash of its user. So the next coordinator also knows whose member it is,
-//! although Kafka's records have no field for that.
+//! although Kafka's records have no field for that. Members that choose their own ids have the hash in a tagged field.
 //!
 //! The open transactions of a deleted user are aborted, because they block readers. After a change of the password they
 //! stay open: an application such as Flink commits them when it restarts, and would otherwise lose their records.
@@ -31,6 +31,11 @@ pub(crate) fn member_id_of(user: &str, random: u128) -> u128 {
     random & !HASH_MASK | u128::from(hash) & HASH_MASK
 }
 
+/// Returns the text that marks the members of a user.
+pub(crate) fn member_id_ending(user: &str) -> String {
+    format!("-{:012x}", member_id_of(user, 0))
+}
+
 impl GroupCoordinator {
     /// Follows the users in the metadata until the future is dropped.
     pub(crate) async fn follow_users(self: Arc<Self>, transactions: Arc<TransactionCoordinator>) {
@@ -47,8 +52,7 @@ impl GroupCoordinator {
                     .get(user)
                     .is_none_or(|new| old.iter().any(|(code, verifier)| new.get(code) != Some(verifier)))
             });
-            let endings: Arc<[_]> =
-                removed.map(|(user, _)| format!("-{:012x}", member_id_of(user, 0))).collect();
+            let endings: Arc<[_]> = removed.map(|(user, _)| member_id_ending(user)).collect();
             let deleted: Arc<[String]> = before
                 .users
                 .iter()

@@ -44,6 +44,7 @@ mod list_partition_reassignments;
 mod metadata;
 mod node_status;
 mod offset_for_leader_epoch;
+mod patterns;
 mod peer;
 mod produce;
 mod sasl_authenticate;

@@ -18,8 +18,8 @@ use super::access::{
     describe_client_quotas, describe_user_scram_credentials,
 };
 use super::groups::{
-    delete_groups, describe_groups, heartbeat, join_group, leave_group, list_groups, offset_commit,
-    offset_delete, offset_fetch, sync_group,
+    consumer_group_describe, consumer_group_heartbeat, delete_groups, describe_groups, heartbeat, join_group,
+    leave_group, list_groups, offset_commit, offset_delete, offset_fetch, sync_group,
 };
 use super::transactions::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id,
@@ -134,7 +134,7 @@ static ROWS: &[ApiRow] = rows! {
         => end_txn(transactions);
     WriteTxnMarkers 1..=2 [ClusterAction Cluster, Alter Cluster]
         => write_txn_markers(groups, pending_markers);
-    TxnOffsetCommit 0..=5 [Write TransactionalId, Read Group, Read Topic]
+    TxnOffsetCommit 0..=6 [Write TransactionalId, Read Group, Read Topic]
         => txn_offset_commit(controller, partitions, groups, transactions);
     DescribeAcls 1..=3 [Describe Cluster]
         => describe_acls(config);
@@ -186,6 +186,10 @@ static ROWS: &[ApiRow] = rows! {
         => describe_transactions(transactions);
     ListTransactions 0..=2 [Describe TransactionalId]
         => list_transactions(env, transactions);
+    ConsumerGroupHeartbeat 0..=1 [Read Group, Describe Topic]
+        => consumer_group_heartbeat(env, controller, groups);
+    ConsumerGroupDescribe 0..=1 [Describe Group, Describe Topic]
+        => consumer_group_describe(controller, groups);
     ListConfigResources 0..=1 [DescribeConfigs Cluster]
         => list_config_resources(controller);
     DescribeTopicPartitions 0..=0 [Describe Topic]

@@ -87,6 +87,7 @@ async fn committed(runtime: &Runtime, group: &str, partition: i32) -> Result<i64
         group_id: group.into(),
         topics: Some(vec![("t".into(), vec![partition])]),
         require_stable: false,
+        member: None,
     };
     match runtime.request(0, GroupRequest::FetchOffsets(request), &Order::default()).await? {
         GroupReply::FetchOffsets(topics) => Ok(topics[0].partitions[0].offset),

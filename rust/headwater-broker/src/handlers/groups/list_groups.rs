@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use headwater_coordinator::Rejection;
-use headwater_coordinator::groups::{
-    CLASSIC_GROUP_TYPE, GroupReply, GroupRequest, ListRequest, ListedGroup as Listed,
-};
+use headwater_coordinator::groups::{GroupReply, GroupRequest, ListRequest, ListedGroup as Listed};
 use headwater_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use headwater_protocol::{ErrorCode, Str};
 
@@ -62,6 +60,6 @@ fn to_wire(group: &Listed) -> ListedGroup {
         group_id: text(&group.group_id),
         protocol_type: text(&group.protocol_type),
         group_state: Str::from_static(group.state.name()),
-        group_type: Str::from_static(CLASSIC_GROUP_TYPE),
+        group_type: Str::from_static(group.group_type.name()),
     }
 }

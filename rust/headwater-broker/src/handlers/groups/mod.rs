@@ -1,6 +1,8 @@
 //! The APIs of consumer groups, one file each. The handlers only convert between Kafka's messages and the requests
 //! and replies of `headwater-coordinator`, which contains the group logic.
 
+pub(super) mod consumer_group_describe;
+pub(super) mod consumer_group_heartbeat;
 pub(super) mod delete_groups;
 pub(super) mod describe_groups;
 pub(super) mod heartbeat;
@@ -16,12 +18,12 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use headwater_controller::Controller;
+use headwater_controller::{Controller, METADATA_LEVEL_GROUPS, MetadataImage};
 use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, Name};
 use headwater_protocol::{ErrorCode, Str};
 
-use crate::coordinator::GroupCoordinator;
+use crate::coordinator::{GroupCoordinator, member_id_ending};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
@@ -58,10 +60,56 @@ async fn request_by_partition(
 fn failure(outcome: Result<GroupReply, Rejection>) -> GroupError {
     match outcome {
         Err(rejection) => rejection.into(),
+        Ok(GroupReply::Failed(error)) => error,
         Ok(reply) => {
             tracing::error!(?reply, "unexpected reply from group coordinator");
             GroupError::UnknownServerError
         }
+    }
+}
+
+/// The error code and the message of a response.
+pub(super) type Refusal = (ErrorCode, Option<String>);
+
+/// Returns the error of a group with a message.
+pub(super) fn refusal(group_id: &str, error: GroupError) -> Refusal {
+    (error.code(), Some(format!("group `{group_id:.300}`: {error}")))
+}
+
+/// Checks that all nodes know the groups of Kafka 4: an older coordinator would take one for an empty classic group.
+pub(super) fn check_level(image: &MetadataImage, what: &str) -> Result<(), Refusal> {
+    image
+        .require_level(METADATA_LEVEL_GROUPS, what)
+        .map_err(|message| (ErrorCode::UnsupportedVersion, Some(message)))
+}
+
+/// Checks that the client may be a member of the group, and subscribe to the topics.
+pub(super) fn authorize_heartbeat(
+    context: &RequestContext,
+    group_id: &str,
+    topics: Option<&[Str]>,
+) -> Result<(), Refusal> {
+    if !is_authorized(context, Operation::Read, group_id) {
+        return Err((ErrorCode::GroupAuthorizationFailed, None));
+    }
+    let is_denied = |topic: &&Str| !authorize(context, Operation::Describe, Resource::Topic(topic));
+    match topics.unwrap_or_default().iter().find(is_denied).map(Str::as_str) {
+        Some(topic) => Err((
+            ErrorCode::TopicAuthorizationFailed,
+            Some(format!("the user may not describe the topic `{topic:.300}`")),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns the user to store with a member that chooses its own id. For a user whose password the cluster stores, this
+/// is the text by which its members are found when the password is removed.
+pub(super) fn member_user(context: &RequestContext) -> Name {
+    let stored = context.connection.session.as_ref().and_then(|session| session.stored_user());
+    match (stored, context.connection.principal()) {
+        (Some(user), _) => member_id_ending(&user).into(),
+        (None, "User:ANONYMOUS") => Name::default(),
+        (None, principal) => principal.into(),
     }
 }
 

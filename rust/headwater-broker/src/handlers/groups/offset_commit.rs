@@ -20,10 +20,12 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
 
-/// From this version on clients understand GROUP_ID_NOT_FOUND.
+/// From this version on clients understand GROUP_ID_NOT_FOUND and member epochs.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 /// From this version on topics are given by id.
 const TOPIC_IDS_FROM: i16 = 10;
+/// The version of TxnOffsetCommit that has brought both changes.
+const TRANSACTIONAL_FROM: i16 = 6;
 
 /// Handles an OffsetCommit request.
 pub(crate) async fn handle(
@@ -48,8 +50,9 @@ pub(in crate::handlers) async fn commit_in(
         return respond(call, request, |_| Err(ErrorCode::GroupAuthorizationFailed));
     }
     let image = controller.image();
+    let by_id = call.version() >= if transaction.is_some() { TRANSACTIONAL_FROM } else { TOPIC_IDS_FROM };
     let topics: Vec<Result<CommitTopic, ErrorCode>> =
-        request.topics.iter().map(|topic| accept(&call.context, &image, topic)).collect();
+        request.topics.iter().map(|topic| accept(&call.context, &image, topic, by_id)).collect();
     let accepted: Vec<CommitTopic> = topics.iter().filter_map(|topic| topic.as_ref().ok()).cloned().collect();
     let outcome = match accepted.is_empty() {
         true => Ok(Vec::new()),
@@ -70,13 +73,13 @@ fn accept(
     context: &RequestContext,
     image: &MetadataImage,
     topic: &OffsetCommitRequestTopic,
+    by_id: bool,
 ) -> Result<CommitTopic, ErrorCode> {
-    let known: Option<&TopicImage> = match context.api_version {
-        TOPIC_IDS_FROM.. => image.topics.by_id(topic.topic_id).map(AsRef::as_ref),
-        _ => image.topics.by_name(&topic.name).map(AsRef::as_ref),
+    let known: Option<&TopicImage> = match by_id {
+        true => image.topics.by_id(topic.topic_id).map(AsRef::as_ref),
+        false => image.topics.by_name(&topic.name).map(AsRef::as_ref),
     };
     let topic_name = known.map_or(topic.name.as_str(), |known| &known.name);
-    let by_id = context.api_version >= TOPIC_IDS_FROM;
     let may_know = !by_id || known.is_some();
     if may_know && !authorize(context, Operation::Read, Resource::Topic(topic_name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
@@ -113,7 +116,8 @@ async fn commit(
         group_instance_id: request.group_instance_id.as_ref().map(name),
         generation_id: request.generation_id_or_member_epoch,
         retention_ms: Some(request.retention_time_ms).filter(|retention| *retention != -1),
-        understands_group_id_not_found: call.version() >= GROUP_ID_NOT_FOUND_FROM,
+        understands_group_id_not_found: call.version()
+            >= if transaction.is_some() { TRANSACTIONAL_FROM } else { GROUP_ID_NOT_FOUND_FROM },
         transaction,
         topics,
     });

@@ -170,6 +170,8 @@ async fn fetch_group(
         group_id: name(&group.group_id),
         topics: group.topics.is_some().then_some(requested),
         require_stable,
+        member: Some((group.member_id.as_ref().map(name).unwrap_or_default(), group.member_epoch))
+            .filter(|(member_id, epoch)| !member_id.is_empty() || *epoch >= 0),
     });
     match groups.request(&group.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::FetchOffsets(fetched)) => {

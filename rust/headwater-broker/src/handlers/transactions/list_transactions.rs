@@ -12,17 +12,12 @@ use headwater_protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 use headwater_protocol::{ErrorCode, Str};
-use regex::RegexBuilder;
 
 use super::text;
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
-use crate::handlers::HandlerResult;
+use crate::handlers::{HandlerResult, patterns};
 use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
-
-/// The limits of a pattern, as text and compiled.
-const PATTERN_BYTES_MAX: usize = 32 << 10;
-const COMPILED_BYTES_MAX: usize = 2 << 20;
 
 /// Handles a ListTransactions request.
 pub(crate) async fn handle(
@@ -63,12 +58,8 @@ pub(crate) async fn handle(
 
 /// Returns the transactions whose whole id matches. Blocking.
 fn matching(mut listed: Vec<TransactionState>, pattern: &str) -> Result<Vec<TransactionState>, ErrorCode> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(ErrorCode::InvalidRegularExpression);
-    }
-    let pattern = RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_BYTES_MAX).build();
-    let pattern = pattern.map_err(|_| ErrorCode::InvalidRegularExpression)?;
-    listed.retain(|one| pattern.is_match(&one.transactional_id));
+    let pattern = patterns::compile(pattern).map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    listed.retain(|one| pattern.is_match(one.transactional_id.as_bytes()));
     Ok(listed)
 }
 

@@ -88,7 +88,7 @@ fn to_plain(topic: &TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
         committed_metadata: partition.committed_metadata.clone(),
     });
     let partitions = partitions.collect();
-    OffsetCommitRequestTopic { name: topic.name.clone(), partitions, ..OffsetCommitRequestTopic::default() }
+    OffsetCommitRequestTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
 }
 
 fn to_transactional(topic: OffsetCommitResponseTopic) -> TxnOffsetCommitResponseTopic {
