@@ -18,6 +18,7 @@ use crate::decide::election::{self, Election};
 use crate::decide::features;
 use crate::decide::isr::{self, AlterPartition, LostReplica};
 use crate::decide::members::{self, JoiningNode, Membership};
+use crate::decide::mirrors::{self, AlterMirror, MirrorStep};
 use crate::decide::producer_ids;
 use crate::decide::reassign::{self, Reassignment};
 use crate::decide::recovery;
@@ -59,6 +60,8 @@ pub(crate) enum Command {
     TakeOver { node_id: i32, broker_epoch: i64, requests: Vec<TakeOver> },
     ElectMissingLeaders,
     AlterAccess { requests: Vec<AccessRequest>, validate_only: bool },
+    AlterMirror(AlterMirror),
+    CompleteMirrorSteps(Vec<MirrorStep>),
 }
 
 /// The reply to a command.
@@ -129,6 +132,7 @@ impl Command {
             })),
             Command::CreatePartitions { requests, validate_only } => {
                 Reply::Topics(each(draft, requests, *validate_only, |draft, request| {
+                    mirrors::check_can_grow(draft.image(), &request.topic)?;
                     draft.take(topics::add_partitions(draft.image(), request)?);
                     summary(draft, &request.topic)
                 }))
@@ -161,6 +165,8 @@ impl Command {
                     Ok(())
                 }))
             }
+            Command::AlterMirror(request) => Reply::Topics(vec![alter_mirror(draft, request)]),
+            Command::CompleteMirrorSteps(steps) => complete_mirror_steps(draft, steps),
             Command::PreferLeaders => {
                 let records = election::prefer(draft.image(), draft.policy(), PREFERRED_AT_ONCE_MAX);
                 let count = records.len();
@@ -240,6 +246,18 @@ fn alter_access(draft: &mut Draft, request: &AccessRequest) -> Result<Vec<Acl>, 
     let (records, removed) = access::alter(draft.image(), request)?;
     draft.take(records);
     Ok(removed)
+}
+
+fn alter_mirror(draft: &mut Draft, request: &AlterMirror) -> Result<TopicSummary, TopicError> {
+    draft.take(mirrors::alter(draft.image(), draft.policy(), request, draft.new_id())?);
+    summary(draft, &request.topic)
+}
+
+fn complete_mirror_steps(draft: &mut Draft, steps: &[MirrorStep]) -> Reply {
+    for step in steps {
+        draft.take(mirrors::complete(draft.image(), step).unwrap_or_default());
+    }
+    Reply::Broker(Ok(()))
 }
 
 fn summary(draft: &Draft, name: &str) -> Result<TopicSummary, TopicError> {

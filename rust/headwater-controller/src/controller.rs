@@ -5,6 +5,7 @@
 //!                                 └─ no ──▶ Transport ──▶ the leader's decider ──▶ wait for the image here ──▶ answer
 //! ```
 
+mod mirrors;
 mod recovery;
 mod restore;
 mod submit;

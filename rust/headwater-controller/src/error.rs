@@ -30,6 +30,7 @@ pub(crate) const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
 pub(crate) const ELIGIBLE_LEADERS_NOT_AVAILABLE: i16 = 83;
 pub(crate) const ELECTION_NOT_NEEDED: i16 = 84;
 pub(crate) const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
+pub(crate) const PRODUCER_FENCED: i16 = 90;
 pub(crate) const RESOURCE_NOT_FOUND: i16 = 91;
 pub(crate) const UNACCEPTABLE_CREDENTIAL: i16 = 93;
 pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
@@ -226,6 +227,9 @@ pub enum TopicError {
     /// The quorum could not commit it.
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    /// The state of a mirror does not allow the request. Holds the Kafka error code and the message.
+    #[error("{1}")]
+    Mirror(i16, String),
 }
 
 impl TopicError {
@@ -243,6 +247,7 @@ impl TopicError {
             TopicError::InvalidConfig(_) => INVALID_CONFIG,
             TopicError::InvalidRequest(_) => INVALID_REQUEST,
             TopicError::TooMany(_) => POLICY_VIOLATION,
+            TopicError::Mirror(code, _) => *code,
             TopicError::Propose(error) => error.kafka_code(),
         }
     }

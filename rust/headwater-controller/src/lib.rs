@@ -50,6 +50,7 @@ pub use decide::features::{
 };
 pub use decide::isr::{AlterPartition, IsrMember, LostReplica};
 pub use decide::members::{JoiningNode, Membership};
+pub use decide::mirrors::{AlterMirror, MirrorStep, MirrorStepKind};
 pub use decide::names::check as check_topic_name;
 pub use decide::producer_ids::PRODUCER_ID_BLOCK_SIZE;
 pub use decide::reassign::{Reassignment, ReplicaTarget};
@@ -64,8 +65,8 @@ pub use error::{
 };
 pub use image::{
     BrokerImage, BrokerState, BrokersImage, ConfigResource, ConfigResourceKind, ConfigsImage,
-    DRAINED_SETTING, Endpoint, FeaturesImage, MetadataImage, NO_LEADER, PartitionImage, TopicChange,
-    TopicImage, TopicsImage,
+    DRAINED_SETTING, Endpoint, FeaturesImage, MetadataImage, MirrorsImage, NO_LEADER, PartitionImage,
+    TopicChange, TopicImage, TopicsImage,
 };
 pub use peer::{MemberProgress, PeerError, QuorumView};
 pub use quorum::{Standing, Survivor, metadata_before_recovery};

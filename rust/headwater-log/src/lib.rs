@@ -55,7 +55,7 @@ pub use error::{
     AppendError, Damage, DeleteRecordsError, DirectoryFailure, OpenError, ReadError, StorageError,
 };
 pub use headwater_record::AbortedTransaction;
-pub use log::{Compacted, Log};
+pub use log::{CheckedCopy, Compacted, CopyEnd, Log};
 pub use log_dir::{
     COMPACTION_KEY_BYTES, FlushCounters, FoundLog, LIVENESS_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir,
     LogDirOptions, OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, lock_to_keep,

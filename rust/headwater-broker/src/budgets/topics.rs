@@ -3,6 +3,7 @@
 
 use headwater_controller::{ConfigResourceKind, MetadataImage, NewTopic, PARTITIONS_PER_REQUEST_MAX};
 use headwater_env::sync::Mutex;
+use headwater_mirror::MirrorState;
 use headwater_record::BatchHeader;
 
 use super::{Budget, Ledger, OverBudget, User};
@@ -21,6 +22,8 @@ const PRODUCER_BYTES: usize = 400;
 const CROWDED_EXPIRATION_MS: i64 = 15 * 60 * 1000;
 /// A topic is crowded if its producer ids take more than the budget divided by this.
 const CROWDED_DIVISOR: usize = 64;
+/// A mirror only needs the producers with open transactions. Its followers forget the others after this time.
+const COPIED_EXPIRATION_MS: i64 = 10_000;
 
 /// Who pays for the topics on this node.
 pub(crate) struct TopicLedger {
@@ -71,6 +74,16 @@ impl TopicLedger {
         }
     }
 
+    /// Pays for producer ids that are about to be copied to a partition.
+    pub(crate) fn pay_producers(
+        &self,
+        user: &User,
+        partition: &Partition,
+        count: usize,
+    ) -> Result<(), OverBudget> {
+        self.ledger.lock().pay(&partition.id().topic, Some(&user.state), count * PRODUCER_BYTES)
+    }
+
     /// Charges a producer id that a partition has added.
     pub(crate) fn charge_producer(&self, user: &User, partition: &Partition) {
         self.ledger.lock().add(&partition.id().topic, user.state.charge(PRODUCER_BYTES));
@@ -81,6 +94,10 @@ impl TopicLedger {
         let (capacity, mut sizes) = (self.budget.capacity(), Vec::new());
         for topic in image.topics.iter() {
             let replicas = || table.topic_by_id(topic.id).into_iter().flat_map(|topic| topic.online());
+            let mirror = image.mirrors.get(topic.id);
+            if mirror.is_some_and(|mirror| mirror.state == MirrorState::Mirroring) {
+                replicas().for_each(|one| _ = one.log().expire_producers(now_ms, COPIED_EXPIRATION_MS));
+            }
             let producers: usize = replicas().map(|replica| replica.log().producer_count()).sum();
             if producers * PRODUCER_BYTES > capacity / CROWDED_DIVISOR && self.budget.used() > capacity / 2 {
                 let expired: usize =
@@ -95,7 +112,9 @@ impl TopicLedger {
             }
             let configs = image.configs.of(ConfigResourceKind::Topic, &topic.name);
             let configs: usize = configs.iter().flat_map(|set| set.values()).map(String::len).sum();
-            let partitions = topic.partitions.len() * PARTITION_BYTES + replicas().count() * REPLICA_BYTES;
+            let partitions = topic.partitions.len() * PARTITION_BYTES
+                + replicas().count() * REPLICA_BYTES
+                + mirror.map_or(0, |mirror| mirror.bytes_in_memory());
             sizes.push((topic.name.clone(), TOPIC_BYTES + configs + partitions + producers * PRODUCER_BYTES));
         }
         for (group_id, values) in image.configs.resources(ConfigResourceKind::Group) {

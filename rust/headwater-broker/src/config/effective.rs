@@ -40,7 +40,12 @@ impl BrokerConfig {
     /// Returns the effective settings of a topic in `image`.
     pub(crate) fn topic_settings(&self, image: &MetadataImage, topic: &str) -> TopicSettings {
         let set = image.configs.of(ConfigResourceKind::Topic, topic);
-        TopicSettings::resolve(self, &self.layers_in(image), set.map(AsRef::as_ref))
+        let mut settings = TopicSettings::resolve(self, &self.layers_in(image), set.map(AsRef::as_ref));
+        if image.topics.by_name(topic).is_some_and(|topic| image.mirrors.is_copy(topic.id)) {
+            // A mirror follows the log start of its source. Its own retention would delete old records on arrival.
+            (settings.log.retention_ms, settings.log.retention_bytes) = (-1, -1);
+        }
+        settings
     }
 
     /// Returns the layers in which the configs of this broker are looked up.

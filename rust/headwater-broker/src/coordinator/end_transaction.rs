@@ -14,6 +14,7 @@ use headwater_coordinator::transactions::{EndingTransaction, TransactionRequest}
 use headwater_coordinator::{EndTransaction, Rejection};
 use headwater_env::time::Backoff;
 use headwater_log::AppendError;
+use headwater_mirror::MirrorState;
 use headwater_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -98,7 +99,17 @@ impl Marker {
         }
         let now_ms = context.env.wall_ms();
         let batch = self.to_batch(now_ms).map_err(|_| MarkerError::Internal)?;
-        let epoch = log.leader_epoch();
+        let (epoch, mirror) = context.partitions.epoch_and_mirror(&log);
+        match mirror.map(|mirror| mirror.state) {
+            None | Some(MirrorState::Promoted) => {}
+            Some(MirrorState::ReadOnly) if log.log().has_open_transaction(self.producer.id) => {}
+            // The end must stay where it is. An earlier attempt may have written the marker, so wait for that.
+            Some(MirrorState::ReadOnly) => {
+                return log.committed(epoch, log.log().log_end()).await.map_err(|_| MarkerError::Gone);
+            }
+            // The transaction has no records here. A marker would take an offset, and could end a copied transaction.
+            Some(MirrorState::Mirroring | MirrorState::Promoting) => return Ok(()),
+        }
         let appended = log.append_in(epoch, batch, self.origin(), Acks::All, now_ms)?;
         log.committed(epoch, appended.last_offset + 1).await.map_err(|_| MarkerError::Gone)
     }

@@ -30,6 +30,9 @@ const SOFTWARE_NAME_SINCE: i16 = 3;
 /// The software name of Headwater's own client.
 const OWN_SOFTWARE_NAME: &str = "headwater";
 
+/// The APIs for mirrors. Other clients never see them, because some fail on keys that they do not know.
+const MIRROR_APIS: [ApiKey; 3] = [ApiKey::AppendToMirrors, ApiKey::AlterMirror, ApiKey::DescribeMirrors];
+
 /// Java clients from 3.3 to 3.7, which use older versions, fail if the minimum of a feature is 0 (KAFKA-17492).
 const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 
@@ -99,8 +102,10 @@ pub(crate) fn response(
         max_version_level: level,
         min_version_level: level,
     });
-    let has_registry = connection.has_authorizer && &*request.client_software_name == OWN_SOFTWARE_NAME;
-    let apis = advertised().chain(has_registry.then_some((ApiKey::SchemaRegistry, 0..=0)));
+    let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;
+    connection.is_headwater.get_or_init(|| is_ours);
+    let own_apis = connection.has_authorizer.then_some(ApiKey::SchemaRegistry).into_iter().chain(MIRROR_APIS);
+    let apis = advertised().chain(own_apis.filter(|_| is_ours).map(|key| (key, 0..=0)));
     ApiVersionsResponse {
         api_keys: apis.map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),
         supported_features: supported.collect(),

@@ -14,6 +14,7 @@ use headwater_protocol::messages::delete_records::{
 };
 use tokio::time::Instant;
 
+use super::mirrors::writable_epoch;
 use super::{HandlerResult, is_internal};
 use crate::handlers::error_codes;
 use crate::partition::{LocalPartitions, Partition};
@@ -101,7 +102,7 @@ async fn delete(
     if !partition.settings().log.cleanup_policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
-    let epoch = partition.leader_epoch();
+    let epoch = writable_epoch(partitions, &partition).map_err(|(code, _)| code)?;
     let offset = match requested.offset {
         UP_TO_HIGH_WATERMARK => partition.log().high_watermark(),
         offset => offset,

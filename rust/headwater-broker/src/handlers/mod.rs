@@ -42,6 +42,7 @@ mod list_config_resources;
 mod list_offsets;
 mod list_partition_reassignments;
 mod metadata;
+mod mirrors;
 mod node_status;
 mod offset_for_leader_epoch;
 mod patterns;

@@ -21,6 +21,7 @@ use super::groups::{
     consumer_group_describe, consumer_group_heartbeat, delete_groups, describe_groups, heartbeat, join_group,
     leave_group, list_groups, offset_commit, offset_delete, offset_fetch, sync_group,
 };
+use super::mirrors::{alter_mirror, append_to_mirrors, describe_mirrors};
 use super::transactions::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id,
     list_transactions, txn_offset_commit, write_txn_markers,
@@ -200,6 +201,13 @@ static ROWS: &[ApiRow] = rows! {
     // Only advertised to Headwater's own clients, and only with an authorizer.
     SchemaRegistry 0..=0 [Read Topic, Write Topic, Delete Topic, AlterConfigs Topic]
         => schema_registry(cluster, registry);
+    // Only advertised to Headwater's own clients.
+    AppendToMirrors 0..=0 [Write Topic, Alter Topic]
+        => append_to_mirrors { env, controller, partitions, topic_ledger, quotas, metrics, session_expiry };
+    AlterMirror 0..=0 [Write Topic, Alter Topic, Create Topic, Create Cluster, Delete Topic]
+        => alter_mirror { env, config, controller, partitions, quotas, topic_ledger };
+    DescribeMirrors 0..=0 [Describe Topic]
+        => describe_mirrors(env, controller, partitions, session_expiry);
 };
 
 /// The first advertised version of Produce, although versions 0 to 2 are rejected; see `produce/legacy.rs`.
@@ -210,9 +218,9 @@ pub(crate) fn row(key: ApiKey) -> Option<&'static ApiRow> {
     ROWS.iter().find(|row| row.key == key)
 }
 
-/// Returns the APIs and version ranges to report in ApiVersions, sorted by API key.
+/// Returns Kafka's APIs and their version ranges to report in ApiVersions, sorted by API key.
 pub(crate) fn advertised() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
-    let offered = ROWS.iter().filter(|row| !matches!(row.key, ApiKey::Peer | ApiKey::SchemaRegistry));
+    let offered = ROWS.iter().filter(|row| (row.key as i16) < ApiKey::Peer as i16);
     offered.map(|row| match row.key {
         ApiKey::Produce => (row.key, PRODUCE_ADVERTISED_MIN..=row.max),
         key => (key, row.min..=row.max),

@@ -394,6 +394,10 @@ fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recove
     let repairs = Repairs::new(env.clone(), cluster.clone(), partitions.clone(), replacements);
     tasks.spawn_until_stop("repair-replicas", repairs.run());
     tasks.spawn("change-roles", node.roles.clone().run());
+    tasks.spawn_until_stop(
+        "follow-mirrors",
+        crate::reconcile::follow_mirrors(env.clone(), cluster.clone(), partitions.clone()),
+    );
     replication::start(node.replication_context(), &node.replication);
     tasks.spawn_until_stop("keep-session", node.heartbeats().run());
     tasks.spawn_until_stop(

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use headwater_controller::{NO_LEADER, PartitionImage};
 use headwater_env::descriptors;
 use headwater_env::real::ProcessUsage;
+use headwater_mirror::MirrorState;
 use headwater_protocol::ApiKey;
 
 use super::broker::BrokerHandle;
@@ -21,7 +22,7 @@ impl BrokerHandle {
     /// other node.
     pub fn scrape(&self) -> String {
         let mut out = Exposition::default();
-        for add in [topics, led_partitions, replicas, transactions, quorum, latencies, resources] {
+        for add in [topics, led_partitions, replicas, mirrors, transactions, quorum, latencies, resources] {
             add(self.node(), &mut out);
         }
         self.node().budgets.metrics() + &out.finish(&self.metrics().encode())
@@ -123,6 +124,33 @@ fn replicas(node: &Node, out: &mut Exposition) {
     out.single("headwater_offline_replicas", "Replicas without a usable log", offline.count());
     out.single("headwater_damaged_replicas", "Replicas with unrepaired damage", log_dir.damaged().len());
     out.single("headwater_data_directory_offline", "1 after a disk error", u8::from(has_failed));
+}
+
+fn mirrors(node: &Node, out: &mut Exposition) {
+    let (image, table, now_ms) =
+        (node.cluster.controller.image(), node.partitions.table_owned(), node.env.wall_ms());
+    let (mut stopped, mut lags, mut ages) = (Vec::new(), Vec::new(), Vec::new());
+    for mirror in image.mirrors.iter().filter(|mirror| mirror.state == MirrorState::Mirroring) {
+        for (index, state) in (0..).zip(&mirror.partitions) {
+            let leads = node.session_expiry.still_leads(&mirror.topic, index);
+            let Some(replica) = table.replica(mirror.topic_id, index).filter(|_| leads) else { continue };
+            stopped.push((replica_labels(replica), u8::from(state.stopped.is_some())));
+            let report = replica.report(state);
+            let lag = report.map(|report| (report.source_end - replica.log().high_watermark()).max(0));
+            lags.extend(lag.map(|lag| (replica_labels(replica), lag)));
+            if mirror.is_continuous {
+                let age = report.map(|report| now_ms.saturating_sub(report.time_ms).max(0) as f64 / 1000.0);
+                ages.extend(age.map(|age| (replica_labels(replica), age)));
+            }
+        }
+    }
+    out.family("headwater_mirror_stopped", "1 if copying waits for an operator", stopped);
+    out.family("headwater_mirror_lag", "Offsets of the source that a mirror lacks", lags);
+    out.family(
+        "headwater_mirror_report_age_seconds",
+        "Time since the copier reported the source's end",
+        ages,
+    );
 }
 
 /// Reads the logs instead of the coordinators, which do not know a hanging transaction.

@@ -94,8 +94,8 @@ async fn handle(
         false => Box::pin(admit(usage, turns, &order)).await?,
     };
     let (mut call, reader) = open(&server, connection.clone(), row.needs, frame, order)?;
-    // Produce and Fetch count their partitions instead.
-    if !matches!(api_key, ApiKey::Produce | ApiKey::Fetch) {
+    // The APIs for records count their partitions instead.
+    if !matches!(api_key, ApiKey::AppendToMirrors | ApiKey::Produce | ApiKey::Fetch) {
         call.keep((reader.remaining() * KEPT_PER_BYTE).min(KEPT_BYTES_MAX))?;
     }
     let started = server.env.now();
@@ -115,10 +115,13 @@ fn turns_for(api_key: ApiKey, user: &User) -> Option<&Share> {
     match api_key {
         SchemaRegistry => Some(&user.registry),
         OffsetFetch | DescribeGroups | ListGroups | DescribeTransactions | ListTransactions
-        | DescribeLogDirs => Some(&user.lookups),
-        CreateTopics | CreatePartitions | DeleteTopics | AlterConfigs | IncrementalAlterConfigs => {
-            Some(&user.changes)
-        }
+        | DescribeMirrors | DescribeLogDirs => Some(&user.lookups),
+        CreateTopics
+        | CreatePartitions
+        | DeleteTopics
+        | AlterConfigs
+        | AlterMirror
+        | IncrementalAlterConfigs => Some(&user.changes),
         _ => None,
     }
 }

@@ -8,6 +8,7 @@ use arc_swap::{ArcSwap, Guard};
 use headwater_controller::Controller;
 use headwater_env::sync::Mutex;
 use headwater_log::LogDir;
+use headwater_mirror::Mirror;
 use headwater_record::{TopicPartition, Uuid};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -81,6 +82,12 @@ impl LocalPartitions {
             Unavailable::Unknown if self.is_known(topic, index) => Unavailable::NotLeader,
             other => other,
         })
+    }
+
+    /// Returns the leader epoch of a replica, and what restricts writes to it. A write that this state allows is safe in
+    /// this epoch: the epoch is read first, and every new restriction raises it.
+    pub(crate) fn epoch_and_mirror(&self, partition: &Partition) -> (i32, Option<Arc<Mirror>>) {
+        (partition.leader_epoch(), self.controller.image().mirrors.get(partition.topic_id()).cloned())
     }
 
     fn is_known(&self, topic: &str, index: i32) -> bool {

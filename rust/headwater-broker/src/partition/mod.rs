@@ -16,6 +16,7 @@
 
 mod follower;
 mod local_partitions;
+mod mirror;
 mod pending_partitions;
 mod replica;
 mod role;
@@ -84,6 +85,7 @@ pub(crate) struct Partition {
     is_paused: AtomicBool,
     /// Set when the data directory fails, the replica is removed or the broker stops.
     gone: AtomicBool,
+    mirror: mirror::MirrorLeader,
 }
 
 /// The replicas that must have a batch before the producer gets its response. Depending on the topic's
@@ -151,6 +153,7 @@ impl Partition {
             full_at: Mutex::default(),
             is_paused: AtomicBool::new(false),
             gone: AtomicBool::new(false),
+            mirror: mirror::MirrorLeader::default(),
             log,
         });
         partition.log.set_listener(Arc::new(Listener(Arc::downgrade(&partition))));
@@ -196,19 +199,8 @@ impl Partition {
         self.apply(|_| Event::DurabilityChanged(durability(&self.settings.load())));
     }
 
-    /// Appends one validated batch in the current epoch. Before the append, read the epoch; afterwards, wait for
+    /// Appends one validated batch if this broker leads in `epoch`. Afterwards, wait for
     /// [`acknowledged`](Self::acknowledged) in that epoch before answering the producer.
-    pub(crate) fn append(
-        &self,
-        batch: impl AsMut<[u8]>,
-        origin: Origin,
-        acks: Acks,
-        now_ms: i64,
-    ) -> Result<Appended, WriteError> {
-        self.append_in(self.leader_epoch(), batch, origin, acks, now_ms)
-    }
-
-    /// Appends if this broker leads in `epoch`.
     pub(crate) fn append_in(
         &self,
         epoch: i32,
@@ -224,11 +216,15 @@ impl Partition {
             lead.check_in_sync()?;
         }
         let appended = self.log.append_as_leader(batch, epoch, origin, now_ms);
-        if let Err(AppendError::Storage(StorageError::StorageFull { .. })) = appended {
+        Ok(appended.inspect_err(|error| self.note_failed_append(error))?)
+    }
+
+    /// Lets another replica lead if the disk is full.
+    fn note_failed_append(&self, error: &AppendError) {
+        if let AppendError::Storage(StorageError::StorageFull { .. }) = error {
             *self.full_at.lock() = Some(self.env.now());
             self.apply(|_| Event::DiskFull);
         }
-        Ok(appended?)
     }
 
     /// Returns a range of the log that starts at `offset`; see [`Log::read`].

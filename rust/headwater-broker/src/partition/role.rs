@@ -77,7 +77,7 @@ impl Role {
     }
 
     /// Ignores all later events of this epoch, so that nothing more is committed in it.
-    fn end_term(&self) {
+    pub(super) fn end_term(&self) {
         if let RoleKind::Leader(lead) = &self.kind {
             lead.term().is_over = true;
         }

@@ -9,6 +9,7 @@
 //! over and the creation is retried.
 
 mod created_partitions;
+mod mirrors;
 mod replace;
 mod role_changes;
 
@@ -27,6 +28,7 @@ use headwater_log::{
     FoundLog, LoadedLogs, Log, LogIdentity, OpenDirError, OpenError, Placement, RecoveryReport,
 };
 use headwater_record::{TopicPartition, Uuid};
+pub(crate) use mirrors::follow_mirrors;
 use replace::Replacement;
 pub(crate) use replace::{NewLog, Replacements};
 pub(crate) use role_changes::RoleChanges;
@@ -278,7 +280,10 @@ impl Reconciler {
 
     /// Applies changed configs to existing replicas.
     fn change_settings(&self, image: &MetadataImage, table: &PartitionTable) {
-        if Arc::ptr_eq(&image.configs, &self.image.configs) {
+        let has_other_retention = |id| image.mirrors.is_copy(id) != self.image.mirrors.is_copy(id);
+        if Arc::ptr_eq(&image.configs, &self.image.configs)
+            && !image.mirrors.iter().any(|mirror| has_other_retention(mirror.topic_id))
+        {
             return;
         }
         let (old, new) = (self.context.config.layers_in(&self.image), self.context.config.layers_in(image));
@@ -291,7 +296,8 @@ impl Reconciler {
             let of_topic =
                 |image: &MetadataImage| image.configs.of(ConfigResourceKind::Topic, &topic.name).cloned();
             let Some(entry) = table.topic_by_id(topic.id) else { continue };
-            if is_broker_changed || of_topic(&self.image) != of_topic(image) {
+            if is_broker_changed || has_other_retention(topic.id) || of_topic(&self.image) != of_topic(image)
+            {
                 let settings = Arc::new(self.context.config.topic_settings(image, &topic.name));
                 entry.online().for_each(|partition| partition.set_settings(settings.clone()));
             }

@@ -78,6 +78,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) peer_node: OnceLock<(i32, Uuid)>,
     /// Whether the client is based on librdkafka, once it has named its software.
     pub(crate) is_librdkafka: OnceLock<bool>,
+    /// Whether the client is Headwater's own, once it has named its software.
+    pub(crate) is_headwater: OnceLock<bool>,
     /// Whether the client has asked for the status of this node.
     pub(crate) is_monitor: AtomicBool,
     /// Replaces `connections.max.idle.ms` while it is set.
@@ -103,6 +105,7 @@ impl ConnectionContext {
             local: None,
             peer_node: OnceLock::new(),
             is_librdkafka: OnceLock::new(),
+            is_headwater: OnceLock::new(),
             is_monitor: AtomicBool::new(false),
             idle_max: Mutex::default(),
             was_fetch_throttled: AtomicBool::new(false),

@@ -122,26 +122,17 @@ impl Admin {
         &self,
         topics: &Option<Vec<Str>>,
     ) -> Result<BTreeMap<String, MirrorDescription>, ClientError> {
-        let ask = |to: Destination, only_logs: bool| async move {
-            self.client.send(&to, DescribeMirrorsRequest { topics: topics.clone(), only_logs }).await
-        };
+        let request = |only_logs| DescribeMirrorsRequest { topics: topics.clone(), only_logs };
         let mut described = BTreeMap::new();
         // The controller has the newest metadata.
-        for found in ask(Destination::Controller, false).await?.mirrors {
+        for found in self.client.send(&Destination::Controller, request(false)).await?.mirrors {
             let mirror = decode(&found.mirror)?;
             let mut description = MirrorDescription { logs: vec![None; mirror.partitions.len()], mirror };
             add_logs(&mut description, &found);
             described.insert(found.topic.to_string(), description);
         }
         if described.values().any(|description| description.logs.contains(&None)) {
-            let cluster = self.client.refresh_metadata(&[], self.limit()).await?;
-            let (wait, mut calls) = (LEADER_WAIT_MAX.min(self.limit() / 2), Vec::new());
-            for node in cluster.nodes.keys() {
-                calls.push(tokio::time::timeout(wait, ask(Destination::Node(*node), true)));
-            }
-            for found in
-                join_all(calls).await.into_iter().flatten().flatten().flat_map(|answer| answer.mirrors)
-            {
+            for found in self.ask_all_brokers(&request(true)).await? {
                 if let Some(description) = described.get_mut(&*found.topic) {
                     add_logs(description, &found);
                 }
@@ -182,7 +173,35 @@ impl Admin {
 
     /// Undoes [`make_read_only`](Self::make_read_only).
     pub async fn make_writable(&self, topic: &str) -> Result<(), ClientError> {
-        self.send_change(&named(topic), Change::MakeWritable).await.map(drop)
+        self.send_change(&named(topic), Change::MakeWritable).await?;
+        // Producers do not retry, so all brokers should know the change. One that does not answer cannot reject them.
+        let request = DescribeMirrorsRequest { topics: Some(vec![topic.into()]), only_logs: true };
+        let operation = || format!("making {topic} writable");
+        let attempt = || async {
+            let found = self.ask_all_brokers(&request).await?;
+            match found.iter().any(|found| &*found.state == MirrorState::ReadOnly.name()) {
+                true => Err(ClientError::TimedOut { operation: operation(), after: self.limit() }),
+                false => Ok(()),
+            }
+        };
+        Box::pin(self.client.retrying(self.limit(), &operation, attempt)).await
+    }
+
+    /// Returns the answers that arrive in time.
+    async fn ask_all_brokers(
+        &self,
+        request: &DescribeMirrorsRequest,
+    ) -> Result<Vec<DescribedMirror>, ClientError> {
+        let cluster = self.client.refresh_metadata(&[], self.limit()).await?;
+        let (wait, mut calls) = (LEADER_WAIT_MAX.min(self.limit() / 2), Vec::new());
+        for node in cluster.nodes.keys() {
+            let to = Destination::Node(*node);
+            calls.push(tokio::time::timeout(
+                wait,
+                async move { self.client.send(&to, request.clone()).await },
+            ));
+        }
+        Ok(join_all(calls).await.into_iter().flatten().flatten().flat_map(|answer| answer.mirrors).collect())
     }
 
     async fn wait_for_mirror(

@@ -10,6 +10,7 @@ pub(crate) mod election;
 pub(crate) mod features;
 pub(crate) mod isr;
 pub(crate) mod members;
+pub(crate) mod mirrors;
 pub(crate) mod names;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;

@@ -10,6 +10,7 @@ mod brokers;
 mod completed_requests;
 mod configs;
 mod features;
+mod mirrors;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -21,10 +22,13 @@ pub use configs::{ConfigResource, ConfigResourceKind, ConfigsImage};
 pub use features::FeaturesImage;
 use headwater_access::Access;
 use headwater_record::{Uuid, crc32c};
+pub use mirrors::MirrorsImage;
 pub use topics::{NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage};
 
 use crate::decide::features::{METADATA_FEATURE, METADATA_LEVEL_FIRST};
-use crate::records::{MetadataRecord, ProducerIdsRecord, RaftIdRecord, RecordError, encode_batch};
+use crate::records::{
+    MetadataRecord, MirrorRecord, ProducerIdsRecord, RaftIdRecord, RecordError, encode_batch,
+};
 
 /// The broker setting that marks a node as drained (KIP-1066). A node has one data directory, so its value is `*`.
 pub const DRAINED_SETTING: &str = "cordoned.log.dirs";
@@ -44,6 +48,8 @@ pub struct MetadataImage {
     pub topics: Arc<TopicsImage>,
     /// The configurations that were set explicitly, without defaults.
     pub configs: Arc<ConfigsImage>,
+    /// The topics that are or were mirrors, or are read-only.
+    pub mirrors: MirrorsImage,
     /// The finalized features.
     pub features: Arc<FeaturesImage>,
     /// The users, ACLs and quotas.
@@ -93,6 +99,7 @@ impl MetadataImage {
             brokers: Arc::default(),
             topics: Arc::default(),
             configs: Arc::default(),
+            mirrors: MirrorsImage::default(),
             features: Arc::default(),
             access: Arc::default(),
             next_producer_id: 0,
@@ -140,10 +147,15 @@ impl MetadataImage {
             }
             MetadataRecord::BrokerState(record) => Arc::make_mut(&mut self.brokers).replay_state(record),
             MetadataRecord::Topic(record) => Arc::make_mut(&mut self.topics).replay_topic(record),
-            MetadataRecord::Partition(record) => Arc::make_mut(&mut self.topics).replay_partition(record),
+            MetadataRecord::Partition(record) => {
+                self.mirrors.replay_new_partition(record.topic_id);
+                Arc::make_mut(&mut self.topics).replay_partition(record)
+            }
+            MetadataRecord::Mirror(record) => self.mirrors.replay(record),
             MetadataRecord::PartitionChange(record) => Arc::make_mut(&mut self.topics).replay_change(record),
             MetadataRecord::RemoveTopic { id } => {
                 let removed = Arc::make_mut(&mut self.topics).replay_removal(*id)?;
+                self.mirrors.replay(&MirrorRecord::Remove(*id))?;
                 if self.configs.of(ConfigResourceKind::Topic, &removed.name).is_some() {
                     Arc::make_mut(&mut self.configs).forget(ConfigResourceKind::Topic, &removed.name);
                 }
@@ -226,6 +238,7 @@ impl MetadataImage {
         }));
         self.brokers.push_records(&mut records);
         self.topics.push_records(&mut records);
+        self.mirrors.push_records(&mut records);
         self.configs.push_records(&mut records);
         records.extend(self.access.changes().map(MetadataRecord::Access));
         self.completed.push_records(&mut records);

@@ -33,6 +33,7 @@ const COMPLETED: u16 = 13;
 const CHECKSUM: u16 = 14;
 const DELETED_TOPIC: u16 = 15;
 // The types 16 to 19 are in `access.rs`.
+const MIRROR: u16 = 20;
 
 /// The encoded epoch of a broker record that uses the index of its entry.
 const EPOCH_OF_ENTRY: i64 = -1;
@@ -57,6 +58,7 @@ impl MetadataRecord {
             MetadataRecord::Completed(_) => COMPLETED,
             MetadataRecord::Checksum { .. } => CHECKSUM,
             MetadataRecord::Access(change) => access::record_type(change),
+            MetadataRecord::Mirror(_) => MIRROR,
         }
     }
 
@@ -127,6 +129,7 @@ impl MetadataRecord {
             }
             MetadataRecord::Checksum { crc } => encoder.u32(*crc),
             MetadataRecord::Access(change) => access::encode(change, encoder),
+            MetadataRecord::Mirror(record) => encoder.raw(&headwater_mirror::encode(record)),
         }
         encoder.close_length(opened);
     }
@@ -185,6 +188,9 @@ impl MetadataRecord {
                 reply: body.raw(body.remaining())?.to_vec(),
             }),
             CHECKSUM => MetadataRecord::Checksum { crc: body.u32()? },
+            MIRROR => headwater_mirror::decode(body.raw(body.remaining())?)
+                .map(MetadataRecord::Mirror)
+                .ok_or_else(|| RecordError::Malformed("invalid state of a mirror".into()))?,
             access::ADD_ACL..=access::QUOTA => {
                 MetadataRecord::Access(access::decode(record_type, &mut body)?)
             }

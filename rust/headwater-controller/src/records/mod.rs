@@ -18,7 +18,9 @@ mod tests;
 
 pub(crate) use codec::{Decoder, Encoder};
 use headwater_access::Change;
+use headwater_mirror::{Mirror, MirrorPartition};
 use headwater_record::Uuid;
+use serde::{Deserialize, Serialize};
 
 use crate::image::{BrokerState, ConfigResource, Endpoint, PartitionImage};
 
@@ -224,6 +226,17 @@ pub(crate) struct CompletedRecord {
     pub(crate) reply: Vec<u8>,
 }
 
+/// Changes the state of a mirror. It needs metadata level 3, and has the encoding of `headwater-mirror`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MirrorRecord {
+    /// Sets the whole state.
+    Topic(Box<Mirror>),
+    /// Sets the state of one partition, given by topic id and index.
+    Partition(Uuid, i32, Box<MirrorPartition>),
+    /// Makes the topic an ordinary one.
+    Remove(Uuid),
+}
+
 /// All types of metadata records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MetadataRecord {
@@ -262,6 +275,7 @@ pub(crate) enum MetadataRecord {
     },
     /// Changes a user, an ACL or a quota.
     Access(Change),
+    Mirror(MirrorRecord),
 }
 
 /// Encodes records as one batch.

@@ -29,7 +29,7 @@ use crate::context::{Context, read_failed};
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Damage, OpenError, StorageError};
-use crate::producer_state::Producers;
+use crate::producer_state::{Producers, is_barrier};
 use crate::scan::{Walk, read_batch};
 use crate::segment::{Segment, snapshot_path};
 use crate::segment_range::{SegmentRange, missing_segment};
@@ -495,7 +495,13 @@ pub(super) fn restore_recent_batches(
         let headers = headers_before(context, segments, before)?;
         let Some(oldest) = headers.first() else { break };
         (before, batches) = (oldest.base_offset, batches + headers.len());
-        headers.iter().rev().for_each(|header| producers.restore_older_batch(header));
+        for header in headers.iter().rev() {
+            if is_barrier(header) {
+                // Earlier batches with the same ids are those of other producers.
+                return Ok(());
+            }
+            producers.restore_older_batch(header);
+        }
     }
     Ok(())
 }

@@ -11,6 +11,7 @@
 
 mod append;
 mod compact;
+mod copy;
 mod damage;
 mod flush;
 mod load;
@@ -34,6 +35,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) use append::marker_of;
 use arc_swap::ArcSwap;
 pub use compact::Compacted;
+pub use copy::{CheckedCopy, CopyEnd};
 pub(crate) use damage::{base_of, mark_incomplete};
 pub(crate) use flush::{FlushPlan, Tail};
 use headwater_env::Env;

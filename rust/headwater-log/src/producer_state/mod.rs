@@ -14,7 +14,7 @@ mod snapshot;
 use std::collections::BTreeMap;
 
 pub(crate) use entry::ProducerEntry;
-use headwater_record::control::EndTransactionMarker;
+use headwater_record::control::{BARRIER_PRODUCER_ID, EndTransactionMarker};
 use headwater_record::{BatchHeader, NO_PRODUCER_EPOCH};
 
 use crate::error::AppendError;
@@ -129,6 +129,9 @@ impl Producers {
         if !header.has_producer_id() {
             return Ok(Checked::Fresh);
         }
+        if header.producer_id == BARRIER_PRODUCER_ID {
+            return Err(AppendError::Invalid { reason: "the producer id is reserved" });
+        }
         let entry = draft.entry(self, header.producer_id);
         if origin.is_client()
             && let Some(trace) = entry.find_duplicate(header)
@@ -188,6 +191,10 @@ impl Producers {
         marker: Option<EndTransactionMarker>,
         on_abort: impl FnMut(AbortedEntry),
     ) {
+        if is_barrier(header) {
+            // Later batches use the producer ids of another cluster. Abort markers have ended all transactions before.
+            return self.remove_idle();
+        }
         if !header.has_producer_id() || (header.is_control() && marker.is_none()) {
             return;
         }
@@ -258,6 +265,12 @@ impl Producers {
         });
     }
 
+    /// Removes all producers without an open transaction.
+    pub(crate) fn remove_idle(&mut self) {
+        self.awaited.clear();
+        self.entries.retain(|_, entry| entry.transaction_start.is_some());
+    }
+
     /// If there are too many producers without an open transaction, removes those that were idle longest, as if they
     /// had expired. A tenth of the limit is freed at once, because this visits all producers.
     fn limit_idle(&mut self) {
@@ -320,6 +333,10 @@ impl Producers {
         self.entries.get(&producer_id).map_or(Confirmation(0), ProducerEntry::confirmation)
     }
 
+    pub(crate) fn has_open_transaction(&self, producer_id: i64) -> bool {
+        self.entries.get(&producer_id).is_some_and(|entry| entry.transaction_start.is_some())
+    }
+
     pub(crate) fn is_in_transaction(&self, producer_id: i64, producer_epoch: i16) -> bool {
         let entry = self.entries.get(&producer_id);
         entry.is_some_and(|entry| entry.transaction_start.is_some() && entry.epoch == producer_epoch)
@@ -345,6 +362,11 @@ impl Producers {
             current_transaction_first_offset: entry.transaction_start.unwrap_or(-1),
         })
     }
+}
+
+/// Returns whether a batch is a barrier; see [`BARRIER_PRODUCER_ID`].
+pub(crate) fn is_barrier(header: &BatchHeader) -> bool {
+    header.producer_id == BARRIER_PRODUCER_ID && header.is_control()
 }
 
 /// Ends the transaction of the marker's producer in the draft.

@@ -517,9 +517,12 @@ fn respond(
     let mut hints = LeaderHints::new(call, parts.cluster);
     for PartitionRead { requested, partition, outcome, copied, is_throttled } in found {
         let mut data = partition_data(requested.partition, &outcome, params.isolation);
-        if let (Some(partition), Some(_)) = (partition, &params.follower) {
+        if let (Some(partition), Some(_)) = (&partition, &params.follower) {
             data.replicated_offset = partition.log().replicated_offset();
-            data.forgotten_offset = partition.log().forgotten();
+        }
+        // Like a follower, a copier must know whether it has missed tombstones.
+        if params.follower.is_some() || call.context.connection.is_headwater.get() == Some(&true) {
+            data.forgotten_offset = partition.map_or(0, |partition| partition.log().forgotten());
         }
         if call.version() >= LEADER_HINTS_SINCE
             && let TopicKey::Id(id) = requested.topic

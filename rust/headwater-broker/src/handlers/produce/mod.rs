@@ -33,6 +33,7 @@ pub(crate) use legacy::reject;
 use response::{Rejection, Target};
 use tokio::time::Instant;
 
+use super::mirrors::writable_epoch;
 use super::transactions::may_write;
 use super::{HandlerResult, is_internal};
 use crate::budgets::TopicLedger;
@@ -286,9 +287,10 @@ async fn append(
         Some(_) => Origin::ClientInTransaction(confirmed.transpose()?),
         None => Origin::Client,
     };
-    let epoch = partition.leader_epoch();
-    let appended = loop {
-        match (partition.append(&mut batch, origin, params.acks, now_ms), producer) {
+    let (epoch, appended) = loop {
+        let epoch = writable_epoch(parts.partitions, &partition)
+            .map_err(|(code, message)| Rejection::new(code, message))?;
+        match (partition.append_in(epoch, &mut batch, origin, params.acks, now_ms), producer) {
             // This is the first batch, or the transaction has ended since it was confirmed. In the second case the
             // coordinator rejects the batch or counts it towards the next transaction.
             (Err(WriteError::Append(AppendError::UnconfirmedTransaction { .. })), Some(producer)) => {
@@ -302,7 +304,7 @@ async fn append(
                 let confirmation = transaction::confirm(call, parts, id, producer, partition.id()).await?;
                 origin = Origin::ClientInTransaction(Some(confirmation));
             }
-            (outcome, _) => break outcome?,
+            (outcome, _) => break (epoch, outcome?),
         }
     };
     if appended.is_new_producer {

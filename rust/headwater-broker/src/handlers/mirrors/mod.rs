@@ -1,0 +1,49 @@
+//! Headwater's own APIs for mirrors, and the check that keeps other writers out. See `docs/copies.md`.
+
+pub(super) mod alter_mirror;
+pub(super) mod append_to_mirrors;
+pub(super) mod describe_mirrors;
+
+use headwater_mirror::MirrorState;
+use headwater_protocol::ErrorCode;
+
+use crate::partition::{LocalPartitions, Partition};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::context::RequestContext;
+
+/// An error code and its message.
+type Refusal = (ErrorCode, String);
+
+fn refusal(code: ErrorCode) -> Refusal {
+    (code, code.message().to_owned())
+}
+
+/// Checks for `Write` and `Alter`. A copier can forge transaction markers, so `Write` is not enough.
+fn authorize_copier(context: &RequestContext, topic: &str) -> Result<(), Refusal> {
+    let may = |operation| authorize(context, operation, Resource::Topic(topic));
+    match may(Operation::Write) && may(Operation::Alter) {
+        true => Ok(()),
+        false => Err((ErrorCode::TopicAuthorizationFailed, "this needs Write and Alter on the topic".into())),
+    }
+}
+
+/// Returns the leader epoch in which ordinary clients may change a partition.
+pub(super) fn writable_epoch(partitions: &LocalPartitions, partition: &Partition) -> Result<i32, Refusal> {
+    let (epoch, mirror) = partitions.epoch_and_mirror(partition);
+    let Some(mirror) = mirror else { return Ok(epoch) };
+    let lacks_barrier =
+        || mirror.partition(partition.id().partition).is_some_and(|state| partition.lacks_barrier(state));
+    let (code, reason) = match mirror.state {
+        MirrorState::Promoted if !lacks_barrier() => return Ok(epoch),
+        MirrorState::Promoted | MirrorState::Promoting => (ErrorCode::NotLeaderOrFollower, "being promoted"),
+        MirrorState::Mirroring => (
+            ErrorCode::PolicyViolation,
+            "a read-only mirror; write to its source, or run `headwater mirror promote`",
+        ),
+        MirrorState::ReadOnly => (
+            ErrorCode::PolicyViolation,
+            "read-only since a switch to another cluster; write there, or run `headwater mirror unlock`",
+        ),
+    };
+    Err((code, format!("`{}` is {reason}", mirror.topic)))
+}

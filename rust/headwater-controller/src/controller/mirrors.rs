@@ -1,0 +1,21 @@
+//! The operations on mirrors.
+
+use super::Controller;
+use crate::command::Command;
+use crate::decide::mirrors::{AlterMirror, MirrorStep};
+use crate::error::{BrokerError, TopicError};
+
+impl Controller {
+    /// Creates, changes or promotes a mirror, or makes a topic read-only or writable.
+    pub async fn alter_mirror(&self, request: AlterMirror) -> Result<(), TopicError> {
+        self.topics(1, Command::AlterMirror(request))
+            .await
+            .into_iter()
+            .try_for_each(|outcome| outcome.map(drop))
+    }
+
+    /// Records what the leader of mirrored partitions has done. Outdated steps are ignored.
+    pub async fn complete_mirror_steps(&self, steps: Vec<MirrorStep>) -> Result<(), BrokerError> {
+        self.broker(Command::CompleteMirrorSteps(steps)).await
+    }
+}
