@@ -800,7 +800,7 @@ class Admin:
     def describe_broker_config(self, node: int | None = None) -> dict[str, ConfigValue]:
         """All settings of a broker; by default of the controller."""
     def describe_group_config(self, group: str) -> dict[str, ConfigValue]:
-        """All settings of a group, if the brokers support group settings."""
+        """All settings of a group, which does not have to exist yet. Apache Kafka has them since version 4.0."""
     def alter_config(
         self,
         topic: str,
@@ -845,7 +845,7 @@ class Admin:
     def lag(self, group: str) -> GroupLag:
         """The lag of a group: one row per partition with a committed offset or an assigned member."""
     def describe_group(self, group: str) -> GroupDescription:
-        """A group and its members."""
+        """A group of any type, and its members."""
     def delete_groups(self, groups: str | Sequence[str]) -> None:
         """Deletes groups that have no members."""
     def remove_group_members(
@@ -872,11 +872,17 @@ class Admin:
     def list_group_offsets(
         self, group: str, partitions: Iterable[_Partition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """The committed offsets of a group, by default for all partitions."""
+        """The committed offsets of a group, by default for all partitions. For a share group, its start offsets."""
     def alter_group_offsets(self, group: str, offsets: Mapping[_PartitionKey, int | OffsetAndMetadata]) -> None:
-        """Sets committed offsets of a group without members."""
+        """Sets committed offsets of a group without members. A missing group is created as a classic one.
+
+        A share group gets them as start offsets, and delivers all later records again.
+        """
     def delete_group_offsets(self, group: str, partitions: Iterable[_Partition]) -> None:
-        """Deletes committed offsets of a group. Its members must not be subscribed to these topics."""
+        """Deletes committed offsets of a group. Its members must not be subscribed to these topics.
+
+        A share group must have no members, and `partitions` must contain all partitions of their topics.
+        """
     def list_offsets(
         self, partitions: Iterable[_Partition], *, at: _OffsetSpec = "latest"
     ) -> dict[TopicPartition, int | None]:

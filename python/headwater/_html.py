@@ -358,14 +358,14 @@ def _offset(offset: int | None) -> str:
 
 def groups(groups: Sequence[_types.GroupListing]) -> str:
     """Renders one row per group."""
-    rows = [(group.group, group.state, group.protocol_type) for group in groups]
+    rows = [(group.group, group.state, group.group_type or "classic") for group in groups]
     return table(_title("", _counted(len(rows), "group")), ["group", "state", "type"], rows)
 
 
 def group(group: _types.GroupDescription) -> str:
     """Renders a group and its members."""
     members = _counted(len(group.members), "member")
-    title = _title("Group", group.group, f"{group.state}, {members}")
+    title = _title("Group", group.group, f"{group.group_type}, {group.state}, {members}")
     return table(
         title, _MEMBER, map(_member_row, group.members), f"assignor {group.protocol}" if group.protocol else ""
     )

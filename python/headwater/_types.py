@@ -236,13 +236,22 @@ class Groups(list[GroupListing]):
 
 
 class MemberDescription(NamedTuple):
-    """A member of a group and the partitions assigned to it."""
+    """A member of a group and the partitions assigned to it.
+
+    Attributes:
+        member_type: the protocol that it uses. During a migration, a `consumer` group also has `classic` members.
+        epoch: the epoch of the group that it has reached; None in a classic group.
+        target_assignment: its partitions after the current rebalance; None in classic and share groups.
+    """
 
     member_id: str
     instance_id: str | None
     client_id: str
     host: str
     assignment: list[TopicPartition]
+    member_type: str = "classic"
+    epoch: int | None = None
+    target_assignment: list[TopicPartition] | None = None
 
     def _repr_html_(self) -> str:
         from headwater import _html
@@ -251,13 +260,21 @@ class MemberDescription(NamedTuple):
 
 
 class GroupDescription(NamedTuple):
-    """A group and its members."""
+    """A group and its members.
+
+    Attributes:
+        protocol: the assignor, such as `range` or `uniform`.
+        group_type: `classic`, `consumer` (KIP-848), `share` (KIP-932), or on Apache Kafka also `streams` (KIP-1071).
+        epoch: rises when members, subscriptions or topics change; None for a classic group.
+    """
 
     group: str
     state: str
     protocol_type: str
     protocol: str
     members: list[MemberDescription]
+    group_type: str = "classic"
+    epoch: int | None = None
 
     def _repr_html_(self) -> str:
         from headwater import _html
@@ -270,6 +287,9 @@ class PartitionLag(NamedTuple):
 
     `committed` is None without a committed offset, `end` is None if the leader does not answer, `lag` is None if either
     is missing (but 0 in an empty partition), and `member` is None while the partition is not assigned.
+
+    In a share group, `committed` is the offset of the oldest unfinished record, `lag` counts only the unfinished
+    records (KIP-1226), and `member` is always None.
     """
 
     topic: str

@@ -282,7 +282,7 @@ paths:
     get:
       tags: [Groups]
       operationId: listGroups
-      summary: List consumer groups with their lag
+      summary: List groups of all types with their lag
       responses:
         "200":
           description: All groups, by id.
@@ -297,9 +297,10 @@ paths:
                     type: array
                     items:
                       allOf: [$ref: "#/components/schemas/TotalLag"]
-                      required: [id, state, members, topics]
+                      required: [id, type, state, members, topics]
                       properties:
                         id: {type: string}
+                        type: &groupType {enum: [classic, consumer, share, streams, unknown]}
                         state: {type: string}
                         members: {type: [integer, "null"]}
                         topics: {type: array, items: {type: string}}
@@ -317,34 +318,40 @@ paths:
             application/json:
               schema:
                 allOf: [$ref: "#/components/schemas/TotalLag"]
-                required: [id, state, protocol, coordinator, members, offsets, warnings]
+                required: [id, type, epoch, state, protocol, coordinator, members, offsets, warnings]
                 properties:
                   id: {type: string}
-                  state: {type: string, examples: [Stable, Empty, PreparingRebalance, CompletingRebalance]}
-                  protocol: {type: string}
+                  state: {type: string, examples: [Stable, Empty, PreparingRebalance, CompletingRebalance, Assigning, Reconciling]}
+                  type: *groupType
+                  epoch: {type: [integer, "null"], description: Null for a classic group.}
+                  protocol: {type: string, description: The assignor.}
                   coordinator: {type: [integer, "null"]}
                   warnings: {$ref: "#/components/schemas/Warnings"}
                   members:
                     type: array
                     items:
                       type: object
-                      required: [id, instance_id, client_id, host, assignment]
+                      required: [id, instance_id, client_id, host, type, epoch, assignment, target_assignment]
                       properties:
                         id: {type: string}
                         instance_id: {type: [string, "null"]}
                         client_id: {type: string}
                         host: {type: string}
+                        type: *groupType
+                        epoch: {type: [integer, "null"]}
                         assignment: {type: array, items: {$ref: "#/components/schemas/Partition"}}
+                        target_assignment: {type: [array, "null"], items: {$ref: "#/components/schemas/Partition"}, description: The partitions after the current rebalance. Null in classic and share groups.}
                   offsets:
                     type: array
                     items:
                       allOf: [$ref: "#/components/schemas/Partition", $ref: "#/components/schemas/Lag"]
-                      required: [committed, start_offset, end_offset, member]
+                      required: [committed, start_offset, end_offset, member, members]
                       properties:
-                        committed: {type: [integer, "null"]}
+                        committed: {type: [integer, "null"], description: "In a share group, the oldest unfinished record."}
                         start_offset: {type: [integer, "null"]}
                         end_offset: {type: [integer, "null"]}
-                        member: {type: [string, "null"]}
+                        member: {type: [string, "null"], description: Null in a share group.}
+                        members: {type: integer, description: How many members read the partition.}
         default: {$ref: "#/components/responses/Error"}
     delete: {tags: [Groups], operationId: deleteGroup, summary: Delete a group that has no members, responses: *done}
   /api/v1/groups/{group}/offsets:
@@ -360,8 +367,18 @@ paths:
       tags: [Groups]
       operationId: commitOffsets
       summary: Commit offsets
-      description: Creates the group if needed. It must have no members.
+      description: Creates the group if needed. It must have no members. A share group gets the offsets as start offsets, and delivers all later records again.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Offsets"}}}}
+      responses: *done
+  /api/v1/groups/{group}/configs:
+    parameters: [$ref: "#/components/parameters/group"]
+    get: {tags: [Groups], operationId: describeGroupConfigs, summary: List the settings of a group, responses: *configs}
+    patch:
+      tags: [Groups]
+      operationId: alterGroupConfigs
+      summary: Change settings of a group
+      description: The group does not have to exist yet.
+      requestBody: *changes
       responses: *done
   /api/v1/groups/{group}/reset:
     parameters: [$ref: "#/components/parameters/group"]
@@ -1147,7 +1164,7 @@ components:
             properties:
               name: {type: string}
               value: {type: [string, "null"]}
-              source: {enum: [topic, node, cluster, static, default, unknown], description: Where the value is set.}
+              source: {enum: [topic, group, node, cluster, static, default, unknown], description: Where the value is set.}
               read_only: {type: boolean}
               sensitive: {type: boolean}
               documentation: {type: [string, "null"]}

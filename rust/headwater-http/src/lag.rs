@@ -69,8 +69,10 @@ pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnin
 fn group_bytes(group: &GroupLag) -> usize {
     let row = ROW_BYTES + 6 * group.id.len();
     let members = group.description.iter().flat_map(|description| &description.members);
-    let members =
-        members.map(|one| (one.assignment.len() + 1) * (size_of::<TopicPartition>() + one.member_id.len()));
+    let members = members.map(|one| {
+        (one.assignment.len() + one.target_assignment.as_ref().map_or(0, Vec::len) + 1)
+            * (size_of::<TopicPartition>() + one.member_id.len())
+    });
     row + members.sum::<usize>() + group.partitions.keys().map(|name| row + name.topic.len()).sum::<usize>()
 }
 
@@ -88,7 +90,7 @@ pub(crate) async fn measure(
     for group in groups {
         for (name, lag) in &mut group.partitions {
             let Some((range, count)) = lag.log.clone().zip(lag.lag()) else { continue };
-            let next = range.end - count;
+            let next = lag.committed.filter(|_| count > 0).unwrap_or(range.end);
             ranges.insert(name.clone(), range.clone());
             match next.max(range.start) {
                 next if next >= range.end => lag.seconds = Some(0.0),

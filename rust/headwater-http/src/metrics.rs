@@ -48,11 +48,13 @@ const REPLICAS: Gauge = ("kafka_topic_partition_replicas", "Assigned replicas");
 const ISR: Gauge = ("kafka_topic_partition_in_sync_replica", "In-sync replicas");
 const UNDER_REPLICATED: Gauge =
     ("kafka_topic_partition_under_replicated_partition", "1 if a replica is not in sync");
+const INFO: Gauge = ("kafka_consumergroup_info", "Always 1, with the type of a group as a label");
 const MEMBERS: Gauge = ("kafka_consumergroup_members", "Members of a group");
 const COMMITTED: Gauge = ("kafka_consumergroup_current_offset", "The committed offset");
 const COMMITTED_SUM: Gauge =
     ("kafka_consumergroup_current_offset_sum", "The sum of the committed offsets in a topic");
-const LAG: Gauge = ("kafka_consumergroup_lag", "Offsets between the committed one and the high watermark");
+const LAG: Gauge =
+    ("kafka_consumergroup_lag", "Offsets below the high watermark that a group has not finished");
 const LAG_SUM: Gauge = ("kafka_consumergroup_lag_sum", "The sum of the known lags in a topic");
 const LAG_EXACT: Gauge =
     ("kafka_consumergroup_lag_exact", "1 if the lag is known in all partitions of a topic");
@@ -199,6 +201,7 @@ impl Scrape {
         }
         let of_group = format!("consumergroup={}", quoted(&group.id));
         if let Some(description) = &group.description {
+            self.add(INFO, &format!("{of_group},type={}", quoted(group.type_name())), 1);
             self.add(MEMBERS, &of_group, description.members.len());
         }
         let mut sums = BTreeMap::new();

@@ -46,6 +46,7 @@ fn routes() -> Router {
         .route("/api/v1/groups", get(groups::list))
         .route("/api/v1/groups/{group}", get(groups::describe).delete(groups::delete))
         .route("/api/v1/groups/{group}/offsets", get(groups::offsets).post(groups::commit))
+.route("/api/v1/groups/{group}/configs", get(configs::of_group).patch(configs::alter_group))
         .route("/api/v1/groups/{group}/reset", post(groups::reset))
         .route("/api/v1/cluster", get(cluster::health))
         .route("/api/v1/partitions", get(topics::all_partitions))

@@ -20,14 +20,14 @@ FIELDS: dict[type, str] = {
     _types.GroupDescription: "group_id group_state protocol_type protocol_data members",
     _types.MemberDescription: "member_id group_instance_id client_id client_host member_assignment",
 }
-"""kafka-python's names for the fields of Headwater's results, in the order of the fields."""
+"""kafka-python's names for the fields of Headwater's results, in their order. It lacks any further fields."""
 
 
 def as_dict(result: tuple[Any, ...]) -> dict[str, Any]:
     """Converts one of the types in `FIELDS`, including those inside it."""
     fields = {
         name: [as_dict(one) if type(one) in FIELDS else one for one in value] if isinstance(value, list) else value
-        for name, value in zip(FIELDS[type(result)].split(), result, strict=True)
+        for name, value in zip(FIELDS[type(result)].split(), result, strict=False)
     }
     match result:
         case _types.PartitionDescription(leader=None):

@@ -30,7 +30,7 @@ enum Action {
     Alter(Alter),
 }
 
-/// Change settings of running brokers
+/// Change settings of running brokers or of a group
 ///
 /// The cluster stores these settings, and they take precedence over those that a node is started with. To change the
 /// settings of a topic, use `headwater topic alter`.
@@ -40,12 +40,16 @@ enum Action {
     after_help = examples!(
         "headwater config alter -c headwater.quorum.voters=5",
         "headwater config alter --broker 2 --reset max.connections.per.ip",
+        "headwater config alter --group workers -c share.delivery.count.limit=3",
     )
 )]
 struct Alter {
     /// Node id of a broker [default: all brokers]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
+    /// Name of a group; it does not have to exist yet
+    #[arg(short, long, value_name = "GROUP", conflicts_with = "broker")]
+    group: Option<String>,
     #[command(flatten)]
     changes: Changes,
     #[command(flatten)]
@@ -81,10 +85,10 @@ impl Changes {
     }
 }
 
-/// Show every setting of a topic or a broker, its value and where the value comes from
+/// Show every setting of a topic, a group or a broker, its value and where the value comes from
 #[derive(Debug, Args)]
 #[command(
-    group = clap::ArgGroup::new("of").required(true).args(["topic", "broker"]),
+    group = clap::ArgGroup::new("of").required(true).args(["topic", "group", "broker"]),
     after_help = examples!(
         "headwater config describe --topic flights",
         "headwater config describe --broker 1 --changed",
@@ -95,6 +99,9 @@ struct Describe {
     /// Name of a topic
     #[arg(short, long, value_name = "TOPIC")]
     topic: Option<String>,
+    /// Name of a group
+    #[arg(short, long, value_name = "GROUP")]
+    group: Option<String>,
     /// Node id of a broker
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
@@ -131,6 +138,12 @@ impl Config {
 impl Alter {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.admin(session).await?;
+        if let Some(group) = &self.group {
+            return self
+                .changes
+                .apply(&admin, ConfigResource::Group(group.clone()), &format!("group {group}"))
+                .await;
+        }
         let brokers = self.broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
         self.changes.apply(&admin, ConfigResource::Broker(self.broker), &brokers).await
     }
@@ -139,9 +152,10 @@ impl Alter {
 impl Describe {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.reading_admin(session).await?;
-        let resource = match &self.topic {
-            Some(topic) => ConfigResource::Topic(topic.clone()),
-            None => ConfigResource::Broker(self.broker),
+        let resource = match (&self.topic, &self.group) {
+            (Some(topic), _) => ConfigResource::Topic(topic.clone()),
+            (None, Some(group)) => ConfigResource::Group(group.clone()),
+            (None, None) => ConfigResource::Broker(self.broker),
         };
         let mut answers = admin.describe_configs(&[resource]).await?;
         let entries = answers.pop_first().map(|(_, outcome)| outcome).transpose()?.unwrap_or_default();

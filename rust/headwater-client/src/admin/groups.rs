@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use headwater_protocol::messages::delete_groups::DeleteGroupsRequest;
-use headwater_protocol::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
 use headwater_protocol::messages::list_groups::ListGroupsRequest;
 use headwater_protocol::messages::offset_delete::{
@@ -13,9 +12,9 @@ use headwater_protocol::messages::offset_delete::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
-use super::{Admin, GroupDescription, GroupListing, ItemResults, MemberDescription, MemberName};
+use super::group_types::check;
+use super::{Admin, GroupDescription, GroupListing, ItemResults, MemberName};
 use crate::client::Destination;
-use crate::consumer::{assignment_bytes, assignment_of};
 use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::offsets::{self, Committer, OffsetAndMetadata};
@@ -52,7 +51,7 @@ impl Admin {
         Ok(answer.groups.iter().map(group).collect())
     }
 
-    /// Describes groups and their members.
+    /// Describes groups of any type, and their members.
     pub async fn describe_groups(
         &self,
         groups: &[&str],
@@ -65,29 +64,6 @@ impl Admin {
         Ok(join_all(calls).await.into_iter().collect())
     }
 
-    async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
-        let request = DescribeGroupsRequest { groups: vec![Str::from(group)], ..Default::default() };
-        let to = Destination::Group(group.to_owned());
-        let answer = self.client.send(&to, request).await?;
-        let described = answer.groups.first().ok_or_else(|| ClientError::Malformed {
-            node: "the coordinator".into(),
-            api: "DescribeGroups",
-            reason: format!("no result for {group}"),
-        })?;
-        let message = described.error_message.as_deref();
-        ClientError::check_with(described.error_code, message, || format!("group {group}"))?;
-        // The leader of a group can assign any number of partitions, whether they exist or not.
-        let consumers = described.members.iter().filter(|_| &*described.protocol_type == "consumer");
-        let bytes: usize =
-            consumers.map(|one| assignment_bytes(&one.member_assignment, &one.member_id)).sum();
-        if bytes > self.client.config().headwater_decoded_bytes_max {
-            let message = Some("its assignments need more memory than `headwater.decoded.bytes.max`");
-            ClientError::check_with(ErrorCode::PolicyViolation.code(), message, || format!("group {group}"))?;
-        }
-        let coordinator = self.client.coordinator_node(group);
-        Ok(GroupDescription { coordinator, ..describe(described) })
-    }
-
     /// Deletes groups that have no members.
     pub async fn delete_groups(&self, groups: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
         let calls = groups.iter().map(|group| async move {
@@ -98,7 +74,7 @@ impl Admin {
                 answer
                     .results
                     .iter()
-                    .try_for_each(|result| ClientError::check(result.error_code, || format!("group {group}")))
+                    .try_for_each(|result| check(group, result.error_code, result.error_message.as_deref()))
             };
             ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &operation, attempt).await)
         });
@@ -159,6 +135,7 @@ impl Admin {
     }
 
     /// Returns the committed offsets of a group, for `partitions` or for all. `None` means that nothing is committed.
+    /// For a share group, these are its start offsets.
     pub async fn list_group_offsets(
         &self,
         group: &str,
@@ -166,14 +143,34 @@ impl Admin {
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
         let requested: Option<BTreeSet<TopicPartition>> =
             partitions.map(|list| list.iter().cloned().collect());
-        let found = offsets::committed(&self.client, group, requested.as_ref(), self.limit()).await?;
+        let mut found = self.committed(group, requested.as_ref()).await?;
+        if found.is_empty() {
+            for (name, offset) in self.share_offsets(group).await? {
+                if requested.as_ref().is_none_or(|requested| requested.contains(&name)) {
+                    found.extend(offset.start.map(|start| (name, OffsetAndMetadata::from(start))));
+                }
+            }
+        }
         let mut all: BTreeMap<_, _> =
             requested.into_iter().flatten().map(|partition| (partition, None)).collect();
         all.extend(found.into_iter().map(|(partition, committed)| (partition, Some(committed))));
         Ok(all)
     }
 
-    /// Sets the committed offsets of a group that has no members.
+    /// Returns committed offsets; none for a share group.
+    pub(super) async fn committed(
+        &self,
+        group: &str,
+        partitions: Option<&BTreeSet<TopicPartition>>,
+    ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
+        match offsets::committed(&self.client, group, partitions, self.limit()).await {
+            Err(error) if error.is(ErrorCode::GroupIdNotFound) => Ok(BTreeMap::new()),
+            outcome => outcome,
+        }
+    }
+
+    /// Sets the committed offsets of a group that has no members, and creates a missing group as a classic one. A share
+    /// group gets them as start offsets, and delivers all later records again.
     pub async fn alter_group_offsets(
         &self,
         group: &str,
@@ -181,18 +178,30 @@ impl Admin {
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let operation = || format!("altering offsets of group {group}");
         let committer = Committer::standalone();
-        let attempt = || offsets::commit_once(&self.client, group, &committer, offsets);
+        let attempt = || async {
+            let outcome = offsets::commit_once(&self.client, group, &committer, offsets).await;
+            if is_refused(&outcome) && self.is_share_group(group).await? {
+                return Box::pin(self.alter_share_offsets_once(group, offsets)).await;
+            }
+            outcome
+        };
         self.client.retrying_group(group, self.limit(), &operation, attempt).await
     }
 
-    /// Deletes committed offsets of a group.
+    /// Deletes committed offsets of a group. For a share group, `partitions` must be whole topics.
     pub async fn delete_group_offsets(
         &self,
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let operation = || format!("deleting offsets of group {group}");
-        let attempt = || self.delete_offsets_once(group, partitions);
+        let attempt = || async {
+            let outcome = self.delete_offsets_once(group, partitions).await;
+            if is_refused(&outcome) && self.is_share_group(group).await? {
+                return Box::pin(self.delete_share_offsets_once(group, partitions)).await;
+            }
+            outcome
+        };
         self.client.retrying_group(group, self.limit(), &operation, attempt).await
     }
 
@@ -224,22 +233,10 @@ impl Admin {
     }
 }
 
-fn describe(group: &DescribedGroup) -> GroupDescription {
-    let consumer = &*group.protocol_type == "consumer";
-    let member =
-        |member: &headwater_protocol::messages::describe_groups::DescribedGroupMember| MemberDescription {
-            member_id: member.member_id.to_string(),
-            group_instance_id: member.group_instance_id.as_deref().map(str::to_owned),
-            client_id: member.client_id.to_string(),
-            client_host: member.client_host.to_string(),
-            assignment: if consumer { assignment_of(&member.member_assignment) } else { Vec::new() },
-        };
-    GroupDescription {
-        group_id: group.group_id.to_string(),
-        state: group.group_state.to_string(),
-        protocol_type: group.protocol_type.to_string(),
-        protocol: group.protocol_data.to_string(),
-        coordinator: None,
-        members: group.members.iter().map(member).collect(),
+/// Returns whether a change of committed offsets has failed as it does for a share group.
+fn is_refused(outcome: &Result<ItemResults<TopicPartition, ()>, ClientError>) -> bool {
+    match outcome {
+        Ok(outcomes) => outcomes.values().all(Result::is_err),
+        Err(error) => !error.retriable(),
     }
 }

@@ -3,6 +3,9 @@
 //! The lag in a partition is its end minus the committed offset. It is unknown if the leader does not answer, or if the
 //! partition has records but no committed offset: only the consumer knows where it has started. A total is the sum of
 //! the known lags, and is a lower bound if any is unknown.
+//!
+//! A share group finishes records in any order. Its lag is the number of unfinished ones, which the broker reports
+//! (KIP-1226), and its start offset counts as its committed offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +16,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
-use super::{Admin, GroupDescription};
+use super::{Admin, GroupDescription, GroupType};
 use crate::{ClientError, ClusterMetadata};
 
 /// A group and its position in each partition.
@@ -21,7 +24,7 @@ use crate::{ClientError, ClusterMetadata};
 pub struct GroupLag {
     /// Its id.
     pub id: String,
-    /// `None` if it is not a classic group, such as one with the protocol of KIP-848.
+    /// `None` if it does not exist, or if its members read a topic that the user may not describe.
     pub description: Option<GroupDescription>,
     /// The partitions that have a committed offset or are assigned.
     pub partitions: BTreeMap<TopicPartition, PartitionLag>,
@@ -36,10 +39,21 @@ pub struct PartitionLag {
     pub committed: Option<i64>,
     /// The offsets that the partition holds, if its leader has answered.
     pub log: Option<Range<i64>>,
-    /// The member that reads the partition.
+    /// The member that reads the partition; `None` in a share group.
     pub member: Option<String>,
+    /// Set if the group is a share group.
+    pub share: Option<ShareLag>,
     /// The age of the first unread record. It is left to callers that read records.
     pub seconds: Option<f64>,
+}
+
+/// What only a share group has in a partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ShareLag {
+    /// The records that are neither accepted nor archived, if the broker reports them.
+    pub unfinished: Option<i64>,
+    /// How many members read the partition.
+    pub members: usize,
 }
 
 /// The lag in several partitions. It is displayed as `12` or `at least 12`.
@@ -64,11 +78,20 @@ impl PartitionLag {
         self.log.as_ref().map(|log| log.end)
     }
 
-    /// Returns the number of offsets between the committed one and the end, if it is known.
+    /// Returns the number of offsets that the group has not finished, if it is known.
     pub fn lag(&self) -> Option<i64> {
         let log = self.log.as_ref()?;
         // A committed offset can be beyond the end if the topic was deleted and created again.
-        Some(log.end.saturating_sub(self.committed.or(log.is_empty().then_some(log.end))?).max(0))
+        let distance = log.end.saturating_sub(self.committed.or(log.is_empty().then_some(log.end))?).max(0);
+        match self.share {
+            Some(share) if distance > 0 => share.unfinished,
+            _ => Some(distance),
+        }
+    }
+
+    /// Returns how many members read the partition.
+    pub fn members(&self) -> usize {
+        self.share.map_or(usize::from(self.member.is_some()), |share| share.members)
     }
 
     /// Returns whether the partition has records and a member, but no committed offset.
@@ -86,6 +109,11 @@ impl GroupLag {
     /// Returns the name of its state.
     pub fn state(&self) -> &str {
         self.description.as_ref().map_or("Unknown", |description| &description.state)
+    }
+
+    /// Returns the name of its type.
+    pub fn type_name(&self) -> &'static str {
+        self.description.as_ref().map_or("unknown", |description| description.group_type.name())
     }
 
     /// Returns the lag in all its topics.
@@ -114,20 +142,33 @@ impl Admin {
     /// Returns the members and the committed offsets of a group, for [`Admin::measure_lag`].
     pub async fn group_positions(&self, id: String) -> Result<GroupLag, ClientError> {
         let ids = [id.as_str()];
-        let (described, committed) =
-            tokio::try_join!(self.describe_groups(&ids), self.list_group_offsets(&id, None))?;
+        let (described, committed) = tokio::try_join!(self.describe_groups(&ids), self.committed(&id, None))?;
         let description = match described.into_values().next().transpose() {
             Err(error) if error.is(ErrorCode::GroupIdNotFound) => None,
+            Err(error) if error.is(ErrorCode::TopicAuthorizationFailed) && !committed.is_empty() => None,
             // Servers before KIP-1043 report an unknown group as dead.
             outcome => outcome?.filter(|group| group.state != "Dead"),
         };
         let mut partitions = BTreeMap::<_, PartitionLag>::new();
         for (partition, committed) in committed {
-            partitions.entry(partition).or_default().committed = committed.map(|committed| committed.offset);
+            partitions.entry(partition).or_default().committed = Some(committed.offset);
+        }
+        let is_share = description.as_ref().is_some_and(|group| group.group_type == GroupType::Share);
+        if is_share {
+            for (name, offset) in self.share_offsets(&id).await? {
+                let share = Some(ShareLag { unfinished: offset.lag, members: 0 });
+                partitions
+                    .insert(name, PartitionLag { committed: offset.start, share, ..PartitionLag::default() });
+            }
         }
         for member in description.iter().flat_map(|group| &group.members) {
             for partition in &member.assignment {
-                partitions.entry(partition.clone()).or_default().member = Some(member.member_id.clone());
+                let lag = partitions.entry(partition.clone()).or_default();
+                if is_share {
+                    lag.share.get_or_insert_default().members += 1;
+                } else {
+                    lag.member = Some(member.member_id.clone());
+                }
             }
         }
         Ok(GroupLag { id, description, partitions, topics: BTreeMap::new() })
@@ -168,9 +209,8 @@ impl Admin {
             for (name, one) in &mut group.partitions {
                 one.log = logs.get(name).and_then(|log| log.as_ref().ok()).cloned();
                 let count = measured.entry(&name.topic).or_default();
-                *count += usize::from(
-                    one.committed.is_some() && one.log.as_ref().is_some_and(|log| !log.is_empty()),
-                );
+                *count +=
+                    usize::from(one.lag().is_some() && one.log.as_ref().is_some_and(|log| !log.is_empty()));
                 let total = group.topics.entry(Arc::clone(&name.topic)).or_default();
                 total.lag = total.lag.saturating_add(one.lag().unwrap_or(0));
                 total.is_exact = filled.get(&name.topic) == Some(count);

@@ -11,6 +11,7 @@ mod cluster;
 mod configs;
 mod features;
 mod fetch;
+mod group_types;
 mod groups;
 mod health;
 mod lag;
@@ -23,6 +24,7 @@ mod reassignments;
 mod records;
 mod registry;
 mod scram;
+mod share_offsets;
 mod topics;
 mod transactions;
 mod types;
@@ -40,7 +42,7 @@ pub use headwater_security::ScramMechanism;
 pub use health::{
     ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict,
 };
-pub use lag::{GroupLag, PartitionLag, TotalLag};
+pub use lag::{GroupLag, PartitionLag, ShareLag, TotalLag};
 pub use log_dirs::LogDirDescription;
 pub use outcomes::Uncommitted;
 pub use quorum::QuorumMembers;

@@ -162,12 +162,49 @@ pub struct GroupListing {
     pub group_type: String,
 }
 
+impl GroupListing {
+    /// Returns whether it is a share group.
+    pub fn is_share(&self) -> bool {
+        self.group_type.eq_ignore_ascii_case(GroupType::Share.name())
+    }
+}
+
+/// The protocol with which the members of a group divide their work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupType {
+    /// One member assigns the partitions.
+    Classic,
+    /// The coordinator assigns the partitions (KIP-848).
+    Consumer,
+    /// The members share partitions, and acknowledge single records (KIP-932).
+    Share,
+    /// The coordinator assigns the tasks of Kafka Streams (KIP-1071). Only Apache Kafka has these groups.
+    Streams,
+}
+
+impl GroupType {
+    /// Returns Kafka's name, in lower case.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+            Self::Streams => "streams",
+        }
+    }
+}
+
 /// A group and its members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupDescription {
     /// Its id.
     pub group_id: String,
-    /// `Stable`, `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Dead`.
+    /// Its type.
+    pub group_type: GroupType,
+    /// Rises when members, subscriptions or topics change; `None` for a classic group.
+    pub epoch: Option<i32>,
+    /// `Stable`, `Empty` or `Dead`. During a rebalance, a classic group is `PreparingRebalance` or
+    /// `CompletingRebalance`, and others are `Assigning` or `Reconciling`. A streams group can be `NotReady`.
     pub state: String,
     /// `consumer`, `connect`, … or empty.
     pub protocol_type: String,
@@ -208,8 +245,14 @@ pub struct MemberDescription {
     pub client_id: String,
     /// Its address.
     pub client_host: String,
-    /// Its partitions, sorted; empty for protocols other than `consumer`.
+    /// Its partitions, sorted; empty if the group does not assign partitions, such as one of Kafka Connect.
     pub assignment: Vec<TopicPartition>,
+    /// The protocol that it uses. During a migration, groups of other types also have classic members.
+    pub member_type: GroupType,
+    /// The epoch of the group that it has reached; `None` in a classic group.
+    pub epoch: Option<i32>,
+    /// The partitions that it will have after the rebalance, sorted; `None` in classic and share groups.
+    pub target_assignment: Option<Vec<TopicPartition>>,
 }
 
 /// Which offset of a partition to look up.

@@ -1,4 +1,4 @@
-// The settings of a topic or a node. Those that differ from the default come first.
+// The settings of a topic, a group or a node. Those that differ from the default come first.
 
 import { call } from "../api.js";
 import { bytes, duration } from "../format.js";
@@ -30,8 +30,8 @@ function Edit({ url, scope, setting: { name, value, source, sensitive, documenta
     <//>`;
 }
 
-/** `scope` is the `source` of the values that are set at `url`. */
-export function Settings({ url, scope }) {
+/** `scope` is the `source` of the values that are set at `url`. `applies` selects settings by name. */
+export function Settings({ url, scope, applies = () => true }) {
   const columns = [
     { title: "Setting", value: "name", kind: "name" },
     { title: "Value", value: "value", show: showValue, kind: "name" },
@@ -49,8 +49,9 @@ export function Settings({ url, scope }) {
     },
   ];
   const changedFirst = (a, b) => (a.source === "default") - (b.source === "default");
+  const rows = (configs) => configs.filter(({ name }) => applies(name)).sort(changedFirst);
   return html`
     <${Loaded} resource=${useResource(url)}>
-      ${({ configs }) => html`<${Table} label="settings" columns=${columns} rows=${configs.toSorted(changedFirst)} />`}
+      ${({ configs }) => html`<${Table} label="settings" columns=${columns} rows=${rows(configs)} />`}
     <//>`;
 }

@@ -8,7 +8,10 @@ import { Card, Empty } from "./layout.js";
 const TOAST_MS = 8000;
 const STATES_BY_TONE = {
   good: ["healthy", "active", "Stable", "allow", "live"],
-  warn: ["degraded", "starting", "fenced", "PreparingRebalance", "CompletingRebalance", "reconnecting"],
+  warn: [
+    "degraded", "starting", "fenced", "reconnecting",
+    "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "NotReady",
+  ],
   bad: ["unavailable", "unreachable", "isolated", "foreign", "Dead", "deny", "failed"],
 };
 

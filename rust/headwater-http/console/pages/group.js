@@ -1,4 +1,4 @@
-// One consumer group: its lag over time, offsets and members, and the reset of its offsets.
+// One group of any type: its lag over time, offsets, members and settings, and the reset of its offsets.
 
 import { call, path } from "../api.js";
 import { Chart } from "../components/chart.js";
@@ -6,6 +6,7 @@ import { Delete, DialogButton, IfWritable, changed } from "../components/dialog.
 import { Form, PartitionsField, PositionField, Select, position } from "../components/form.js";
 import { Figures, Page, Tabs } from "../components/layout.js";
 import { partitionList, topicLink } from "../components/partitions.js";
+import { Settings } from "../components/settings.js";
 import { Loaded, Notice, State } from "../components/status.js";
 import { Table } from "../components/table.js";
 import { compact, counted, duration, lagInRecords, lagInTime, number } from "../format.js";
@@ -14,15 +15,17 @@ import { link, queryString } from "../router.js";
 import { html, useState } from "../view.js";
 
 const TARGETS = { earliest: "The beginning", latest: "The end", time: "A time", offset: "An offset" };
-const OFFSET_COLUMNS = [
+const offsetColumns = (isShare) => [
   { title: "Topic", value: "topic", kind: "name", show: ({ topic }) => topicLink(topic) },
   { title: "Partition", value: "partition" },
-  { title: "Committed", value: "committed", format: number, missing: "none" },
+  { title: isShare ? "Finished before" : "Committed", value: "committed", format: number, missing: "none" },
   { title: "End offset", value: "end_offset", format: number },
   { title: "Lag in records", value: "lag", format: number },
   { title: "Lag in time", value: "lag_seconds", format: duration },
   { title: "Waits at", show: nextRecord },
-  { title: "Member", value: "member", kind: "name", missing: "none" },
+  isShare
+    ? { title: "Members", value: "members", format: number }
+    : { title: "Member", value: "member", kind: "name", missing: "none" },
 ];
 const MEMBER_COLUMNS = [
   { title: "Member", value: "id", kind: "name" },
@@ -31,6 +34,14 @@ const MEMBER_COLUMNS = [
   { title: "Host", value: "host" },
   { title: "Assignment", kind: "name", show: ({ assignment }) => partitionList(assignment) },
 ];
+// For the groups whose members move to a new assignment one by one.
+const REBALANCE_COLUMNS = [
+  { title: "Moving to", kind: "name", show: pendingTarget },
+  { title: "Type", value: "type" },
+  { title: "Epoch", value: "epoch" },
+];
+// The settings that apply to each type. Classic groups have none.
+const SETTINGS = { consumer: /^consumer\./, share: /^(share|errors)\./, streams: /^streams\./ };
 const PREVIEW_COLUMNS = [
   { title: "Partition", value: "partition" },
   { title: "Committed", value: "previous", format: number, missing: "none" },
@@ -46,6 +57,13 @@ function nextRecord({ topic, partition, committed, start_offset, end_offset, lag
   return html`
     <a href=${link("topics", topic) + query} aria-label="Next record of ${topic}-${partition}">Next record</a>`;
 }
+
+function pendingTarget({ assignment, target_assignment: target }) {
+  return JSON.stringify(target) === JSON.stringify(assignment) ? "no change" : partitionList(target);
+}
+
+const memberColumns = ({ type }) =>
+  ["consumer", "streams"].includes(type) ? [...MEMBER_COLUMNS, ...REBALANCE_COLUMNS] : MEMBER_COLUMNS;
 
 function effect({ previous, offset }) {
   if (previous === null) return "First commit";
@@ -70,6 +88,8 @@ function ResetForm({ group, close }) {
   return html`
     ${group.members.length > 0 && html`
       <${Notice} tone="warn">The group has members. Stop its consumers before you apply a reset.<//>`}
+    ${group.type === "share" && html`
+      <${Notice} tone="info">A share group also repeats the accepted records after its new offsets.<//>`}
     <div hidden=${Boolean(preview)}>
       <${Form} submit="Preview" onSubmit=${plan} onCancel=${close}>
         <div class="fields">
@@ -111,7 +131,8 @@ export function GroupPage({ name, tab }) {
       Members: number(group.state === "Unknown" ? null : group.members.length),
       "Lag in records": lagInRecords(group),
       "Lag in time": lagInTime(group),
-      Protocol: group.protocol || "none",
+      Type: group.type,
+      Assignor: group.protocol || "none",
       Coordinator: group.coordinator === null ? "unknown" : `Node ${group.coordinator}`,
     }} />
     <div class="columns">
@@ -122,10 +143,17 @@ export function GroupPage({ name, tab }) {
     </div>
     <${Tabs} base=${link("groups", name)} current=${tab} tabs=${{
       Offsets: html`
-        <${Table} label="offsets" columns=${OFFSET_COLUMNS} rows=${group.offsets} warnings=${group.warnings}
-          rowKey=${({ topic, partition }) => `${topic}/${partition}`} empty="The group has not committed yet." />`,
+        <${Table} label="offsets" columns=${offsetColumns(group.type === "share")} rows=${group.offsets}
+          warnings=${group.warnings} rowKey=${({ topic, partition }) => `${topic}/${partition}`}
+          empty="The group has not committed yet." />`,
       Members: html`
-        <${Table} label="members" columns=${MEMBER_COLUMNS} rows=${group.members} empty="No consumer is running." />`,
+        <${Table} label="members" columns=${memberColumns(group)} rows=${group.members}
+          empty="No consumer is running." />`,
+      ...(SETTINGS[group.type] && {
+        Settings: html`
+          <${Settings} url=${path("groups", name, "configs")} scope="group"
+            applies=${(setting) => SETTINGS[group.type].test(setting)} />`,
+      }),
     }} />`;
   return html`
     <${Page} parent="groups" title=${name} badge=${data && !resource.error && html`<${State} name=${data.state} />`}

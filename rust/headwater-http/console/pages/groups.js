@@ -1,4 +1,4 @@
-// The list of consumer groups with their lag.
+// The list of groups with their lag.
 
 import { Page } from "../components/layout.js";
 import { Loaded, State } from "../components/status.js";
@@ -11,6 +11,7 @@ import { html } from "../view.js";
 const COLUMNS = [
   { title: "Group", value: "id", kind: "name", show: ({ id }) => html`<a href=${link("groups", id)}>${id}</a>` },
   { title: "State", value: "state", show: ({ state }) => html`<${State} name=${state} />` },
+  { title: "Type", value: "type" },
   { title: "Topics", value: "topics", kind: "name", show: ({ topics }) => shortened(topics.join(", "), 120) },
   { title: "Members", value: "members", format: number },
   { title: "Lag in records", value: "lag", format: number, show: lagInRecords },

@@ -1,4 +1,4 @@
-//! The settings of topics and nodes.
+//! The settings of topics, groups and nodes.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +44,14 @@ pub(crate) async fn alter_topic(call: AdminCall, Path(topic): Path<String>, chan
     alter(&call, ConfigResource::Topic(call.topic(&topic).await?.name), changes).await
 }
 
+pub(crate) async fn of_group(call: AdminCall, Path(group): Path<String>) -> Answer {
+    describe(&call, ConfigResource::Group(group)).await
+}
+
+pub(crate) async fn alter_group(call: AdminCall, Path(group): Path<String>, changes: Changes) -> Done {
+    alter(&call, ConfigResource::Group(group), changes).await
+}
+
 pub(crate) async fn of_node(call: AdminCall, Path(id): Path<String>) -> Answer {
     describe(&call, node(&call, &id).await?).await
 }
@@ -67,6 +75,7 @@ async fn describe(call: &Call, resource: ConfigResource) -> Answer {
     let configs = entries.iter().map(|entry| {
         let source = (1..)
             .zip(["topic", "node", "cluster", "static", "default"])
+            .chain([(8, "group")])
             .find(|(code, _)| *code == entry.source);
         json!({
             "name": entry.name,

@@ -1,4 +1,4 @@
-//! Consumer groups and their offsets.
+//! Groups of all types, and their offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +25,7 @@ fn summary(group: &GroupLag) -> Value {
     let oldest = ages.flatten().fold(0.0, f64::max);
     json!({
         "id": group.id,
+        "type": group.type_name(),
         "state": group.state(),
         "lag": total.lag,
         "lag_exact": total.is_exact,
@@ -59,7 +60,7 @@ pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer 
         None if !group.exists() => {
             return Err(Error::kafka(ErrorCode::GroupIdNotFound, format!("there is no group {}", group.id)));
         }
-        None => warnings.add("the members are unknown, because the group does not use the classic protocol"),
+        None => warnings.add("the members are unknown, because you may not describe all their topics"),
         Some(_) => {}
     }
     lag::measure(&call, &metadata, std::slice::from_mut(&mut group), &mut warnings).await?;
@@ -71,10 +72,14 @@ pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer 
             "client_id": member.client_id,
             "host": member.client_host,
             "assignment": partition_list(&member.assignment),
+            "target_assignment": member.target_assignment.as_deref().map(partition_list),
+            "type": member.member_type.name(),
+            "epoch": member.epoch,
         })
     });
     answer["members"] = members.collect();
     answer["protocol"] = json!(description.map_or("", |group| &group.protocol));
+    answer["epoch"] = json!(description.and_then(|group| group.epoch));
     answer["coordinator"] = json!(description.and_then(|group| Some(group.coordinator.as_ref()?.id)));
     let offsets = group.partitions.iter().map(|(name, one)| {
         let row = json!({
@@ -84,6 +89,7 @@ pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer 
             "lag": one.lag(),
             "lag_seconds": one.seconds,
             "member": one.member,
+            "members": one.members(),
         });
         located(name, row)
     });

@@ -641,15 +641,32 @@ fn topic_description(py: Python<'_>, topic: TopicDescription) -> PyResult<Bound<
 }
 
 fn group_description(py: Python<'_>, group: GroupDescription) -> PyResult<Bound<'_, PyAny>> {
+    let list = |partitions: &[TopicPartition]| {
+        partitions
+            .iter()
+            .map(|partition| tuples::topic_partition(py, partition))
+            .collect::<PyResult<Vec<_>>>()
+    };
     let mut members = Vec::new();
     for member in group.members {
-        let assignment = member.assignment.iter().map(|partition| tuples::topic_partition(py, partition));
-        let assignment = assignment.collect::<PyResult<Vec<_>>>()?;
-        let fields =
-            (member.member_id, member.group_instance_id, member.client_id, member.client_host, assignment);
+        let fields = (
+            member.member_id,
+            member.group_instance_id,
+            member.client_id,
+            member.client_host,
+            list(&member.assignment)?,
+            member.member_type.name(),
+            member.epoch,
+            member.target_assignment.as_deref().map(list).transpose()?,
+        );
         members.push(make(py, "MemberDescription", fields)?);
     }
-    make(py, "GroupDescription", (group.group_id, group.state, group.protocol_type, group.protocol, members))
+    let GroupDescription { group_id, state, protocol_type, protocol, group_type, epoch, .. } = group;
+    make(
+        py,
+        "GroupDescription",
+        (group_id, state, protocol_type, protocol, members, group_type.name(), epoch),
+    )
 }
 
 pub(crate) fn one_or_many(names: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use headwater_client::admin::TotalLag;
+use headwater_client::admin::{GroupType, TotalLag};
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
@@ -13,6 +13,8 @@ use crate::session::Session;
 use crate::table::{self, Table, counted, or_dash, text_or_dash};
 
 /// Show members, committed offsets and lag of a group
+///
+/// For a share group, START is the oldest unfinished record, and LAG counts only the unfinished records.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater group describe dashboard",
@@ -31,6 +33,9 @@ pub(crate) struct Describe {
 #[derive(Serialize)]
 struct Described {
     group: String,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    epoch: Option<i32>,
     state: String,
     protocol_type: String,
     protocol: String,
@@ -47,6 +52,9 @@ struct Member {
     instance_id: Option<String>,
     client_id: String,
     host: String,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    epoch: Option<i32>,
 }
 
 #[derive(Serialize)]
@@ -57,6 +65,7 @@ struct Row {
     end_offset: Option<i64>,
     lag: Option<i64>,
     member: Option<String>,
+    members: usize,
 }
 
 impl Describe {
@@ -70,6 +79,8 @@ impl Describe {
             instance_id: member.group_instance_id,
             client_id: member.client_id,
             host: member.client_host,
+            kind: member.member_type.name(),
+            epoch: member.epoch,
         });
         let offsets = group.partitions.iter().map(|(name, one)| Row {
             topic: name.topic.to_string(),
@@ -78,9 +89,12 @@ impl Describe {
             end_offset: one.end(),
             lag: one.lag(),
             member: one.member.clone(),
+            members: one.members(),
         });
         let described = Described {
             group: group.id.clone(),
+            kind: group.type_name(),
+            epoch: description.and_then(|group| group.epoch),
             state: group.state().to_owned(),
             protocol_type: description.map(|group| group.protocol_type.clone()).unwrap_or_default(),
             protocol: description.map(|group| group.protocol.clone()).unwrap_or_default(),
@@ -104,9 +118,16 @@ fn show(group: &Described) -> String {
     if !group.protocol.is_empty() {
         let _ = write!(text, "  {}", group.protocol);
     }
+    if let Some(epoch) = group.epoch {
+        let _ = write!(text, "  type {}  epoch {epoch}", group.kind);
+    }
     let _ = writeln!(text, "  lag {}", group.total);
     if !group.offsets.is_empty() {
-        let mut table = Table::new(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"]);
+        let is_share = group.kind == GroupType::Share.name();
+        let mut table = match is_share {
+            true => Table::new(&["TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS"]),
+            false => Table::new(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"]),
+        };
         for row in &group.offsets {
             table.row([
                 row.topic.clone(),
@@ -114,13 +135,13 @@ fn show(group: &Described) -> String {
                 or_dash(row.committed),
                 or_dash(row.end_offset),
                 or_dash(row.lag),
-                or_dash(row.member.as_ref()),
+                if is_share { row.members.to_string() } else { or_dash(row.member.as_ref()) },
             ]);
         }
         text.push_str(&table.render());
     }
     if !group.members.is_empty() {
-        let mut table = Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST"]);
+        let mut table = Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "TYPE", "EPOCH"]);
         for member in &group.members {
             let instance = or_dash(member.instance_id.as_ref());
             table.row([
@@ -128,6 +149,8 @@ fn show(group: &Described) -> String {
                 instance,
                 text_or_dash(&member.client_id),
                 text_or_dash(&member.host),
+                member.kind.to_owned(),
+                or_dash(member.epoch),
             ]);
         }
         text.push_str(&table.render());

@@ -12,7 +12,7 @@ use crate::failure::{Failure, print_to_stderr};
 use crate::options::examples;
 use crate::session::Session;
 
-/// List, describe, reset and delete consumer groups
+/// List, describe, reset and delete consumer groups and share groups
 #[derive(Debug, Args)]
 #[command(
     arg_required_else_help = true,

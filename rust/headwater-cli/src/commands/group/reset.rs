@@ -18,6 +18,7 @@ use crate::table::{self, Table, counted, or_dash};
 /// Move a group to another position, to read records again or to skip them
 ///
 /// Shows the new offsets, asks for confirmation, and then commits exactly those. The group must have no members.
+/// A share group delivers all records from the new offsets on, including those that it has already accepted.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater group reset dashboard --to earliest",
@@ -59,7 +60,12 @@ impl Reset {
             .print(if self.json { table::json(&json!({ "offsets": moves })) } else { show(&moves) })
             .await?;
         if !group.exists() {
-            print_to_stderr(&format!("warning: there is no group `{id}`, so a reset creates it"));
+            print_to_stderr(&format!(
+                "warning: there is no group `{id}`, so a reset creates it as a classic group"
+            ));
+        }
+        if group.partitions.values().any(|one| one.share.is_some()) {
+            print_to_stderr("warning: a share group also repeats the accepted records after its new offsets");
         }
         if group.description.is_some_and(|group| !group.members.is_empty()) {
             let (problem, hint) = (format!("group `{id}` has members"), "stop its consumers before a reset");
