@@ -3,7 +3,7 @@
 //! ```text
 //!   Admin::cluster_health ─► connection, nodes, partitions ─┬► disks
 //!                                                           ├► coordinators, settings
-//!                                                           └► rebalances, commits, retention, transactions
+//!                                                           └► rebalances, commits, retention, queues, transactions
 //! ```
 //!
 //! A check is skipped if an earlier one has found a problem that makes its result meaningless. So the report shows the
@@ -15,6 +15,7 @@ mod commits;
 mod coordinators;
 mod disks;
 mod nodes;
+mod queues;
 mod rebalances;
 mod registry;
 mod retention;
@@ -32,7 +33,7 @@ use headwater_record::TopicPartition;
 use serde::Serialize;
 
 /// The names of the checks, in the order of their findings.
-const CHECKS: [&str; 11] = [
+const CHECKS: [&str; 12] = [
     "connection",
     "nodes",
     "partitions",
@@ -42,6 +43,7 @@ const CHECKS: [&str; 11] = [
     "rebalances",
     "commits",
     "retention",
+    "queues",
     "transactions",
     "schemas",
 ];
@@ -124,7 +126,7 @@ impl Report {
         findings.extend(outcome.err().map(|error| {
             let remedy = match error.is_authorization() {
                 true => "log in as a user who may `describe` the cluster, groups and transactional ids, `read` topics, \
-                         and `describe-configs` both topics and the cluster",
+                         and `describe-configs` topics, share groups and the cluster",
                 false => "solve the other problems, and check again",
             };
             Severity::Warning.finding("incomplete", format!("the check of {check} is incomplete: {error}"), remedy)
@@ -171,12 +173,13 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     let skips_groups = may_hide_groups && admin.list_groups().await.is_ok_and(|groups| groups.is_empty());
     let observes = !skips_groups && !options.observe.is_zero();
     let commits = observes.then(|| commits::check(admin, options.observe, &mut of_commits));
-    let (mut of_rebalances, mut of_retention, mut of_transactions) = Default::default();
+    let (mut of_rebalances, mut of_retention, mut of_queues, mut of_transactions) = Default::default();
     let rebalances = observes.then(|| rebalances::check(admin, options.observe, &mut of_rebalances));
-    let (rebalances, commits, retention, transactions) = tokio::join!(
+    let (rebalances, commits, retention, queues, transactions) = tokio::join!(
         OptionFuture::from(rebalances),
         OptionFuture::from(commits),
         retention::check(admin, &health, options.now_ms, &mut of_retention),
+        queues::check(admin, &health, defaults.as_ref().ok(), &mut of_queues),
         transactions::check(admin, &health, options, &mut of_transactions),
     );
     if let Some(rebalances) = rebalances {
@@ -187,6 +190,7 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     }
     if !skips_groups {
         report.add_outcome("retention", of_retention, retention);
+        report.add_outcome("queues", of_queues, queues);
     }
     report.add_outcome("transactions", of_transactions, transactions);
     if health.leaderless.iter().all(|partition| partition.topic != headwater_registry::TOPIC) {

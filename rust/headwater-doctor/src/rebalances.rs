@@ -14,6 +14,8 @@ use crate::{CALLS_MAX, Findings};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The states of classic groups, and those of KIP-848, during a rebalance.
 const REBALANCING: [&str; 4] = ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
+/// With KIP-848, a normal rebalance takes up to two heartbeat intervals, of 5 seconds by default.
+const RECONCILE_MAX: Duration = Duration::from_secs(15);
 /// A member that is restarted causes two rebalances.
 const REBALANCES_MIN: usize = 3;
 
@@ -59,6 +61,12 @@ pub(crate) async fn check(
         }
         histories.extend(samples.into_iter().map(|(group, first)| (group, History::new(first))));
     }
+    if let Ok(outcome) =
+        tokio::time::timeout(RECONCILE_MAX.saturating_sub(observe), await_reconciling(admin, &mut histories))
+            .await
+    {
+        outcome?;
+    }
     for (group, History { rebalances, was_ever_stable, .. }) in histories {
         if rebalances >= REBALANCES_MIN {
             findings.push(Warning.finding(
@@ -79,19 +87,37 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// Returns the groups that have members.
+/// Waits until each group that rebalances with heartbeats has been stable once.
+async fn await_reconciling(
+    admin: &Admin,
+    histories: &mut BTreeMap<String, History>,
+) -> Result<(), ClientError> {
+    loop {
+        let mut is_waiting = false;
+        for group in admin.list_groups().await? {
+            let Some(history) = histories.get_mut(&group.group_id) else { continue };
+            let state = group.state.as_str();
+            history.was_ever_stable |= !REBALANCING.contains(&state);
+            is_waiting |= !history.was_ever_stable && matches!(state, "Assigning" | "Reconciling");
+        }
+        if !is_waiting {
+            return Ok(());
+        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
+}
+
+/// Returns the groups that have members. Share groups are left out: their members can come and go at no cost.
 async fn sample(admin: &Admin) -> Result<BTreeMap<String, Sample>, ClientError> {
     let mut groups = admin.list_groups().await?;
-    groups.retain(|group| !["Empty", "Dead"].contains(&group.state.as_str()));
+    groups.retain(|group| !group.is_share() && !["Empty", "Dead"].contains(&group.state.as_str()));
     let of_state = |state: &str, members| (!REBALANCING.contains(&state)).then_some(members);
     let mut samples: BTreeMap<_, _> = groups
         .iter()
         .map(|group| (group.group_id.clone(), of_state(&group.state, BTreeSet::new())))
         .collect();
-    // DescribeGroups only knows classic groups. Old brokers have no others, and report no type.
-    groups.retain(|group| ["classic", ""].contains(&group.group_type.to_ascii_lowercase().as_str()));
-    let classic: Vec<&str> = groups.iter().map(|group| group.group_id.as_str()).collect();
-    for some in classic.chunks(CALLS_MAX) {
+    let ids: Vec<&str> = groups.iter().map(|group| group.group_id.as_str()).collect();
+    for some in ids.chunks(CALLS_MAX) {
         for (group, outcome) in admin.describe_groups(some).await? {
             let described = match outcome {
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {

@@ -57,10 +57,12 @@ pub(crate) async fn check(
                 ),
                 _ => (Error, "To miss no more, make them faster, or raise the retention of the topic"),
             };
+            let next =
+                if group.is_share() { "at the oldest record" } else { "according to `auto.offset.reset`" };
             findings.push(severity.finding(
                 "records_missed",
                 format!("group {id} has missed {records}, deleted before it read them"),
-                format!("its consumers continue according to `auto.offset.reset`. {remedy}"),
+                format!("its consumers continue {next}. {remedy}"),
             ));
         } else if let Some(records) = young.as_ref().ok().and_then(|young| unread_before(&positions, young)) {
             findings.push(Warning.finding(

@@ -17,7 +17,11 @@ impl Defaults {
 
     /// Returns a setting unless it is missing or negative.
     pub(crate) fn count(&self, name: &str) -> Option<usize> {
-        self.0.iter().find(|entry| entry.name == name)?.value.as_ref()?.parse().ok()
+        self.text(name)?.parse().ok()
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|entry| entry.name == name)?.value.as_deref()
     }
 }
 

@@ -1,0 +1,95 @@
+//! Finds share groups that cannot store their state or their dead letters. Their members get no error for either.
+
+use headwater_client::admin::{ClusterHealth, ConfigResource};
+use headwater_client::{Admin, ClientError, ErrorCode};
+
+use crate::Severity::Error;
+use crate::settings::Defaults;
+use crate::{Finding, Findings, counted, is_headwater, serving};
+
+/// Where Apache Kafka stores the state. Headwater uses the offsets topic.
+const STATE_TOPIC: &str = "__share_group_state";
+const STATE_FACTOR: &str = "share.coordinator.state.topic.replication.factor";
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const ENABLE: &str = "errors.deadletterqueue.group.enable";
+
+pub(crate) async fn check(
+    admin: &Admin,
+    health: &ClusterHealth,
+    defaults: Option<&Defaults>,
+    findings: &mut Findings,
+) -> Result<(), ClientError> {
+    let mut groups = Vec::new();
+    for group in admin.list_groups().await? {
+        if group.is_share() {
+            groups.push(ConfigResource::Group(group.group_id));
+        }
+    }
+    if groups.is_empty() {
+        return Ok(());
+    }
+    findings.extend(defaults.and_then(|defaults| state_topic(health, defaults)));
+    for (resource, entries) in admin.describe_configs(&groups).await? {
+        let topic =
+            entries?.into_iter().find(|entry| entry.name == DEAD_LETTER_TOPIC).and_then(|entry| entry.value);
+        if let (ConfigResource::Group(group), Some(topic)) = (resource, topic)
+            && !topic.is_empty()
+            && let Some((reason, remedy)) = dead_letter_problem(admin, defaults, &topic).await?
+        {
+            let effect = if is_headwater(health) { "stay unfinished" } else { "are dropped" };
+            let problem = format!(
+                "the failed records of share group {group} {effect}, because its dead-letter topic {topic} {reason}"
+            );
+            findings.push(Error.finding("dead_letters", problem, remedy));
+        }
+    }
+    Ok(())
+}
+
+fn state_topic(health: &ClusterHealth, defaults: &Defaults) -> Option<Finding> {
+    let (nodes, factor) = (serving(health).count(), defaults.count(STATE_FACTOR)?);
+    (factor > nodes && health.topics.iter().all(|topic| topic.name != STATE_TOPIC)).then(|| {
+        Error.finding(
+            "no_share_coordinator",
+            format!(
+                "share groups get no records: {STATE_TOPIC} cannot be created with {}, since `{STATE_FACTOR}` is {factor}",
+                counted(nodes, "active node")
+            ),
+            format!(
+                "set `{STATE_FACTOR}={nodes}` and `share.coordinator.state.topic.min.isr=1` in the settings file of \
+                 each node and restart it, or start more nodes"
+            ),
+        )
+    })
+}
+
+/// Returns why `topic` cannot take dead letters, and the remedy.
+async fn dead_letter_problem(
+    admin: &Admin,
+    defaults: Option<&Defaults>,
+    topic: &str,
+) -> Result<Option<(String, String)>, ClientError> {
+    let setting = |name: &str| defaults.and_then(|defaults| defaults.text(name));
+    let prefix = setting("errors.deadletterqueue.topic.name.prefix").unwrap_or_default();
+    let is_never_created = setting("errors.deadletterqueue.auto.create.topics.enable") == Some("false");
+    if !topic.starts_with(prefix) {
+        let remedy = format!("change `{DEAD_LETTER_TOPIC}` with `headwater config alter --group`");
+        return Ok(Some((format!("does not start with `{prefix}`"), remedy)));
+    }
+    let problem = |reason: &str, verb: &str| {
+        (reason.to_owned(), format!("run `headwater topic {verb} {topic} --config {ENABLE}=true`"))
+    };
+    let answers = admin.describe_configs(&[ConfigResource::Topic(topic.to_owned())]).await?;
+    match answers.into_values().next().transpose() {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            Ok(is_never_created.then(|| problem("does not exist", "create")))
+        }
+        outcome => {
+            let is_enabled = outcome?
+                .iter()
+                .flatten()
+                .any(|entry| entry.name == ENABLE && entry.value.as_deref() == Some("true"));
+            Ok((!is_enabled).then(|| problem("does not accept dead letters", "alter")))
+        }
+    }
+}
