@@ -43,7 +43,10 @@ def single_node(
 ) -> Iterator[None]:
     """Runs node 1 as broker and controller. `settings` must define the listener `CONTROLLER` and the voters."""
     roles = {"process.roles": "broker,controller", "node.id": 1, "controller.listener.names": "CONTROLLER"}
-    settings = {**roles, "log.dirs": data / "logs", "num.network.threads": 1, **settings}
+    share_state = {
+        f"share.coordinator.state.topic.{name}": 1 for name in ("num.partitions", "replication.factor", "min.isr")
+    }
+    settings = {**roles, **share_state, "log.dirs": data / "logs", "num.network.threads": 1, **settings}
     config = data / "server.properties"
     config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     java("kafka.tools.StorageTool", "format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", str(config), *format_options)

@@ -9,6 +9,7 @@ import hashlib
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from members import Member, member_id
 from secured_server import Acl, SecuredServer, produce_request, quota_entry, scram_credential
 from wire import APIS, Message, batch, version_range
 
@@ -16,19 +17,21 @@ EXISTING = ["mine", "other"]
 MISSING = ["mine-missing", "other-missing"]
 NAMES = EXISTING + MISSING
 TIMEOUT = {"timeout_ms": 60_000}
-TOPIC, BROKER = 2, 4
+TOPIC, BROKER, GROUP = 2, 4, 32
 
 
 class Resources:
     """A topic, a group with offsets and an open transaction for each name of `EXISTING`.
 
     A request that changes a resource uses a name with `suffix`, which is different for each request.
+    `connection` is the one that will send the request.
     """
 
     def __init__(self, server: SecuredServer) -> None:
         self.server = server
         self.admin = server.admin
         self.suffix = ""
+        self.connection = server.admin
         self.ids = {name: hashlib.sha256(name.encode()).digest()[:16] for name in NAMES}
         self.ids |= {name: server.create_topic(name, records=1) for name in EXISTING}
         for key_type in (0, 1):
@@ -52,6 +55,17 @@ class Resources:
     def group(self, name: str) -> str:
         self.admin.call_until_ok("OffsetCommit", 8, group_id=name, topics=offsets(EXISTING))
         return name
+
+    def joined(self, kind: str, topic: str) -> str:
+        """Returns a new group with one member, which is assigned `topic`."""
+        group = f"mine-reading-{topic}{self.suffix}"
+        Member(self.admin, kind, group, topic).join()
+        return group
+
+    def share_group(self) -> str:
+        """Returns a new share group without members, with offsets in the existing topics."""
+        self.admin.call_until_ok("AlterShareGroupOffsets", 0, group_id=self.new, topics=share_offsets(EXISTING))
+        return self.new
 
     def transaction(self, name: str, topics: Sequence[str] = ()) -> Message:
         """Starts a transaction and returns the fields that identify its producer."""
@@ -126,6 +140,40 @@ def join_group(r: Resources) -> Message:
     return {"group_id": r.new, **timeouts, "protocol_type": "test", "protocols": [{"name": "test"}]}
 
 
+def heartbeat(r: Resources, kind: str, topic: str) -> Message:
+    return Member(r.admin, kind, r.new, topic).request()
+
+
+def describe(r: Resources, kind: str) -> Message:
+    return {"group_ids": [r.joined(kind, topic) for topic in EXISTING] + NAMES, "include_authorized_operations": True}
+
+
+def share_offsets(names: Sequence[str]) -> list[Message]:
+    return named("topic_name", names, partitions=[{"start_offset": 0}])
+
+
+def describe_share_offsets(r: Resources, topics: list[Message] | None) -> Message:
+    return {"groups": named("group_id", [r.share_group(), "other"], topics=topics)}
+
+
+def share_fetch(r: Resources) -> Message:
+    group = r.share_group()
+    # For an unknown topic id, Kafka fails with UNKNOWN_SERVER_ERROR.
+    topics = [{"topic_id": r.ids[name], "partitions": [{}]} for name in EXISTING]
+    limits = {"max_wait_ms": 5000, "min_bytes": 1, "max_records": 1, "batch_size": 1}
+    return {"group_id": group, "member_id": member_id(), "topics": topics, **limits}
+
+
+def share_acknowledge(r: Resources) -> Message:
+    """Accepts the first record, in a session that the user has opened if it may."""
+    request = share_fetch(r)
+    member = {name: request[name] for name in ("group_id", "member_id")}
+    r.connection.call("ShareFetch", 1, **request | {"topics": request["topics"][:1]})
+    partitions = [{"acknowledgement_batches": [{"acknowledge_types": [1]}]}]
+    topics = [{"topic_id": r.ids[name], "partitions": partitions} for name in EXISTING]
+    return {**member, "share_session_epoch": 1, "topics": topics}
+
+
 def create_topics(r: Resources) -> Message:
     return {"topics": named(names=[r.new, *EXISTING], num_partitions=1, replication_factor=1)}
 
@@ -141,7 +189,7 @@ def epochs(replica_id: int) -> Message:
 
 
 def txn_offset_commit(r: Resources) -> Message:
-    return {**r.transaction(r.new), "group_id": r.new, "topics": offsets(NAMES)}
+    return {**r.transaction(r.new), **offset_commit(r)}
 
 
 def acl_to_delete(r: Resources) -> Message:
@@ -151,13 +199,13 @@ def acl_to_delete(r: Resources) -> Message:
 
 
 def configs(resource_type: int, **fields: object) -> Message:
-    names = NAMES if resource_type == TOPIC else ["1"]
+    names = ["1"] if resource_type == BROKER else NAMES
     return {"resources": named("resource_name", names, resource_type=resource_type, **fields)}
 
 
 def alter_configs(resource_type: int) -> Message:
-    name = "retention.ms" if resource_type == TOPIC else "log.retention.ms"
-    return configs(resource_type, configs=[{"name": name, "value": "100000000"}]) | {"validate_only": True}
+    name = {TOPIC: "retention.ms", BROKER: "log.retention.ms", GROUP: "share.session.timeout.ms"}[resource_type]
+    return configs(resource_type, configs=[{"name": name, "value": "50000"}]) | {"validate_only": True}
 
 
 class Case(NamedTuple):
@@ -244,8 +292,10 @@ CASES = [
          lambda r: {"creations": [Acl("User:unused", "Read", "Topic", r.new).binding()]}),
     Case("DeleteAcls", "", "Alter-Cluster", acl_to_delete),
     Case("DescribeConfigs", "topics", "DescribeConfigs-Topic", configs(TOPIC, configuration_keys=None)),
+    Case("DescribeConfigs", "groups", "DescribeConfigs-Group", configs(GROUP, configuration_keys=None)),
     Case("DescribeConfigs", "broker", "DescribeConfigs-Cluster", configs(BROKER, configuration_keys=None)),
     Case("AlterConfigs", "topics", "AlterConfigs-Topic", alter_configs(TOPIC)),
+    Case("AlterConfigs", "groups", "AlterConfigs-Group", alter_configs(GROUP)),
     Case("AlterConfigs", "broker", "AlterConfigs-Cluster", alter_configs(BROKER)),
     Case("DescribeLogDirs", "", "Describe-Cluster", {"topics": named("topic", EXISTING, partitions=[0])}),
     Case("SaslAuthenticate", "after the login", "", {}),
@@ -256,6 +306,7 @@ CASES = [
     Case("ElectLeaders", "", "Alter-Cluster", {"topic_partitions": named("topic", NAMES[1:3], partitions=[0])}),
     Case("ElectLeaders", "all partitions", "", {"topic_partitions": None}),
     Case("IncrementalAlterConfigs", "topics", "AlterConfigs-Topic", alter_configs(TOPIC)),
+    Case("IncrementalAlterConfigs", "groups", "AlterConfigs-Group", alter_configs(GROUP)),
     Case("IncrementalAlterConfigs", "broker", "AlterConfigs-Cluster", alter_configs(BROKER)),
     Case("AlterPartitionReassignments", "", "Alter-Cluster",
          {"topics": named(names=NAMES[1:3], partitions=[{"replicas": [1]}])}),
@@ -276,8 +327,22 @@ CASES = [
     Case("UnregisterBroker", "", "Alter-Cluster", {"broker_id": 99}),
     Case("DescribeTransactions", "", "Describe-TransactionalId Describe-Topic", {"transactional_ids": NAMES}),
     Case("ListTransactions", "", "Describe-TransactionalId | Describe-Cluster", {}),
+    Case("ConsumerGroupHeartbeat", "", "Read-Group Describe-Topic", lambda r: heartbeat(r, "consumer", "mine-missing")),
+    Case("ConsumerGroupDescribe", "", "Describe-Group Describe-Topic", lambda r: describe(r, "consumer")),
     Case("ListConfigResources", "", "DescribeConfigs-Cluster | DescribeConfigs-Topic", {"resource_types": [TOPIC]}),
     Case("DescribeTopicPartitions", "by name", "Describe-Topic", {"topics": named()}),
     Case("DescribeTopicPartitions", "all topics", "Describe-Topic", {}),
+    Case("ShareGroupHeartbeat", "", "Read-Group Describe-Topic", lambda r: heartbeat(r, "share", "mine-missing")),
+    Case("ShareGroupDescribe", "", "Describe-Group Describe-Topic", lambda r: describe(r, "share")),
+    Case("ShareFetch", "", "Read-Group Read-Topic", share_fetch),
+    Case("ShareAcknowledge", "", "Read-Group Read-Topic", share_acknowledge),
+    Case("DescribeShareGroupOffsets", "", "Describe-Group Describe-Topic",
+         lambda r: describe_share_offsets(r, named("topic_name", partitions=[0]))),
+    Case("DescribeShareGroupOffsets", "all topics", "Describe-Group Describe-Topic",
+         lambda r: describe_share_offsets(r, None)),
+    Case("AlterShareGroupOffsets", "", "Read-Group Read-Topic",
+         lambda r: {"group_id": r.share_group(), "topics": share_offsets(NAMES)}),
+    Case("DeleteShareGroupOffsets", "", "Delete-Group Read-Topic",
+         lambda r: {"group_id": r.share_group(), "topics": named("topic_name")}),
 ]
 # fmt: on

@@ -74,7 +74,7 @@ def summarize(message: Message, resources: Resources, parent: str | None = None)
         labels.append(f"id({names.get(message['topic_id'], '')})")
     label = "=".join(labels).replace(resources.suffix, "-new")
     # Listings also contain internal topics, and the numbered resources of other requests and tests.
-    if re.search(r"-\d|^__(consumer|transaction)", label):
+    if re.search(r"-\d|^__(consumer|transaction|share)", label):
         return []
     label += "".join(f"[{message[field]}]" for field in PARTITION_FIELDS if field in message)
     path = "" if parent is None else f"{parent}/{label or 'entry'}".lstrip("/").replace("/[", "[")
@@ -99,6 +99,7 @@ def responses(case: Case, resources: Resources) -> str:
     for user in case.users:
         summaries = {}
         with resources.server.login(user) as connection:
+            resources.connection = connection
             for version in case.versions:
                 resources.suffix = f"-{next(_numbers):07}"
                 request = case.request(resources) if callable(case.request) else case.request
