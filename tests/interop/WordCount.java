@@ -24,6 +24,7 @@ class WordCount {
             "application.id", args[3],
             "state.dir", args[4],
             "processing.guarantee", "exactly_once_v2",
+            "group.protocol", System.getProperty("group.protocol", "classic"),
             "commit.interval.ms", 100,
             "consumer.session.timeout.ms", 6000,
             "default.key.serde", Serdes.StringSerde.class,

@@ -30,6 +30,7 @@ CHECKS = [
     "rebalances",
     "commits",
     "retention",
+    "queues",
     "transactions",
     "schemas",
 ]
