@@ -43,6 +43,7 @@ mod rebuild;
 mod scan;
 mod segment;
 mod segment_range;
+mod slice_batches;
 mod sparse_index;
 mod time_index;
 mod transaction_index;
@@ -61,6 +62,7 @@ pub use log_dir::{
     LogDirOptions, OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, lock_to_keep,
 };
 pub use rebuild::{CopiedBatches, Hole, LogFiles, SegmentRebuild};
+pub use slice_batches::SliceBatch;
 pub use types::{
     Appended, Confirmation, Cut, EpochEnd, EpochStart, Isolation, LogListener, Origin, ProducerView,
     Progress, RecoveryReport, Retired, Slice, TimestampOffset,
