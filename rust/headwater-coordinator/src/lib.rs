@@ -19,6 +19,7 @@
 pub mod groups;
 mod partitioning;
 mod shard;
+pub mod share;
 mod timers;
 pub mod transactions;
 

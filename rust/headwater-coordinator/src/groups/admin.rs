@@ -47,7 +47,7 @@ impl GroupShard {
         });
         // The filters can be long, so check them once for each type and state.
         let mut checked = HashMap::new();
-        let listed = classic.chain(self.consumer.list()).filter(|group| {
+        let listed = classic.chain(self.consumer.list()).chain(self.share.list()).filter(|group| {
             *checked.entry((group.group_type, group.state)).or_insert_with(|| {
                 passes(&request.types, group.group_type.name()) && passes(&request.states, group.state.name())
             })
@@ -60,7 +60,13 @@ impl GroupShard {
         let mut results = Vec::with_capacity(group_ids.len());
         let mut deleted = HashSet::new();
         for group_id in group_ids {
-            let is_empty = self.groups.get(&group_id).map(|group| group.state() == GroupState::Empty);
+            let share = self.share.groups.get(&group_id).map(|group| group.state());
+            let is_empty = self
+                .groups
+                .get(&group_id)
+                .map(Group::state)
+                .or(share)
+                .map(|state| state == GroupState::Empty);
             let result = match is_empty.or(self.consumer.get(&group_id).map(|group| group.is_empty())) {
                 None => Err(GroupError::GroupIdNotFound),
                 Some(false) => Err(GroupError::NonEmptyGroup),
@@ -88,6 +94,7 @@ impl GroupShard {
         }
         written.extend(records::group_tombstone(group_id));
         written.extend(self.consumer.tombstones(group_id));
+        written.extend(self.share.groups.get(group_id).into_iter().flat_map(|group| group.forget(group_id)));
     }
 }
 

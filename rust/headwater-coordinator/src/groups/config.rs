@@ -1,6 +1,6 @@
 //! The settings of group coordination, by their Kafka names.
 
-use super::{Catalog, ConsumerConfig};
+use super::{Catalog, ConsumerConfig, ShareConfig};
 
 /// Settings of group coordination. `Default` gives Kafka's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub struct GroupConfig {
     pub offsets_retention_check_interval_ms: i64,
     /// The settings of consumer groups.
     pub consumer: ConsumerConfig,
+    /// The settings of share groups.
+    pub share: ShareConfig,
     /// Topics and group configs. The shard replaces them when a request brings newer ones.
     pub catalog: Catalog,
 }
@@ -50,6 +52,7 @@ impl Default for GroupConfig {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
             offsets_retention_check_interval_ms: 600_000,
             consumer: ConsumerConfig::default(),
+            share: ShareConfig::default(),
             catalog: Catalog::default(),
         }
     }

@@ -34,12 +34,20 @@ impl GroupShard {
                 found.map(|id| LeavingMember { member_id: id.clone(), group_instance_id: None }).collect();
             (!members.is_empty()).then(|| LeaveRequest { group_id: group.id.clone(), members })
         });
-        GroupReply::FindMembers(requests.chain(self.consumer.find_members(endings)).collect())
+        GroupReply::FindMembers(
+            requests
+                .chain(self.consumer.find_members(endings))
+                .chain(self.share.find_members(endings))
+                .collect(),
+        )
     }
 
     pub(super) fn leave(&mut self, now_ms: i64, token: ReplyToken, request: LeaveRequest) -> Decision<Self> {
         if request.group_id.is_empty() {
             return Decision::reply(token, GroupReply::Leave(Err(GroupError::InvalidGroupId)));
+        }
+        if let Some(group) = self.share.groups.get(&request.group_id) {
+            return group.leave(token, request, &self.config);
         }
         if self.consumer.get(&request.group_id).is_some() {
             return self.consumer.leave(Context { now_ms, config: &self.config }, token, request);
@@ -107,6 +115,6 @@ impl Step<'_> {
     }
 }
 
-fn left(member: LeavingMember, error: Option<GroupError>) -> LeftMember {
+pub(super) fn left(member: LeavingMember, error: Option<GroupError>) -> LeftMember {
     LeftMember { member_id: member.member_id, group_instance_id: member.group_instance_id, error }
 }

@@ -47,6 +47,8 @@ pub enum GroupRequest {
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe, the groups of this shard. Answered with [`GroupReply::DescribeConsumers`].
     DescribeConsumers(Vec<Name>),
+    /// A request to the share group with this id.
+    Share(Name, super::ShareRequest),
 }
 
 /// The answer to a [`GroupRequest`].
@@ -86,6 +88,8 @@ pub enum GroupReply {
     DescribeConsumers(Vec<Result<DescribedConsumerGroup, GroupError>>),
     /// The error of a request whose reply has no field for one.
     Failed(GroupError),
+    /// The reply of a share group.
+    Share(super::ShareReply),
 }
 
 /// JoinGroup.

@@ -29,6 +29,7 @@ mod message;
 mod offsets;
 mod rebalance;
 mod records;
+mod share;
 mod sizes;
 mod snapshot;
 mod state;
@@ -53,6 +54,11 @@ pub use error::GroupError;
 use group::{Group, Member};
 pub use message::*;
 use rebalance::Step;
+use share::ShareGroups;
+pub use share::{
+    ShareAssignor, ShareConfig, ShareHeartbeat, ShareOffsets, ShareReply, ShareRequest, StartOffsets,
+    StateChange, StateReply, StateRequest,
+};
 pub use state::GroupState;
 pub use types::GroupType;
 
@@ -117,6 +123,7 @@ pub struct GroupShard {
     groups: BTreeMap<Name, Group>,
     timers: TimerQueue<Timer>,
     consumer: ConsumerGroups,
+    share: ShareGroups,
     /// Replies to the members of a classic group that has changed its type.
     unsent: Vec<(ReplyToken, GroupReply)>,
     /// The time of the latest event, for the timers that a replay starts.
@@ -135,6 +142,7 @@ impl GroupShard {
             groups: BTreeMap::new(),
             timers: TimerQueue::default(),
             consumer: ConsumerGroups::default(),
+            share: ShareGroups::default(),
             unsent: Vec::new(),
             now_ms: 0,
             is_loaded: false,
@@ -225,6 +233,7 @@ impl GroupShard {
             return Err(format!("group {missing} is in the log but not live"));
         }
         self.consumer.validate()?;
+        self.share.validate()?;
         self.validate_timers()
     }
 
@@ -307,6 +316,7 @@ impl Shard for GroupShard {
                 Decision::reply(token, GroupReply::Metadata)
             }
             GroupRequest::ConsumerHeartbeat(request) => self.consumer_heartbeat(token, *request),
+            GroupRequest::Share(group_id, request) => self.handle_share(token, &group_id, request),
             GroupRequest::DescribeConsumers(group_ids) => {
                 Decision::reply(token, self.describe_consumers(&group_ids))
             }
@@ -314,11 +324,17 @@ impl Shard for GroupShard {
     }
 
     fn next_deadline(&self) -> Option<i64> {
-        [self.timers.next_deadline(), self.consumer.timers.next_deadline()].into_iter().flatten().min()
+        [self.timers.next_deadline(), self.consumer.timers.next_deadline(), self.share.timers.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn on_time(&mut self, now_ms: i64) -> Decision<Self> {
         self.now_ms = now_ms;
+        if let Some(decision) = self.expire_share_member(now_ms) {
+            return decision;
+        }
         let Some(timer) = self.timers.pop_due(now_ms) else {
             return self.consumer.on_time(Context { now_ms, config: &self.config }).unwrap_or_default();
         };
@@ -342,6 +358,7 @@ impl Shard for GroupShard {
     fn clock_moved(&mut self, by_ms: i64) {
         self.timers.shift(by_ms);
         self.consumer.timers.shift(by_ms);
+        self.share.timers.shift(by_ms);
     }
 
     fn resume(&mut self, now_ms: i64, then: GroupThen, outcome: Result<(), Rejection>) -> Decision<Self> {
@@ -430,6 +447,7 @@ impl Shard for GroupShard {
         let group_ids: BTreeSet<Name> = known.cloned().collect();
         group_ids.iter().for_each(|group_id| self.settle(group_id));
         self.consumer.loaded(Context { now_ms, config: &self.config });
+        self.start_share_sessions();
         let first_check = now_ms.saturating_add(self.config.offsets_retention_check_interval_ms);
         self.timers.schedule(Timer::Expiry, first_check);
         // An interrupted migration can leave the classic record of a consumer group.
@@ -457,7 +475,7 @@ impl Shard for GroupShard {
     }
 
     fn live(&self) -> usize {
-        self.groups.len() + self.consumer.count()
+        self.groups.len() + self.consumer.count() + self.share.groups.len()
     }
 
     fn live_records(&self) -> usize {

@@ -243,7 +243,10 @@ impl GroupShard {
         let keys = topics.iter().flat_map(|(topic, id)| self.durable.keys_of_topic(topic, *id));
         let tombstones =
             keys.filter_map(|(group, topic, partition)| records::offset_tombstone(&group, &topic, partition));
-        Decision::write(tombstones.collect(), token, GroupReply::TopicsDeleted)
+        let of_share_groups = self.share.groups.iter().flat_map(|(group_id, group)| {
+            topics.iter().flat_map(move |(_, topic_id)| group.forget_topic(group_id, *topic_id))
+        });
+        Decision::write(tombstones.chain(of_share_groups).collect(), token, GroupReply::TopicsDeleted)
     }
 }
 

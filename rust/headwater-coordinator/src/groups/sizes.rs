@@ -86,7 +86,8 @@ impl GroupShard {
         let groups = classic
             .chain(consumer)
             .map(|(id, bytes)| (id.clone(), group_bytes(id) + bytes + self.offsets_bytes(id)));
-        groups.chain(pending).collect()
+        let share = self.share.groups.iter().map(|(id, group)| (id.clone(), group.size(id)));
+        groups.chain(share).chain(pending).collect()
     }
 
     fn offsets_bytes(&self, group_id: &str) -> usize {
@@ -121,6 +122,7 @@ impl GroupShard {
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
                 (&heartbeat.group_id, self.consumer.growth(heartbeat))
             }
+            GroupRequest::Share(id, request) => return Some((id, self.share_growth(id, request))),
             _ => return None,
         };
         Some((id, bytes + if self.group_type(id).is_some() { 0 } else { group_bytes(id) }))

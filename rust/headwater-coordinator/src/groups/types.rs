@@ -3,8 +3,9 @@
 //! The records of a consumer group or a share group decide the type of an id. Every other id with a classic record or
 //! with offsets has a live classic group, which is removed and restored here when the type changes.
 
+use std::error::Error;
+
 use bytes::Bytes;
-use headwater_protocol::DecodeError;
 
 use super::consumer::Context;
 use super::{
@@ -38,6 +39,8 @@ impl GroupShard {
     pub(super) fn group_type(&self, group_id: &str) -> Option<GroupType> {
         if self.consumer.get(group_id).is_some() {
             Some(GroupType::Consumer)
+        } else if self.share.groups.contains_key(group_id) {
+            Some(GroupType::Share)
         } else {
             self.groups.contains_key(group_id).then_some(GroupType::Classic)
         }
@@ -57,9 +60,13 @@ impl GroupShard {
     }
 
     /// Passes a record that is replayed or restored to its type of group. Returns the id whose type it has changed.
-    pub(super) fn apply(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<Option<Name>, DecodeError> {
+    pub(super) fn apply(
+        &mut self,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<Option<Name>, Box<dyn Error>> {
         let context = self.is_loaded.then_some(Context { now_ms: self.now_ms, config: &self.config });
-        self.consumer.apply(context, key, value)
+        Ok(self.consumer.apply(context, key, value)?.or(self.apply_share(key, value)?))
     }
 
     /// Removes or restores the live classic group of an id whose type may have changed.

@@ -2,4 +2,5 @@
 
 mod driver;
 mod groups;
+mod share_partition;
 mod transactions;

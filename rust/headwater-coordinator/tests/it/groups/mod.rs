@@ -8,6 +8,7 @@ mod membership;
 mod offsets;
 mod properties;
 mod recovery;
+mod share;
 mod static_members;
 mod sync;
 
