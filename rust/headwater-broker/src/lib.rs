@@ -6,6 +6,7 @@
 //!   handlers/        one file per API, and the table of them   independent of sockets
 //!   server/          what connections share; the table passes parts of it to each handler
 //!   fetch_sessions/  the partitions of incremental fetches
+//!   share/           sessions and locks of share groups, on the leaders of partitions
 //!   coordinator/     runs the group and transaction coordinators
 //!   request/         the context, memory and reply of one request
 //!   reconcile/       creates and deletes replicas, and changes their roles, to match the metadata
@@ -46,6 +47,7 @@ mod replication;
 mod request;
 mod security;
 mod server;
+mod share;
 mod start_error;
 mod startup;
 mod tasks;

@@ -67,7 +67,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("group.max.session.timeout.ms", "1800000", "The longest session timeout that a group member can request, in milliseconds."),
     Key::int("group.max.size", MAX_INT, "The largest number of members in a classic group.").at_least(1),
     Key::int("group.min.session.timeout.ms", "6000", "The shortest session timeout that a group member can request, in milliseconds."),
-    Key::int("group.share.assignment.interval.ms", "0", "The default for the group setting `share.assignment.interval.ms`.").at_least(0).dynamic(),
+    Key::int("group.share.assignment.interval.ms", "0", "The default for the group setting `share.assignment.interval.ms`.").at_least(0).ignored().dynamic(),
     Key::boolean("group.share.assignor.offload.enable", "true", "The default for the group setting `share.assignor.offload.enable`.").ignored().dynamic(),
     Key::string("group.share.assignors", "all", "How share groups divide partitions. With `all`, every member reads every partition. With `simple`, Kafka's default, members only share a partition if they outnumber the partitions.").valid(Valid::OneOf(&["all", "simple"])),
     Key::int("group.share.delivery.count.limit", "5", "The default for the group setting `share.delivery.count.limit`.").valid(Valid::Between { least: 2, most: 25 }),

@@ -18,9 +18,10 @@ pub(super) const GROUP_KEYS: &[Key] = &[
         .synonyms(&[("group.consumer.session.timeout.ms", Unit::Same)]),
     Key::boolean("errors.deadletterqueue.copy.record.enable", "false", "Whether a dead letter contains the key and the value of its record. Otherwise its headers only say where the record is."),
     Key::string("errors.deadletterqueue.topic.name", "", "The topic that gets a dead letter for each record that a share group rejects or delivers too often (KIP-1191); empty for none. It needs the prefix `errors.deadletterqueue.topic.name.prefix` and the topic setting `errors.deadletterqueue.group.enable`."),
-    Key::int("share.assignment.interval.ms", "0", "The shortest time between two assignments of a share group, in milliseconds. Kafka's default is 1000.")
+    Key::int("share.assignment.interval.ms", "0", "The shortest time between two assignments of a share group in Kafka, in milliseconds. Here each member gets its assignment at once.")
         .at_least(0)
-        .synonyms(&[("group.share.assignment.interval.ms", Unit::Same)]),
+        .synonyms(&[("group.share.assignment.interval.ms", Unit::Same)])
+        .ignored(),
     Key::boolean("share.assignor.offload.enable", "true", "Whether Kafka computes assignments on a background thread.")
         .synonyms(&[("group.share.assignor.offload.enable", Unit::Same)])
         .ignored(),

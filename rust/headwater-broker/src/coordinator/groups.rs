@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_controller::{MetadataImage, TopicImage};
 use headwater_coordinator::groups::{
-    Assignor, Catalog, ConsumerConfig, GroupConfig, GroupShard, Metadata, Topic,
+    Assignor, Catalog, ConsumerConfig, GroupConfig, GroupShard, Metadata, ShareAssignor, ShareConfig, Topic,
 };
 use headwater_record::Uuid;
 
@@ -34,6 +34,13 @@ impl GroupCoordinator {
             offsets_retention_ms: config.long("offsets.retention.minutes").saturating_mul(60_000),
             offsets_retention_check_interval_ms: config.long("offsets.retention.check.interval.ms"),
             consumer: consumer_config(config),
+            share: ShareConfig {
+                size_max: config.count("group.share.max.size"),
+                assignor: match config.text("group.share.assignors").as_deref() {
+                    Some("simple") => ShareAssignor::Simple,
+                    _ => ShareAssignor::All,
+                },
+            },
             catalog: Catalog::default(),
         };
         let (config, cluster) = (config.clone(), context.cluster.clone());

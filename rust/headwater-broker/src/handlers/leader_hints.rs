@@ -30,6 +30,11 @@ pub(super) struct Leader {
     pub(super) leader_epoch: i32,
 }
 
+impl Leader {
+    /// For responses that always have the field. A client could take its default, 0, for a broker.
+    pub(super) const UNKNOWN: Leader = Leader { leader_id: -1, leader_epoch: -1 };
+}
+
 impl<'a> LeaderHints<'a> {
     /// Starts without leaders.
     pub(super) fn new(call: &'a Call, cluster: &Cluster) -> LeaderHints<'a> {

@@ -51,6 +51,7 @@ mod produce;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod schema_registry;
+mod share;
 mod table;
 mod transactions;
 mod unregister_broker;

@@ -25,20 +25,24 @@ use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, denial,
 use crate::replication::log_ends;
 use crate::request::call::Call;
 use crate::request::reply::HandlerError;
+use crate::share::Shares;
 
 /// How long a new node may take to answer at its advertised address.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The parts of the broker that Peer uses.
+pub(crate) struct Parts<'a> {
+    pub(super) env: &'a Env,
+    pub(super) config: &'a BrokerConfig,
+    pub(super) cluster: &'a Cluster,
+    pub(super) partitions: &'a LocalPartitions,
+    pub(super) transactions: &'a TransactionCoordinator,
+    pub(super) shares: &'a Shares,
+}
+
 /// Handles a message from another node.
-pub(crate) async fn handle(
-    call: Call,
-    request: PeerRequest,
-    env: &Env,
-    config: &BrokerConfig,
-    cluster: &Cluster,
-    partitions: &LocalPartitions,
-    transactions: &TransactionCoordinator,
-) -> HandlerResult {
+pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) -> HandlerResult {
+    let &Parts { env, config, cluster, partitions, transactions, shares } = parts;
     if let Err(remedy) = call.context.connection.authorize_node(&call.context.access) {
         return call.reply(&denial(remedy));
     }
@@ -69,6 +73,10 @@ pub(crate) async fn handle(
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed transaction request"))?;
             let answer = transactions.handle_check(check).await;
             encode(&answer.map_err(ErrorCode::code))
+        }
+        Kind::Share => {
+            let message = decode(&request.body).ok_or(HandlerError::Disconnect("malformed share request"))?;
+            encode(&shares.answer(message).await)
         }
         Kind::Records => {
             let request =

@@ -22,6 +22,10 @@ use super::groups::{
     leave_group, list_groups, offset_commit, offset_delete, offset_fetch, sync_group,
 };
 use super::mirrors::{alter_mirror, append_to_mirrors, describe_mirrors};
+use super::share::{
+    alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets, share_acknowledge,
+    share_fetch, share_group_describe, share_group_heartbeat,
+};
 use super::transactions::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id,
     list_transactions, txn_offset_commit, write_txn_markers,
@@ -195,9 +199,23 @@ static ROWS: &[ApiRow] = rows! {
         => list_config_resources(controller);
     DescribeTopicPartitions 0..=0 [Describe Topic]
         => describe_topic_partitions(config, cluster, partitions);
+    ShareGroupHeartbeat 1..=1 [Read Group, Describe Topic]
+        => share_group_heartbeat(controller, groups);
+    ShareGroupDescribe 1..=1 [Describe Group, Describe Topic]
+        => share_group_describe(controller, groups);
+    ShareFetch 1..=2 [Read Group, Read Topic]
+        => share_fetch { env, config, cluster, partitions, session_expiry, shares, quotas, metrics };
+    ShareAcknowledge 1..=2 [Read Group, Read Topic]
+        => share_acknowledge { env, config, cluster, partitions, session_expiry, shares, quotas, metrics };
+    DescribeShareGroupOffsets 0..=1 [Describe Group, Describe Topic]
+        => describe_share_group_offsets(controller, groups, shares);
+    AlterShareGroupOffsets 0..=0 [Read Group, Read Topic]
+        => alter_share_group_offsets(controller, groups);
+    DeleteShareGroupOffsets 0..=0 [Delete Group, Read Topic]
+        => delete_share_group_offsets(controller, groups);
     // Only used between the nodes of a cluster, so not advertised.
     Peer 0..=0 [ClusterAction Cluster]
-        => peer(env, config, cluster, partitions, transactions);
+        => peer { env, config, cluster, partitions, transactions, shares };
     // Only advertised to Headwater's own clients, and only with an authorizer.
     SchemaRegistry 0..=0 [Read Topic, Write Topic, Delete Topic, AlterConfigs Topic]
         => schema_registry(cluster, registry);

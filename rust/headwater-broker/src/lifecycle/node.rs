@@ -49,6 +49,7 @@ use crate::security::SecuredListener;
 use crate::server::Server;
 use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
+use crate::share::Shares;
 use crate::startup::Startup;
 use crate::tasks::Tasks;
 
@@ -145,9 +146,11 @@ impl Node {
             producer_ids: producer_ids.clone(),
             state: self.budgets.state.clone(),
         });
-        let groups = GroupCoordinator::of_groups(&context, &self.metrics.group_coordinator);
+        let groups = Arc::new(GroupCoordinator::of_groups(&context, &self.metrics.group_coordinator));
         let transactions =
             TransactionCoordinator::of_transactions(&context, &self.metrics.transaction_coordinator);
+        let topic_ledger = Arc::new(TopicLedger::new(&self.budgets.state));
+        let shares = Shares::new(context, groups.clone(), topic_ledger.clone(), self.metrics.share.clone());
         Server {
             startup: self.startup.clone(),
             env: self.env.clone(),
@@ -164,7 +167,8 @@ impl Node {
             )),
             producer_ids,
             metrics: self.metrics.clone(),
-            groups: Arc::new(groups),
+            groups,
+            shares: Arc::new(shares),
             transactions: Arc::new(transactions),
             pending_markers: PendingMarkers::new(self.tasks.clone()),
             throttle: self.throttle("leader.replication.throttled.rate"),
@@ -173,7 +177,7 @@ impl Node {
             ),
             quotas: self.quotas.clone(),
             limits: self.limits.clone(),
-            topic_ledger: TopicLedger::new(&self.budgets.state),
+            topic_ledger,
             local_name,
             registry,
             tcp_clients: TcpClients::new(self.tasks.stop.clone()),

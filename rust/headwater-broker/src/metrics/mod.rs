@@ -4,6 +4,7 @@
 
 mod coordinator;
 mod exposition;
+mod share;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+pub(crate) use share::ShareMetrics;
 
 /// The labels of the request counter.
 #[derive(Debug, Clone, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -62,6 +64,7 @@ pub struct Metrics {
     pub(crate) fetch_sessions_rejected: Counter,
     pub(crate) group_coordinator: CoordinatorMetrics,
     pub(crate) transaction_coordinator: CoordinatorMetrics,
+    pub(crate) share: ShareMetrics,
     fsyncs: Counter,
     flush_rounds: Counter,
 }
@@ -97,6 +100,7 @@ impl Metrics {
             fetch_sessions_rejected: Counter::default(),
             group_coordinator: CoordinatorMetrics::default(),
             transaction_coordinator: CoordinatorMetrics::default(),
+            share: ShareMetrics::default(),
             fsyncs: Counter::default(),
             flush_rounds: Counter::default(),
         };
@@ -112,6 +116,7 @@ impl Metrics {
         metrics.group_coordinator.register(&mut registry, "group_coordinator", "groups");
         let transactions = &metrics.transaction_coordinator;
         transactions.register(&mut registry, "transaction_coordinator", "transactional ids");
+        metrics.share.register(&mut registry);
         let counters = [
             (
                 "connections_rejected",

@@ -45,6 +45,8 @@ pub(super) async fn run(
             server.tasks.stop.cancelled().await;
         }
     };
+    // Dropped after the requests, which first give back the records that they have not sent.
+    let _share_sessions = server.shares.sessions.guard(context);
     let requests = Mutex::new(Requests::new(server.clone(), context.clone()));
     let handlers = poll_fn(|task| match requests.lock().poll_handlers(task) {
         Ok(()) => Poll::Pending,

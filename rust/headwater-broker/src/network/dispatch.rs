@@ -88,7 +88,14 @@ async fn handle(
     }
     let usage = connection.usage();
     let turns = turns_for(api_key, &usage.user);
-    let is_urgent = matches!(api_key, ApiKey::Produce | ApiKey::Heartbeat | ApiKey::ApiVersions);
+    let is_urgent = matches!(
+        api_key,
+        ApiKey::Produce
+            | ApiKey::Heartbeat
+            | ApiKey::ShareGroupHeartbeat
+            | ApiKey::ShareAcknowledge
+            | ApiKey::ApiVersions
+    );
     let _turn = match turns.is_none() && usage.has_room(is_urgent) {
         true => None,
         false => Box::pin(admit(usage, turns, &order)).await?,
@@ -114,8 +121,15 @@ fn turns_for(api_key: ApiKey, user: &User) -> Option<&Share> {
     use ApiKey::*;
     match api_key {
         SchemaRegistry => Some(&user.registry),
-        OffsetFetch | DescribeGroups | ListGroups | DescribeTransactions | ListTransactions
-        | DescribeMirrors | DescribeLogDirs => Some(&user.lookups),
+        OffsetFetch
+        | DescribeGroups
+        | ListGroups
+        | DescribeTransactions
+        | ListTransactions
+        | DescribeMirrors
+        | DescribeLogDirs
+        | ShareGroupDescribe
+        | DescribeShareGroupOffsets => Some(&user.lookups),
         CreateTopics
         | CreatePartitions
         | DeleteTopics

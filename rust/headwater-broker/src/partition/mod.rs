@@ -46,8 +46,7 @@ use role::Role;
 pub(crate) use table::{PartitionTable, Slot, TopicEntry, Unavailable};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use waiters::Waiters;
-pub(crate) use waiters::Waiting;
+pub(crate) use waiters::{Waiters, Waiting};
 
 use crate::config::TopicSettings;
 use crate::metrics::TopicMetrics;

@@ -33,10 +33,12 @@ pub(crate) enum Kind {
     LogEnds,
     /// The chain that the sender wants to use as a server, answered with a `Result<(), String>`: whether it is trusted.
     Certificate,
+    /// A `Message` about share groups, answered with an `Answer`.
+    Share,
 }
 
 impl Kind {
-    const ALL: [Kind; 10] = [
+    const ALL: [Kind; 11] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -47,6 +49,7 @@ impl Kind {
         Kind::LogEnds,
         Kind::Records,
         Kind::Certificate,
+        Kind::Share,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -61,6 +64,7 @@ impl Kind {
             Kind::Rejoin => 17,
             Kind::LogEnds => 6,
             Kind::Certificate => 18,
+            Kind::Share => 19,
         }
     }
 

@@ -58,8 +58,12 @@ pub(crate) enum Purpose {
     Transaction,
     /// Transaction markers, whose responses wait for replication.
     Markers,
-    /// The comparison of logs when a broker starts.
+    /// The comparison of logs when a broker starts, and the lag of share groups.
     LogEnds,
+    /// The state of share groups, whose responses wait for replication.
+    ShareState,
+    /// Dead letters of share groups. They wait for other partitions than the state does.
+    DeadLetters,
 }
 
 /// The sender of a message, included in every message.

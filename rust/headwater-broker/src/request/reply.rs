@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_env::{DiskFile, Env};
-use headwater_protocol::{EncodeError, Message, RequestHeader, ResponseHeader, Writer, frame};
+use headwater_protocol::{EncodeError, ErrorCode, Message, RequestHeader, ResponseHeader, Writer, frame};
 
 use crate::request::context::RequestContext;
 
@@ -104,6 +104,9 @@ pub(crate) enum HandlerError {
     #[error("the broker is cut off from the cluster")]
     Isolated,
 }
+
+/// The error code and the message of a response.
+pub(crate) type Refusal = (ErrorCode, Option<String>);
 
 /// The outcome of a handler.
 pub(crate) type HandlerResult = Result<Reply, HandlerError>;

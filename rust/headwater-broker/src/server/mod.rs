@@ -24,6 +24,7 @@ use crate::partition::LocalPartitions;
 use crate::replication::Throttle;
 use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
+use crate::share::Shares;
 use crate::startup::Startup;
 use crate::tasks::Tasks;
 
@@ -51,9 +52,11 @@ pub(crate) struct Server {
     pub(crate) throttle: Throttle,
     /// The fetch sessions of all connections.
     pub(crate) fetch_sessions: FetchSessions,
+    /// The sessions and locks of share groups.
+    pub(crate) shares: Arc<Shares>,
     pub(crate) limits: Limits,
     pub(crate) quotas: Arc<QuotaUsage>,
-    pub(crate) topic_ledger: TopicLedger,
+    pub(crate) topic_ledger: Arc<TopicLedger>,
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,
     pub(crate) tcp_clients: TcpClients,

@@ -10,7 +10,7 @@
 
 mod follower;
 mod nearby;
-mod quota;
+pub(super) mod quota;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,12 +62,12 @@ const COPIED_BYTES_MAX: u64 = 64 << 10;
 const SCARCE_FILES_MAX: usize = 32;
 
 /// The memory that a waiting request keeps, and what each partition adds.
-const WAITING_BYTES: usize = 5 << 10;
-const PARTITION_BYTES: usize = 384;
+pub(super) const WAITING_BYTES: usize = 5 << 10;
+pub(super) const PARTITION_BYTES: usize = 384;
 
 /// The longest wait. A connection with many waiting requests is not read, so only their end shows that its client has
 /// left.
-const WAIT_MAX: Duration = Duration::from_secs(600);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The outcome of reading one partition.
 struct PartitionRead {

@@ -11,7 +11,7 @@ use crate::server::quotas::QuotaUsage;
 ///
 /// Returns 0 while the quota is exceeded, so that a client cannot avoid its throttle time by reconnecting. A connection
 /// that has just waited for its throttle time is exempt, or others that share the quota could starve it.
-pub(super) fn allowance(call: &Call, usage: &QuotaUsage) -> u64 {
+pub(in crate::handlers) fn allowance(call: &Call, usage: &QuotaUsage) -> u64 {
     let Some(quota) = call.context.quota(QuotaKind::Fetch) else { return u64::MAX };
     let has_waited = call.context.connection.was_fetch_throttled.load(Ordering::Relaxed);
     match has_waited || usage.charge(Some(quota), 0.0).is_zero() {
@@ -21,7 +21,7 @@ pub(super) fn allowance(call: &Call, usage: &QuotaUsage) -> u64 {
 }
 
 /// Counts the bytes of a response, and sets its throttle time.
-pub(super) fn charge(call: &mut Call, usage: &QuotaUsage, bytes: u64) {
+pub(in crate::handlers) fn charge(call: &mut Call, usage: &QuotaUsage, bytes: u64) {
     let time = usage.charge(call.context.quota(QuotaKind::Fetch), bytes as f64);
     call.throttle(time);
     call.context.connection.was_fetch_throttled.store(!time.is_zero(), Ordering::Relaxed);

@@ -27,6 +27,7 @@ use crate::coordinator::{GroupCoordinator, member_id_ending};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
+use crate::request::reply::Refusal;
 
 /// Sends one request to each coordinator of the groups, with the groups that it coordinates. Returns each reply
 /// together with these groups.
@@ -57,7 +58,7 @@ async fn request_by_partition(
 }
 
 /// Returns the error for a failed request or an unexpected reply.
-fn failure(outcome: Result<GroupReply, Rejection>) -> GroupError {
+pub(super) fn failure(outcome: Result<GroupReply, Rejection>) -> GroupError {
     match outcome {
         Err(rejection) => rejection.into(),
         Ok(GroupReply::Failed(error)) => error,
@@ -67,9 +68,6 @@ fn failure(outcome: Result<GroupReply, Rejection>) -> GroupError {
         }
     }
 }
-
-/// The error code and the message of a response.
-pub(super) type Refusal = (ErrorCode, Option<String>);
 
 /// Returns the error of a group with a message.
 pub(super) fn refusal(group_id: &str, error: GroupError) -> Refusal {

@@ -1,0 +1,120 @@
+//! DescribeShareGroupOffsets: the start offsets of share groups, and their lag (KIP-1226). Both are -1 if they are
+//! not known.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_controller::{Controller, MetadataImage};
+use headwater_coordinator::groups::{ShareOffsets, ShareReply, ShareRequest, by_topic};
+use headwater_protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as RequestedGroup,
+    DescribeShareGroupOffsetsRequestTopic as RequestedTopic, DescribeShareGroupOffsetsResponse,
+    DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Partition,
+    DescribeShareGroupOffsetsResponseTopic as Topic,
+};
+use headwater_protocol::{ErrorCode, Str};
+use headwater_record::Uuid;
+
+use super::{UNEXPECTED, admit, ask, to_wire, topic};
+use crate::coordinator::GroupCoordinator;
+use crate::handlers::HandlerResult;
+use crate::request::authorize::{Operation, Resource, is_allowed};
+use crate::request::call::Call;
+use crate::request::reply::Refusal;
+use crate::share::{PartitionId, Shares};
+
+type Offsets = BTreeMap<PartitionId, Option<ShareOffsets>>;
+
+/// The memory of a partition while the response is built.
+const PARTITION_BYTES: usize = 192;
+
+/// Handles a DescribeShareGroupOffsets request. A group that is named twice is described once.
+pub(crate) async fn handle(
+    mut call: Call,
+    request: DescribeShareGroupOffsetsRequest,
+    controller: &Controller,
+    groups: &GroupCoordinator,
+    shares: &Shares,
+) -> HandlerResult {
+    let image = controller.image();
+    let (mut found, mut seen, mut started, mut count) = (Vec::new(), BTreeSet::new(), BTreeSet::new(), 0);
+    for RequestedGroup { group_id, topics } in request.groups {
+        if seen.insert(group_id.clone()) {
+            let offsets = look_up(&call, &image, groups, &group_id).await;
+            started.extend(offsets.iter().flatten().filter_map(|(id, known)| known.and(Some(*id))));
+            count += 1 + offsets.as_ref().map_or(0, BTreeMap::len);
+            count += topics.iter().flatten().map(|topic| 1 + topic.partitions.len()).sum::<usize>();
+            call.keep(count * PARTITION_BYTES)?;
+            found.push((group_id, topics, offsets));
+        }
+    }
+    let ends = shares.high_watermarks(started.into_iter().collect()).await;
+    let described = found.into_iter().map(|(group_id, requested, offsets)| {
+        let mut group = Group { group_id, ..Group::default() };
+        match offsets {
+            Ok(offsets) => {
+                let requested = requested.unwrap_or_else(|| visible_topics(&call, &image, &offsets));
+                group.topics = requested
+                    .into_iter()
+                    .map(|topic| describe(&call, &image, topic, &offsets, &ends))
+                    .collect();
+            }
+            Err(refusal) => (group.error_code, group.error_message) = to_wire(Some(refusal)),
+        }
+        group
+    });
+    call.reply(&DescribeShareGroupOffsetsResponse {
+        throttle_time_ms: call.throttle_ms(),
+        groups: described.collect(),
+    })
+}
+
+async fn look_up(
+    call: &Call,
+    image: &MetadataImage,
+    groups: &GroupCoordinator,
+    group_id: &str,
+) -> Result<Offsets, Refusal> {
+    admit(call, image, Operation::Describe, group_id)?;
+    match ask(call, groups, group_id, ShareRequest::Offsets).await? {
+        ShareReply::Offsets(offsets) => Ok(offsets),
+        _ => Err(UNEXPECTED),
+    }
+}
+
+/// Returns the topics of a group that the client may describe.
+fn visible_topics(call: &Call, image: &MetadataImage, offsets: &Offsets) -> Vec<RequestedTopic> {
+    let visible = |(topic_id, partitions): (Uuid, Vec<i32>)| {
+        let name = &*image.topics.by_id(topic_id)?.name;
+        is_allowed(&call.context, Operation::Describe, Resource::Topic(name))
+            .then(|| RequestedTopic { topic_name: Str::from(name), partitions })
+    };
+    by_topic(offsets.keys()).into_iter().filter_map(visible).collect()
+}
+
+fn describe(
+    call: &Call,
+    image: &MetadataImage,
+    RequestedTopic { topic_name, partitions }: RequestedTopic,
+    offsets: &Offsets,
+    ends: &BTreeMap<PartitionId, i64>,
+) -> Topic {
+    let (topic_id, code) = match topic(call, image, Operation::Describe, &topic_name) {
+        Ok(topic) => (topic.id, ErrorCode::None),
+        // As in Kafka, a missing topic just has no offsets.
+        Err(ErrorCode::UnknownTopicOrPartition) => (Uuid::ZERO, ErrorCode::None),
+        Err(code) => (Uuid::ZERO, code),
+    };
+    let partitions = partitions.into_iter().map(|partition_index| {
+        let id = (topic_id, partition_index);
+        let known = offsets.get(&id).copied().flatten();
+        Partition {
+            partition_index,
+            start_offset: known.map_or(-1, |known| known.start_offset),
+            leader_epoch: known.map_or(0, |known| known.leader_epoch),
+            lag: known.zip(ends.get(&id)).map_or(-1, |(known, end)| known.lag(*end)),
+            error_code: code.code(),
+            error_message: None,
+        }
+    });
+    Topic { topic_name, topic_id, partitions: partitions.collect() }
+}

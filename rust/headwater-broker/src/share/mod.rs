@@ -1,0 +1,141 @@
+//! Share groups (KIP-932) on the leader of a partition.
+//!
+//! ```text
+//!   ShareFetch, ShareAcknowledge ─▶ Session ─▶ Queue ─▶ writer task ─▶ shard of the group, on any node
+//!                                   per member   per group │     └───▶ dead-letter topic
+//!                                                and partition
+//! ```
+//!
+//! A [`Queue`] runs the state machine of `headwater_coordinator::share`. Its task claims the stored state, and then
+//! stores every change, with one write in flight. A response that acknowledges or acquires records waits for that
+//! write. Once another leader has claimed the state, the writes fail, so a deposed leader cannot hand out a record that
+//! was accepted elsewhere.
+
+mod dead_letters;
+mod queue;
+mod reading;
+mod remote;
+mod sessions;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use headwater_coordinator::Name;
+use headwater_coordinator::share::Rules;
+use headwater_env::sync::Mutex;
+use headwater_log::Isolation;
+use headwater_protocol::ErrorCode;
+use headwater_record::Uuid;
+pub(crate) use queue::{Delivery, Queue};
+pub(crate) use sessions::{FINAL_EPOCH, Session, Sessions};
+
+use crate::budgets::{OverBudget, TopicLedger, User};
+use crate::config::ShareSettings;
+use crate::coordinator::{CoordinatorContext, GroupCoordinator};
+use crate::metrics::ShareMetrics;
+use crate::partition::Partition;
+use crate::request::reply::Refusal;
+
+/// A topic id and a partition index.
+pub(crate) type PartitionId = (Uuid, i32);
+
+fn over_budget(error: OverBudget) -> Refusal {
+    (ErrorCode::PolicyViolation, Some(error.to_string()))
+}
+
+impl ShareSettings {
+    fn rules(&self) -> Rules {
+        Rules {
+            lock_ms: self.lock_duration_ms.into(),
+            deliveries_max: self.delivery_count_limit,
+            unfinished_max: self.record_locks_max as i64,
+            has_dead_letters: self.dead_letter_topic.is_some(),
+        }
+    }
+
+    fn isolation(&self) -> Isolation {
+        if self.is_read_committed { Isolation::LastStable } else { Isolation::HighWatermark }
+    }
+}
+
+/// The share sessions of this broker, and the queues that they use.
+pub(crate) struct Shares {
+    context: Arc<CoordinatorContext>,
+    groups: Arc<GroupCoordinator>,
+    topic_ledger: Arc<TopicLedger>,
+    metrics: ShareMetrics,
+    pub(crate) sessions: Sessions,
+    queues: Mutex<BTreeMap<(Name, PartitionId), Arc<Queue>>>,
+}
+
+impl Shares {
+    /// Starts without sessions and without tasks.
+    pub(crate) fn new(
+        context: Arc<CoordinatorContext>,
+        groups: Arc<GroupCoordinator>,
+        topic_ledger: Arc<TopicLedger>,
+        metrics: ShareMetrics,
+    ) -> Self {
+        let sessions = Sessions::new(context.config.count("group.share.max.share.sessions"), metrics.clone());
+        Shares { context, groups, topic_ledger, metrics, sessions, queues: Mutex::default() }
+    }
+
+    /// Returns the current settings of a group.
+    fn settings(&self, group_id: &str) -> ShareSettings {
+        self.context.config.share_settings(&self.context.cluster.controller.image(), group_id)
+    }
+
+    /// Returns the queue of a session's group for a partition that this broker leads. If there is none, starts it at the
+    /// expense of `user`.
+    pub(crate) fn queue(
+        self: &Arc<Self>,
+        session: &Session,
+        partition: &Arc<Partition>,
+        user: &Arc<User>,
+    ) -> Result<Arc<Queue>, Refusal> {
+        let id = (partition.topic_id(), partition.id().partition);
+        if let Some(queue) = session.queue(id) {
+            return Ok(queue);
+        }
+        let key = (session.group_id.clone(), id);
+        let mut queues = self.queues.lock();
+        let queue = match queues.get(&key).filter(|queue| !queue.has_ended()) {
+            Some(queue) => queue.clone(),
+            None => {
+                let (env, metrics) = (self.context.env.clone(), self.metrics.clone());
+                let queue = Queue::new(env, metrics, key.0.clone(), partition.clone(), user.clone());
+                let queue = Arc::new(queue.map_err(over_budget)?);
+                queues.insert(key, queue.clone());
+                self.context
+                    .tasks
+                    .spawn_until_stop("store-share-state", writer::run(self.clone(), queue.clone()));
+                queue
+            }
+        };
+        drop(queues);
+        // The offsets may have been reset while the group was empty. Only a write finds that out.
+        queue.change(|records, _| records.touch());
+        queue.flush();
+        session.attach(id, queue.clone());
+        Ok(queue)
+    }
+
+    /// Ends a queue if no session uses it and all its work is done. Only its task may call this.
+    fn end_if_unused(&self, queue: &Arc<Queue>) -> bool {
+        // Under this lock, no session can get the queue. The two references are those of the table and the task.
+        let _queues = self.queues.lock();
+        if Arc::strong_count(queue) <= 2 && queue.is_at_rest() {
+            queue.end();
+        }
+        queue.has_ended()
+    }
+
+    /// Removes a queue that has ended, unless another has replaced it.
+    fn forget(&self, queue: &Arc<Queue>) {
+        let (key, mut queues) = ((queue.group_id.clone(), queue.id()), self.queues.lock());
+        if queues.get(&key).is_some_and(|known| Arc::ptr_eq(known, queue)) {
+            queues.remove(&key);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! What share groups need from the leaders of other partitions, on this node or through `Peer`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use headwater_coordinator::groups::{
+    GroupReply, GroupRequest, ShareReply, ShareRequest, StateChange, StateReply, StateRequest,
+};
+use headwater_protocol::ErrorCode;
+use headwater_record::Uuid;
+use serde::{Deserialize, Serialize};
+
+use super::{PartitionId, Queue, Refusal, Shares};
+use crate::coordinator::OFFSETS;
+use crate::peers::{Kind, Purpose, decode, encode};
+use crate::request::context::Order;
+
+/// How long another node may take to answer. More than the time that it waits for a commit by default.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// A message of [`Kind::Share`]. Released variants never change.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Message {
+    /// To the coordinator of a group.
+    State { group_id: String, topic_id: Uuid, partition: i32, claim: u64, change: StateChange },
+    /// To the leader of partitions.
+    HighWatermarks(Vec<PartitionId>),
+    /// To the leader of a partition of a dead-letter topic.
+    DeadLetters { id: PartitionId, batch: Vec<u8> },
+}
+
+/// The answer to a [`Message`].
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Failed(i16, String),
+    State(StateReply),
+    HighWatermarks(Vec<(PartitionId, i64)>),
+    Committed,
+}
+
+impl Shares {
+    /// Claims or writes the stored state of a queue.
+    pub(super) async fn change_state(
+        &self,
+        queue: &Queue,
+        claim: u64,
+        change: StateChange,
+    ) -> Result<StateReply, Refusal> {
+        let coordinator = {
+            let image = self.context.cluster.controller.image();
+            // Without the topic, there are no groups.
+            let Some(index) = self.groups.partition_of(&image, &queue.group_id) else {
+                return Ok(StateReply::NotSubscribed);
+            };
+            image.topics.partition(OFFSETS.name, index).map_or(-1, |found| found.leader)
+        };
+        let (group_id, (topic_id, partition)) = (queue.group_id.to_string(), queue.id());
+        let message = Message::State { group_id, topic_id, partition, claim, change };
+        match self.send(coordinator, Purpose::ShareState, message).await {
+            Answer::State(reply) => Ok(reply),
+            Answer::Failed(code, reason) => Err((ErrorCode::from_wire(code), Some(reason))),
+            _ => Err((ErrorCode::UnknownServerError, None)),
+        }
+    }
+
+    /// Returns the high watermarks of those partitions whose leaders answer.
+    pub(crate) async fn high_watermarks(&self, partitions: Vec<PartitionId>) -> BTreeMap<PartitionId, i64> {
+        let image = self.context.cluster.controller.image();
+        let mut by_leader: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
+        for id in partitions {
+            if let Some(found) = image.topics.by_id(id.0).and_then(|topic| topic.partition(id.1)) {
+                by_leader.entry(found.leader).or_default().push(id);
+            }
+        }
+        let ask = |(leader, ids)| self.send(leader, Purpose::LogEnds, Message::HighWatermarks(ids));
+        let mut all = BTreeMap::new();
+        for answer in join_all(by_leader.into_iter().map(ask)).await {
+            if let Answer::HighWatermarks(found) = answer {
+                all.extend(found);
+            }
+        }
+        all
+    }
+
+    /// Sends a message to a node, which may be this one.
+    pub(super) async fn send(&self, node_id: i32, purpose: Purpose, message: Message) -> Answer {
+        let cluster = &self.context.cluster;
+        if node_id == cluster.node_id {
+            return self.answer(message).await;
+        }
+        let failed = |reason: String| Answer::Failed(ErrorCode::CoordinatorNotAvailable.code(), reason);
+        let Some(peer) = cluster.peer(node_id) else {
+            return failed("the partition has no leader".to_owned());
+        };
+        match Box::pin(cluster.peers.send_to_peer(
+            &peer,
+            purpose,
+            (Kind::Share, encode(&message)),
+            ANSWER_TIMEOUT,
+        ))
+        .await
+        {
+            Ok(answer) => {
+                decode(&answer).unwrap_or_else(|| failed(format!("malformed answer from node {node_id}")))
+            }
+            Err(error) => failed(error.to_string()),
+        }
+    }
+
+    /// Handles a message from a node.
+    pub(crate) async fn answer(&self, message: Message) -> Answer {
+        let failed = |reason: String| Answer::Failed(ErrorCode::UnknownServerError.code(), reason);
+        match message {
+            Message::State { group_id, topic_id, partition, claim, change } => {
+                let request = StateRequest { partition: (topic_id, partition), claim, change };
+                let request = GroupRequest::Share(group_id.as_str().into(), ShareRequest::State(request));
+                match self.groups.request(&group_id, request, &Order::default()).await {
+                    Ok(GroupReply::Share(ShareReply::State(reply))) => Answer::State(reply),
+                    Ok(other) => failed(format!("unexpected reply {other:?}")),
+                    Err(rejection) => Answer::Failed(rejection.code().code(), rejection.to_string()),
+                }
+            }
+            Message::HighWatermarks(ids) => {
+                let table = self.context.partitions.table();
+                let find = |id: PartitionId| {
+                    Some((id, table.topic_by_id(id.0)?.partition(id.1).ok()?.log().high_watermark()))
+                };
+                Answer::HighWatermarks(ids.into_iter().filter_map(find).collect())
+            }
+            Message::DeadLetters { id, batch } => Box::pin(self.append_dead_letters(id, batch))
+                .await
+                .map_or_else(failed, |()| Answer::Committed),
+        }
+    }
+}

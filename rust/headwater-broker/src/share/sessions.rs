@@ -1,0 +1,248 @@
+//! Share sessions: one for each group and member on this broker.
+//!
+//! Epoch 0 opens a session, each request adds one, and -1 closes it. So does the end of the connection that has opened
+//! it. Other connections may use it meanwhile: franz-go fetches on one and acknowledges on another.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use headwater_controller::MetadataImage;
+use headwater_coordinator::Name;
+use headwater_coordinator::share::Holder;
+use headwater_env::sync::Mutex;
+use headwater_protocol::ErrorCode;
+use tokio::sync::Notify;
+
+use super::{PartitionId, Queue, Refusal, over_budget};
+use crate::budgets::{Budget, Lease};
+use crate::config::{BrokerConfig, ShareSettings};
+use crate::metrics::ShareMetrics;
+use crate::request::context::ConnectionContext;
+
+/// The epoch of the request that closes a session.
+pub(crate) const FINAL_EPOCH: i32 = -1;
+
+/// The memory of a session without its names, and what each partition adds.
+const SESSION_BYTES: usize = 2048;
+const PARTITION_BYTES: usize = 128;
+
+/// All share sessions of a broker.
+pub(crate) struct Sessions {
+    /// By group id and member id.
+    open: Mutex<BTreeMap<(Name, Name), Arc<Session>>>,
+    slots: Budget,
+    next_holder: AtomicU64,
+    metrics: ShareMetrics,
+}
+
+/// The partitions that a member fetches from this broker, and the queues in which it may hold records.
+pub(crate) struct Session {
+    pub(crate) group_id: Name,
+    member_id: Name,
+    pub(crate) holder: Holder,
+    connection: Weak<ConnectionContext>,
+    /// Set before the records are released. A fetch checks it under the lock of a queue, so it leaves none behind.
+    is_closed: AtomicBool,
+    state: Mutex<State>,
+    _slot: Lease,
+}
+
+struct State {
+    next_epoch: i32,
+    fetched: BTreeSet<PartitionId>,
+    queues: BTreeMap<PartitionId, Arc<Queue>>,
+    /// The number of fetches, which decides the partition that comes first.
+    fetches: usize,
+    /// Wakes the latest request, if that is a fetch.
+    waiting: Option<Arc<Notify>>,
+    /// The settings of the group, after the index of the metadata that they come from.
+    settings: Option<(u64, Arc<ShareSettings>)>,
+    memory: Lease,
+}
+
+/// Closes the sessions of a connection when it is dropped.
+pub(crate) struct ConnectionGuard<'a>(&'a Sessions, &'a ConnectionContext);
+
+impl Drop for ConnectionGuard<'_> {
+    fn drop(&mut self) {
+        let ConnectionGuard(sessions, connection) = self;
+        let own: Vec<_> =
+            sessions.open.lock().values().filter(|session| session.belongs_to(connection)).cloned().collect();
+        own.iter().for_each(|session| sessions.close(session));
+    }
+}
+
+impl Sessions {
+    pub(super) fn new(count_max: usize, metrics: ShareMetrics) -> Self {
+        let remedy = "close share consumers, or raise `group.share.max.share.sessions`";
+        let slots = Budget::new("share_sessions", count_max, remedy);
+        Sessions { open: Mutex::default(), slots, next_holder: AtomicU64::new(0), metrics }
+    }
+
+    /// Ties the sessions that a connection opens to the returned value.
+    pub(crate) fn guard<'a>(&'a self, connection: &'a ConnectionContext) -> ConnectionGuard<'a> {
+        ConnectionGuard(self, connection)
+    }
+
+    /// Checks the epoch of a request, and returns its session. A fetch of that session stops waiting.
+    pub(crate) fn begin(
+        &self,
+        connection: &Arc<ConnectionContext>,
+        key: (Name, Name),
+        epoch: i32,
+    ) -> Result<Arc<Session>, Refusal> {
+        let known = self.open.lock().get(&key).cloned();
+        let session = match known {
+            Some(session) if epoch != 0 || session.belongs_to(connection) => session,
+            None if epoch != 0 => return Err((ErrorCode::ShareSessionNotFound, None)),
+            known => {
+                if let Some(replaced) = known {
+                    self.close(&replaced);
+                }
+                self.create(connection, key)?
+            }
+        };
+        let mut state = session.state.lock();
+        match epoch {
+            0 => state.fetched.clear(),
+            _ if epoch == FINAL_EPOCH || epoch == state.next_epoch => {}
+            _ => {
+                let message = format!("expected the session epoch {}, not {epoch}", state.next_epoch);
+                return Err((ErrorCode::InvalidShareSessionEpoch, Some(message)));
+            }
+        }
+        state.next_epoch = epoch.checked_add(1).unwrap_or(1);
+        state.stop_waiting();
+        drop(state);
+        Ok(session)
+    }
+
+    fn create(
+        &self,
+        connection: &Arc<ConnectionContext>,
+        key: (Name, Name),
+    ) -> Result<Arc<Session>, Refusal> {
+        let memory = &connection.usage().user.state;
+        let slots = self.slots.share(memory.user());
+        let slot = slots
+            .try_take(1)
+            .ok_or_else(|| (ErrorCode::ShareSessionLimitReached, Some(slots.reject().to_string())))?;
+        let memory = memory
+            .try_take(SESSION_BYTES + key.0.len() + key.1.len())
+            .ok_or_else(|| over_budget(memory.reject()))?;
+        let holder = self.next_holder.fetch_add(1, Ordering::Relaxed);
+        let (fetched, queues) = (BTreeSet::new(), BTreeMap::new());
+        let session = Arc::new(Session {
+            group_id: key.0.clone(),
+            member_id: key.1.clone(),
+            holder: Holder(holder),
+            connection: Arc::downgrade(connection),
+            is_closed: AtomicBool::new(false),
+            state: Mutex::new(State {
+                next_epoch: 0,
+                fetched,
+                queues,
+                fetches: holder as usize,
+                waiting: None,
+                settings: None,
+                memory,
+            }),
+            _slot: slot,
+        });
+        self.metrics.sessions.inc();
+        let replaced = self.open.lock().insert(key, session.clone());
+        if let Some(replaced) = replaced {
+            self.close(&replaced);
+        }
+        Ok(session)
+    }
+
+    /// Closes a session, and releases the records that it holds.
+    pub(crate) fn close(&self, session: &Session) {
+        if session.is_closed.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        self.metrics.sessions.dec();
+        let (key, mut open) = ((session.group_id.clone(), session.member_id.clone()), self.open.lock());
+        if open.get(&key).is_some_and(|known| known.holder == session.holder) {
+            open.remove(&key);
+        }
+        drop(open);
+        let mut state = session.state.lock();
+        state.stop_waiting();
+        for queue in std::mem::take(&mut state.queues).into_values() {
+            queue.free(|records, _| records.release_all(session.holder));
+            queue.flush();
+        }
+    }
+}
+
+impl State {
+    fn stop_waiting(&mut self) {
+        if let Some(notify) = self.waiting.take() {
+            notify.notify_one();
+        }
+    }
+}
+
+impl Session {
+    fn belongs_to(&self, connection: &ConnectionContext) -> bool {
+        std::ptr::eq(self.connection.as_ptr(), connection)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// Returns the settings of the group. They are only parsed again when the metadata has changed.
+    pub(crate) fn settings(&self, config: &BrokerConfig, image: &MetadataImage) -> Arc<ShareSettings> {
+        let mut state = self.state.lock();
+        state.settings.take_if(|(index, _)| *index != image.index);
+        let parse = || (image.index, Arc::new(config.share_settings(image, &self.group_id)));
+        state.settings.get_or_insert_with(parse).1.clone()
+    }
+
+    /// Starts a fetch that adds and forgets partitions, and waits with `notify`. Returns all partitions. Each fetch
+    /// starts with another one, so that none is starved.
+    pub(crate) fn begin_fetch(
+        &self,
+        added: &[PartitionId],
+        forgotten: impl Iterator<Item = PartitionId>,
+        notify: &Arc<Notify>,
+    ) -> Result<Vec<PartitionId>, Refusal> {
+        let state = &mut *self.state.lock();
+        let new = added.iter().filter(|id| !state.fetched.contains(*id)).count();
+        if new > 0 {
+            state.memory.grow(new * PARTITION_BYTES).map_err(over_budget)?;
+            state.fetched.extend(added);
+        }
+        for id in forgotten {
+            state.fetched.remove(&id);
+        }
+        state.queues.retain(|_, queue| !queue.has_ended());
+        let partitions = state.fetched.len().max(state.queues.len());
+        state.memory.resize(
+            SESSION_BYTES + self.group_id.len() + self.member_id.len() + partitions * PARTITION_BYTES,
+        );
+        state.waiting = Some(notify.clone());
+        let mut all: Vec<PartitionId> = state.fetched.iter().copied().collect();
+        all.rotate_left(state.fetches % state.fetched.len().max(1));
+        state.fetches += 1;
+        Ok(all)
+    }
+
+    /// Returns whether the fetch that waits with `notify` is still the latest request.
+    pub(crate) fn is_latest(&self, notify: &Arc<Notify>) -> bool {
+        self.state.lock().waiting.as_ref().is_some_and(|waiting| Arc::ptr_eq(waiting, notify))
+    }
+
+    /// Returns the queue in which the session may hold records of a partition.
+    pub(crate) fn queue(&self, id: PartitionId) -> Option<Arc<Queue>> {
+        self.state.lock().queues.get(&id).filter(|queue| !queue.has_ended()).cloned()
+    }
+
+    pub(super) fn attach(&self, id: PartitionId, queue: Arc<Queue>) {
+        self.state.lock().queues.insert(id, queue);
+    }
+}

@@ -1,0 +1,179 @@
+//! The task of a queue: claims the stored state, stores its changes, and expires locks.
+//!
+//! A write that fails may still commit, so nothing is undone. The next write contains the whole state again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_coordinator::groups::{StateChange, StateReply};
+use headwater_coordinator::share::{Progress, SharePartition};
+use headwater_env::time::Backoff;
+use headwater_log::EpochStart;
+use headwater_protocol::ErrorCode;
+use tokio::sync::Notify;
+
+use super::reading::readable_end;
+use super::{Queue, Shares, dead_letters};
+use crate::config::OffsetReset;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+/// After this time without a write, a queue ends if it is unused, and otherwise checks that its claim still holds.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// Runs until the leader epoch or the claim ends, or nobody uses the queue.
+pub(super) async fn run(shares: Arc<Shares>, queue: Arc<Queue>) {
+    let log = queue.partition.log();
+    let writer = Writer {
+        shares: &shares,
+        queue: &queue,
+        epochs: log.leader_epochs(),
+        at_first_fetch: log.progress(),
+    };
+    let has_letters = Notify::new();
+    let work = async {
+        let claim = Box::pin(writer.claim()).await?;
+        writer.store(claim, &has_letters).await
+    };
+    tokio::select! { biased;
+        // This offset is never reached, so the wait ends with the epoch.
+        _ = queue.partition.committed(queue.leader_epoch, i64::MAX) => {}
+        _ = work => {}
+        () = dead_letters::write(&shares, &queue, &has_letters) => {}
+    }
+    queue.end();
+    shares.forget(&queue);
+}
+
+struct Writer<'a> {
+    shares: &'a Shares,
+    queue: &'a Arc<Queue>,
+    /// The leader epochs of the log. No other is added while the queue exists.
+    epochs: Vec<EpochStart>,
+    at_first_fetch: headwater_log::Progress,
+}
+
+impl Writer<'_> {
+    /// Claims the state and starts the queue. Returns the id of the claim; `None` if the queue is no longer needed.
+    async fn claim(&self) -> Option<u64> {
+        let (shares, queue) = (self.shares, self.queue);
+        let (mut start, mut backoff) = (None, BACKOFF);
+        while !shares.end_if_unused(queue) {
+            // Each attempt has its own id. Otherwise a delayed one could make delayed writes valid again.
+            let claim = shares.context.env.random_u64();
+            let change = StateChange::Claim { leader_epoch: queue.leader_epoch, start: start.take() };
+            match shares.change_state(queue, claim, change).await {
+                Ok(StateReply::Claimed(progress)) if progress.is_valid() => {
+                    self.start(progress);
+                    return Some(claim);
+                }
+                Ok(StateReply::NeedsStart) => start = self.initial_progress().await,
+                Ok(StateReply::NotSubscribed) => {
+                    let message = "no member of this share group has subscribed to the topic".to_owned();
+                    queue.set_problem(Some((ErrorCode::UnknownTopicOrPartition, Some(message))));
+                }
+                Ok(_) => queue.set_problem(Some((ErrorCode::FencedLeaderEpoch, None))),
+                Err(refusal @ (ErrorCode::PolicyViolation, _)) => queue.set_problem(Some(refusal)),
+                Err(refusal) => self.report(&backoff, refusal.0),
+            }
+            if start.is_none() {
+                backoff.sleep().await;
+            }
+        }
+        None
+    }
+
+    /// Applies `share.auto.offset.reset`. Returns `None` if that must be tried again.
+    async fn initial_progress(&self) -> Option<Progress> {
+        let context = &self.shares.context;
+        // The setting may just have been changed through another broker. An outdated `latest` would skip records.
+        context.session_expiry.confirm_metadata().await.then_some(())?;
+        let settings = self.shares.settings(&self.queue.group_id);
+        let end = readable_end(&self.at_first_fetch, settings.isolation());
+        let offset = match settings.offset_reset {
+            OffsetReset::Latest => end,
+            OffsetReset::Earliest => self.at_first_fetch.log_start,
+            OffsetReset::ByDuration(age) => {
+                let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+                let (partition, time) =
+                    (self.queue.partition.clone(), context.env.wall_ms().saturating_sub(age_ms));
+                let search = move || partition.log().offset_for_timestamp(time.max(0));
+                let found = self.queue.user.expansions.run(&context.env, search).await.ok()?;
+                found.map_or(end, |found| found.offset.min(end))
+            }
+        };
+        Some(self.with_epoch(Progress::at(offset)))
+    }
+
+    /// Starts the queue from stored progress. If the log has lost records since, their offsets are delivered again.
+    fn start(&self, mut progress: Progress) {
+        let Queue { group_id, partition, .. } = &**self.queue;
+        let later_epoch = self.epochs.iter().find(|start| (0..start.epoch).contains(&progress.last_epoch));
+        let end = later_epoch.map_or_else(|| partition.log().log_end(), |start| start.start_offset);
+        let is_beyond_end = progress.next_offset > end;
+        if is_beyond_end {
+            let (group, from) = (&**group_id, progress.next_offset);
+            tracing::warn!(group, partition = %partition.id(), from, to = end, "moving share group back: the log does not have the records before its offset");
+            progress.truncate(end);
+        }
+        let mut records = SharePartition::new(&progress, self.shares.settings(group_id).rules());
+        if is_beyond_end {
+            records.touch();
+        }
+        self.queue.start(records);
+    }
+
+    fn with_epoch(&self, progress: Progress) -> Progress {
+        let last = self.epochs.iter().rfind(|start| start.start_offset < progress.next_offset);
+        Progress { last_epoch: last.map_or(-1, |start| start.epoch), ..progress }
+    }
+
+    /// Stores changes and expires locks until the claim ends or the queue is unused.
+    async fn store(&self, claim: u64, has_letters: &Notify) -> Option<()> {
+        let (shares, queue, env) = (self.shares, self.queue, &self.shares.context.env);
+        let (mut stored, mut backoff, mut idle_at) = (0, BACKOFF, env.now() + IDLE);
+        loop {
+            let is_idle = env.now() >= idle_at;
+            if is_idle && shares.end_if_unused(queue) {
+                return None;
+            }
+            let (version, progress, expiry_ms) = queue.free(|records, now_ms| {
+                if records.next_deadline().is_some_and(|deadline| deadline <= now_ms) {
+                    records.rules = shares.settings(&queue.group_id).rules();
+                    records.expire(now_ms);
+                }
+                if records.dead_letters().next().is_some() {
+                    has_letters.notify_one();
+                }
+                let progress = (is_idle || records.version() > stored).then(|| records.progress());
+                (records.version(), progress, records.next_deadline())
+            })?;
+            let Some(progress) = progress else {
+                let until = expiry_ms.map_or(idle_at, |expiry_ms| queue.instant(expiry_ms).min(idle_at));
+                let _ = tokio::time::timeout_at(until, queue.changed.notified()).await;
+                continue;
+            };
+            // After the copy, so that everything in it was read from the log of this epoch.
+            queue.is_led().then_some(())?;
+            let change = StateChange::Write { sequence: version, progress: self.with_epoch(progress) };
+            match shares.change_state(queue, claim, change).await {
+                Ok(StateReply::Written) => {
+                    (stored, backoff, idle_at) = (version, BACKOFF, env.now() + IDLE);
+                    queue.set_stored(version);
+                }
+                Ok(_) => return None,
+                Err(refusal) => {
+                    self.report(&backoff, refusal.0);
+                    backoff.sleep().await;
+                }
+            }
+        }
+    }
+
+    /// Logs a failure that lasts longer than a change of the coordinator.
+    fn report(&self, backoff: &Backoff, code: ErrorCode) {
+        if backoff.is_at_max() {
+            let (group, error) = (&*self.queue.group_id, code.message());
+            tracing::warn!(group, error, "cannot store the state of a share group, retrying");
+        }
+    }
+}
