@@ -1,0 +1,6 @@
+//! Tests of the stores and of the format.
+
+mod commits;
+mod conformance;
+mod logs;
+mod reading;
