@@ -13,7 +13,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.cluster import open_origin
 from pyspark_headwater.errors import SourceError, import_headwater, without_traceback
 from pyspark_headwater.loss import retained
 from pyspark_headwater.options import ReadOptions
@@ -65,7 +65,7 @@ def _read_retained(
             return
         except (headwater.OffsetError, headwater.StorageError, headwater.BrokerError, headwater.MisuseError):
             unread = {number: part for number, part in left.items() if part.size > 0}
-            with Cluster(read.bootstrap, read.settings, first=False) as cluster:
+            with open_origin(read, first=False) as cluster:
                 left = {part.partition: part for part in retained(unread.values(), cluster, read)}
             if left == unread:
                 raise
@@ -87,11 +87,14 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
     more: dict[str, Any] = {}
     if read.value_format is not None:
         more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
+    if read.snapshot and not read.fail_on_data_loss:
+        # A backup can also have gaps between its records, which `retained` does not find.
+        more["on_data_loss"] = "warn"
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
     headwater = import_headwater()
     scan = headwater.scan(
         task.ranges[0].topic,
-        read.bootstrap,
+        read.target,
         start=(headwater.Offsets({part.partition: part.start for part in task.ranges}, task.ranges[0].topic_id), since),
         end=({part.partition: part.end for part in task.ranges}, until),
         partitions=[part.partition for part in task.ranges],

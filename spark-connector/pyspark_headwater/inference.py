@@ -7,7 +7,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.cluster import open_origin
 from pyspark_headwater.errors import OptionError, import_headwater
 from pyspark_headwater.options import ReadOptions
 
@@ -33,7 +33,7 @@ def find_fields(read: ReadOptions) -> Fields:
     """Returns the types in `valueSchema` and `keySchema`, and infers the missing ones from all topics of the query."""
     topics = ["-"]  # a scan with known types does not look at its topic
     if read.value_schema is None or (read.decoding.key_format and read.key_schema is None):
-        with Cluster(read.bootstrap, read.settings) as cluster:
+        with open_origin(read) as cluster:
             topics = sorted({topic for topic, _ in cluster.subscribed(read.subscription)})
     if not topics:
         raise OptionError(
@@ -44,7 +44,7 @@ def find_fields(read: ReadOptions) -> Fields:
     options = {"columns": ["key", "value"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}
     so_far = None
     for topic in topics:
-        scan = import_headwater().scan(topic, read.bootstrap, config=read.scan_settings, **options)
+        scan = import_headwater().scan(topic, read.target, config=read.scan_settings, **options)
         so_far = scan._infer_after(so_far)
     columns = list(pa.schema(scan))[: 1 + len(scan.value_schema.names)]
     return Fields(scan.value_schema, scan.key_schema, pa.schema(columns))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.cluster import Origin
 from pyspark_headwater.errors import DataLossError, warn
 from pyspark_headwater.offsets import AtOffsets, Bound, Offsets, named
 from pyspark_headwater.options import ReadOptions
@@ -19,7 +19,7 @@ def report_loss(what: str, read: ReadOptions) -> None:
     warn(f"some data may have been lost: {what}", hint="`failOnDataLoss=true` stops the query instead")
 
 
-def retained(parts: Collection[OffsetRange], cluster: Cluster, read: ReadOptions) -> list[OffsetRange]:
+def retained(parts: Collection[OffsetRange], cluster: Origin, read: ReadOptions) -> list[OffsetRange]:
     """Returns the parts of the ranges that still exist, and calls `report_loss` for the others."""
     existing = cluster.existing([(part.topic, part.partition) for part in parts])
     begins, ends = cluster.beginning(existing), cluster.end(existing)
@@ -40,7 +40,7 @@ def retained(parts: Collection[OffsetRange], cluster: Cluster, read: ReadOptions
     return [part for part in found if part.size > 0]
 
 
-def held(bound: Bound, offsets: Offsets, cluster: Cluster, read: ReadOptions) -> Offsets:
+def held(bound: Bound, offsets: Offsets, cluster: Origin, read: ReadOptions) -> Offsets:
     """Moves each offset that an option names to the nearest one that exists, and calls `report_loss` if it moves."""
     if not isinstance(bound, AtOffsets):
         return offsets

@@ -15,7 +15,7 @@ from pyspark_headwater.errors import OptionError
 from pyspark_headwater.subscription import TopicPartition
 
 if TYPE_CHECKING:
-    from pyspark_headwater.cluster import Cluster
+    from pyspark_headwater.cluster import Origin
 
 #: The offset of the next record of each partition.
 Offsets: TypeAlias = dict[TopicPartition, int]
@@ -101,7 +101,7 @@ def partition_numbers(option: str, text: str, *, minimum: int) -> dict[TopicPart
     return numbers
 
 
-def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Cluster) -> Offsets:
+def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Origin) -> Offsets:
     """Returns the current offsets of a bound, in some of the partitions that `check_partitions` has accepted.
 
     Raises:
@@ -134,7 +134,7 @@ def time_of(bound: Bound, partition: TopicPartition) -> int | None:
     return bound.times[partition] if isinstance(bound, AtTimes) else None
 
 
-def _resolve_special(offsets: Mapping[TopicPartition, int], brokers: Cluster) -> Offsets:
+def _resolve_special(offsets: Mapping[TopicPartition, int], brokers: Origin) -> Offsets:
     first = [partition for partition, offset in offsets.items() if offset == EARLIEST]
     last = [partition for partition, offset in offsets.items() if offset == LATEST]
     return {**offsets, **brokers.beginning(first), **brokers.end(last)}

@@ -11,8 +11,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, Flag, auto
+from typing import Any
 
-from pyspark_headwater.errors import OptionError
+from pyspark_headwater.errors import OptionError, import_headwater
 from pyspark_headwater.formats import FORMATS, OPTIONAL_COLUMNS, Decoding, key_type
 from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
 from pyspark_headwater.offsets import (
@@ -72,8 +73,23 @@ OPTIONS = (
     Option(
         "kafka.bootstrap.servers",
         Use.READ | Use.WRITE,
-        "required",
+        "required, except with `backup`",
         "Addresses of brokers, `host:port` separated by commas.",
+    ),
+    Option(
+        "backup",
+        Use.BATCH,
+        "none",
+        "[Reads a backup](read-backups.md#spark) instead of a cluster: `s3://BUCKET/PREFIX`, or a directory on all "
+        "machines. `kafka.isolation.level` then defaults to `read_committed`.",
+        Relation.ADDED,
+    ),
+    Option(
+        "backupAt, backupManifest",
+        Use.BATCH,
+        "the latest manifest at `load()`",
+        "The state of the backup at a time, such as `2026-07-01T10:15Z`, or at the manifest with this number.",
+        Relation.ADDED,
     ),
     Option("subscribe", Use.READ, _ONE_OF_THREE, "Topics to read, separated by commas."),
     Option(
@@ -391,7 +407,10 @@ _NEED_A_FORMAT = (
 class ReadOptions:
     """The validated options of a read. `None` means that an option was not given."""
 
+    #: Empty for a backup.
     bootstrap: str
+    #: The `headwater.Snapshot` of a backup.
+    snapshot: Any
     settings: Mapping[str, str] = field(repr=False)  # may hold passwords
     subscription: Subscription
     start: Bound
@@ -413,9 +432,14 @@ class ReadOptions:
     decoding: Decoding
 
     @property
+    def target(self) -> Any:
+        """The target of `headwater.scan`."""
+        return self.snapshot or self.bootstrap
+
+    @property
     def scan_settings(self) -> dict[str, str]:
-        """The settings for `headwater.scan`, with the isolation level of spark-sql-kafka as the default."""
-        return {"isolation_level": "read_uncommitted", **self.settings}
+        """The settings for `headwater.scan`, by default with the isolation level of spark-sql-kafka for a cluster."""
+        return {"isolation_level": "read_committed" if self.snapshot else "read_uncommitted", **self.settings}
 
     @classmethod
     def parse(cls, options: Mapping[str, str], use: Use) -> ReadOptions:
@@ -438,7 +462,8 @@ class ReadOptions:
         definition = options["valueSchema"] if is_definition(options.get("valueSchema", "")) else None
         keys = options.get("keySchema", "")
         read = cls(
-            bootstrap=_bootstrap(options),
+            bootstrap="" if "backup" in options else _bootstrap(options),
+            snapshot=snapshot_of(options),
             settings=consumer_settings(options),
             subscription=subscription(options),
             start=_bound(options, "starting", default_start, fallback=strategy == "latest"),
@@ -534,6 +559,8 @@ def _check_known(options: Mapping[str, str], use: Use) -> None:
             "catalog tables are not supported, because Spark passes their options only when the table is created",
             hint="use CREATE TEMPORARY VIEW … USING headwater OPTIONS (…)",
         )
+    if "backup" in options and Use.BATCH not in use:
+        raise OptionError("option backup is for batch reads", hint="use it with `spark.read`")
     for name in options:
         lower = name.lower()
         if lower in _SPARK_OPTIONS or lower.startswith(_PASSED_ON):
@@ -551,10 +578,27 @@ def _check_known(options: Mapping[str, str], use: Use) -> None:
             raise OptionError(f"option {option.name} is for batch reads, because a stream has no end")
 
 
+def snapshot_of(options: Mapping[str, str]) -> Any:
+    """Returns the `headwater.Snapshot` that the options select; None without the option `backup`."""
+    states = [name for name in ("backupAt", "backupManifest") if name in options]
+    if "backup" not in options:
+        if states:
+            raise OptionError(f"option {states[0]} needs the option backup")
+        return None
+    if len(states) > 1:
+        raise OptionError("options backupAt and backupManifest exclude each other")
+    if "kafka.bootstrap.servers" in options:
+        raise OptionError("options backup and kafka.bootstrap.servers exclude each other")
+    manifest = _count(options, "backupManifest", minimum=0)
+    return import_headwater().Snapshot(options["backup"], at=options.get("backupAt"), manifest=manifest)
+
+
 def _bootstrap(options: Mapping[str, str]) -> str:
     bootstrap = options.get("kafka.bootstrap.servers", "").strip()
     if not bootstrap:
         raise OptionError("option kafka.bootstrap.servers is required, for example localhost:9092")
+    if bootstrap.startswith(("s3://", "file://", "/", ".")):
+        raise OptionError("option kafka.bootstrap.servers expects host:port", hint="the option backup reads a backup")
     return bootstrap
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from pyspark.sql.datasource import DataSourceReader, InputPartition
 
 from pyspark_headwater.batches import read_task
-from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.errors import OptionError, warn, without_traceback
 from pyspark_headwater.loss import held, report_loss
 from pyspark_headwater.offsets import AtOffsets, AtTime, AtTimes, Offsets, check_partitions, named, resolve, time_of
@@ -50,7 +50,7 @@ class BatchReader(SentToWorkers, DataSourceReader):
     def partitions(self) -> list[InputPartition]:
         """Returns one task per partition, or more according to `minPartitions` and `maxRecordsPerPartition`."""
         read = self.read_options
-        with without_traceback("planning the read"), Cluster(read.bootstrap, read.settings) as cluster:
+        with without_traceback("planning the read"), open_origin(read) as cluster:
             current = self._ranges(self._subscribed(cluster), cluster)
         wholes = {(part.topic, part.partition): part for part in current}
         shares = []
@@ -65,7 +65,7 @@ class BatchReader(SentToWorkers, DataSourceReader):
         assert isinstance(partition, Share)
         read, limits, planned = self.read_options, partition.limits, partition.planned
         operation = f"reading {limits.topic}-{limits.partition}" if limits else "looking for new records"
-        with without_traceback(operation), Cluster(read.bootstrap, read.settings, first=False) as cluster:
+        with without_traceback(operation), open_origin(read, first=False) as cluster:
             parts = self._within(limits, cluster) if limits else []
             if planned is not None:
                 subscribed = self._subscribed(cluster, gone={topic for topic, _ in planned})
@@ -75,14 +75,14 @@ class BatchReader(SentToWorkers, DataSourceReader):
             task = Task((part,), since_ms, None if until_ms is None else max(until_ms, since_ms or 0))
             yield from read_task(task, self.layout, read)
 
-    def _subscribed(self, cluster: Cluster, gone: Collection[str] = ()) -> list[TopicPartition]:
+    def _subscribed(self, cluster: Origin, gone: Collection[str] = ()) -> list[TopicPartition]:
         read = self.read_options
         partitions = cluster.subscribed(read.subscription, gone=gone)
         check_partitions(read.start, partitions)
         check_partitions(read.end, partitions)
         return partitions
 
-    def _within(self, limits: OffsetRange, cluster: Cluster) -> list[OffsetRange]:
+    def _within(self, limits: OffsetRange, cluster: Origin) -> list[OffsetRange]:
         """Returns the range that the options now select within the limits of a share, unless it is empty."""
         read, partition = self.read_options, (limits.topic, limits.partition)
         if not cluster.existing([partition]):
@@ -98,11 +98,11 @@ class BatchReader(SentToWorkers, DataSourceReader):
             warn(f"{named(partition)} is read from offset {start}, the records from offset {limits.start} were deleted")
         return ranges({partition: max(start, limits.start)}, {partition: min(end, limits.end)})
 
-    def _ranges(self, partitions: Collection[TopicPartition], cluster: Cluster) -> list[OffsetRange]:
+    def _ranges(self, partitions: Collection[TopicPartition], cluster: Origin) -> list[OffsetRange]:
         return ranges(*self._bounds(partitions, cluster))
 
     def _bounds(
-        self, partitions: Collection[TopicPartition], cluster: Cluster, skip: int = 0
+        self, partitions: Collection[TopicPartition], cluster: Origin, skip: int = 0
     ) -> tuple[Offsets, Offsets]:
         """Returns the offsets that the options now select, and reports those that are missing.
 

@@ -8,7 +8,7 @@ from pyspark.sql.datasource import DataSource
 from pyspark.sql.types import StructType
 
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
-from pyspark_headwater.options import ReadOptions, Use, WriteOptions
+from pyspark_headwater.options import ReadOptions, Use, WriteOptions, snapshot_of
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.secrets import check_secrets
 
@@ -34,6 +34,10 @@ class DefaultSource(SentToWorkers, DataSource):
         # This is the only call that every `load()` makes. Later errors may quote the plan, with its options.
         with without_traceback("checking the options"):
             check_secrets(options)
+            if snapshot := snapshot_of(options):
+                # Inference, planning and all tasks must read the same manifest.
+                options.pop("backupAt", None)
+                options["backup"], options["backupManifest"] = snapshot.location, str(snapshot.manifest)
 
     @classmethod
     def name(cls) -> str:
