@@ -7,7 +7,9 @@ import json
 import signal
 import sys
 import warnings
+from pathlib import Path
 
+from headwater._headwater import Snapshot
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
@@ -34,6 +36,13 @@ def run(module: str, arguments: str) -> int:
     except (HeadwaterError, OSError, ImportError) as error:
         print(f"error: {with_flags(error)}", file=sys.stderr)
         return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
+
+
+def target_to_read(bootstrap: str, data: str | None, backup: str | None, at: str | None) -> str | Path | Snapshot:
+    """Returns what the options with these names select."""
+    if backup is not None:
+        return Snapshot(backup, at=at)
+    return Path(data) if data else bootstrap
 
 
 def with_flags(problem: object) -> str:

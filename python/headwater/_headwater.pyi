@@ -28,6 +28,7 @@ from headwater._types import (
     Offsets,
     Position,
     Records,
+    ScanTarget,
     Target,
     TopicDescription,
     TopicPartition,
@@ -1028,7 +1029,7 @@ class Scan:
     @property
     def _topic(self) -> str: ...
     @property
-    def _target(self) -> Target | PathLike[str]: ...
+    def _target(self) -> ScanTarget: ...
     @property
     def _options(self) -> dict[str, Any]: ...
     @property
@@ -1090,7 +1091,7 @@ class ArrowBatch:
 
 def scan(
     topic: str,
-    target: Target | PathLike[str],
+    target: ScanTarget,
     *,
     start: Position | None = None,
     end: Position | None = None,
@@ -1124,7 +1125,8 @@ def scan(
 
     Args:
         target: a `Broker` or the data directory of a stopped broker as a `Path` (both are read directly from disk), or
-            the address of any Kafka-compatible cluster.
+            the address of any Kafka-compatible cluster. Or a backup: its directory or `s3://BUCKET/PREFIX` for its
+            state at this call, or a `Snapshot`.
         start, end: "earliest", "latest", an offset for all partitions, -5 for five offsets before the end of each,
             `{partition: offset}`, a datetime with a time zone, a date (midnight UTC), or one of them as text, such as
             "0:17,1:4", "2013-07-01T10:15Z" or "@MILLISECONDS". A number is never a time. `end` is exclusive. Times
@@ -1202,7 +1204,7 @@ def scan(
 
 def infer_schema(
     topic: str,
-    target: Target | PathLike[str],
+    target: ScanTarget,
     *,
     value_format: _Format = "json",
     envelope: _Envelope | Literal["auto"] | None = None,
@@ -1229,14 +1231,56 @@ def infer_schema(
         CorruptRecordError: the values have more than 4,096 different fields.
     """
 
-def partition_bounds(
-    topic: str, target: Target | PathLike[str], config: Mapping[str, Any] | None
-) -> list[tuple[int, int, int]]:
+@final
+class Snapshot:
+    """One state of a backup, as the `target` of `scan`, `sql`, `export` and `Topic`. Needs no broker.
+
+    It does not change while the backup continues, and is readable until the backup's retention deletes its objects. It
+    can be pickled. For S3, the endpoint, the region and the credentials come from the environment variables of AWS.
+
+    Args:
+        location: a directory, or `s3://BUCKET/PREFIX`.
+        at: selects the last manifest up to this time: a datetime with a time zone, a date (midnight UTC), or text such
+            as "2026-07-01T10:15Z". Default: the latest manifest.
+        manifest: selects a manifest by its number instead.
+
+    Raises:
+        MisuseError: there is no backup at `location`, or it has no such manifest.
+        StorageError: the store refuses or does not answer, or a manifest is damaged or missing.
+    """
+
+    def __new__(
+        cls, location: str | PathLike[str], *, at: date | str | None = None, manifest: int | None = None
+    ) -> Self: ...
+    def __getnewargs_ex__(self) -> tuple[tuple[str], dict[str, int]]: ...
+    @property
+    def location(self) -> str:
+        """The absolute path or the URL of the backup."""
+
+    @property
+    def manifest(self) -> int:
+        """The number of the manifest."""
+
+    @property
+    def time(self) -> datetime:
+        """When the cluster was in this state, in UTC."""
+
+    @property
+    def topics(self) -> list[str]:
+        """The sorted names of the topics, including deleted ones that the backup still has."""
+
+def is_backup(target: ScanTarget) -> bool:
+    """Returns whether `target` is a snapshot, the URL of a bucket, or a directory with a backup. Internal."""
+
+def pinned(target: ScanTarget) -> ScanTarget:
+    """Replaces the location of a backup with its latest snapshot. Returns other targets as they are. Internal."""
+
+def partition_bounds(topic: str, target: ScanTarget, config: Mapping[str, Any] | None) -> list[tuple[int, int, int]]:
     """Returns number, first offset and end offset of each partition. Internal, for `headwater._topic`."""
 
 def read_records(
     topic: str,
-    target: Target | PathLike[str],
+    target: ScanTarget,
     ranges: Mapping[int, tuple[int, int]],
     limit: int,
     config: Mapping[str, Any] | None,
@@ -1245,7 +1289,7 @@ def read_records(
 
 def offsets_at(
     topic: str,
-    target: Target | PathLike[str],
+    target: ScanTarget,
     start: Position | None,
     *,
     partitions: Sequence[int] | None = None,

@@ -15,9 +15,9 @@ from os import PathLike
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from headwater import _html
-from headwater._headwater import Record, Scan, partition_bounds, read_records, scan
+from headwater._headwater import Record, Scan, Snapshot, is_backup, partition_bounds, read_records, scan
 from headwater._runtime.clients import Clients
-from headwater._types import PartitionOffsets, Records, Settings, Target, TopicDescription
+from headwater._types import PartitionOffsets, Records, ScanTarget, Settings, Target, TopicDescription
 from headwater.errors import MissingLibraryError, MisuseError
 
 if TYPE_CHECKING:
@@ -35,12 +35,12 @@ class Topic:
 
     Args:
         name: the name of the topic. It is not checked before the first call.
-        target: a `Broker`, the data directory of a stopped broker as a `Path`, or the address of any Kafka-compatible
-            cluster.
+        target: a `Broker`, the data directory of a stopped broker as a `Path`, the address of any Kafka-compatible
+            cluster, or a backup as in `scan`.
         config: settings of the connections, such as those for TLS and SASL, or `config_file`.
     """
 
-    def __init__(self, name: str, target: Target | PathLike[str], *, config: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, name: str, target: ScanTarget, *, config: Mapping[str, Any] | None = None) -> None:
         self.name = name
         self.target = target
         self._config = dict(config or {})
@@ -167,6 +167,8 @@ class Topic:
             return Settings(admin.describe_config(self.name))
 
     def _running(self, call: str) -> Target:
+        if isinstance(self.target, Snapshot) or is_backup(self.target):
+            raise MisuseError(f"{call}() needs a running broker, got a backup", hint="restore the topic first")
         if isinstance(self.target, PathLike):
             raise MisuseError(
                 f"{call}() needs a running broker, got the directory {self.target}", hint="start a Broker on it"

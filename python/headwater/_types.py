@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date
+from os import PathLike
 from typing import Any, NamedTuple, TypeAlias
 
-from headwater._headwater import Broker, Record
+from headwater._headwater import Broker, Record, Snapshot
 
 __all__ = [
     "Acl",
@@ -82,6 +83,8 @@ class Offsets(dict[int, int]):
 
 
 Target: TypeAlias = Broker | str | Sequence[str]
+# Scans also read a stopped broker and a backup.
+ScanTarget: TypeAlias = Target | PathLike[str] | Snapshot
 _OffsetPosition: TypeAlias = int | str | Mapping[Any, int | OffsetAndMetadata]
 Position: TypeAlias = _OffsetPosition | date | tuple[_OffsetPosition | None, date | str | None]
 

@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from headwater._command import with_flags
+from headwater._command import target_to_read, with_flags
 from headwater._query.parts import RECORD_COLUMNS
 from headwater._query.sampling import note
 from headwater._query.session import RESULT, Session, split_script, statements
@@ -48,6 +48,8 @@ def main(
     format: str | None = None,
     to: str | None = None,
     data: str | None = None,
+    backup: str | None = None,
+    at: str | None = None,
     **options: Any,
 ) -> int:
     has_prompt = query is None and sys.stdin.isatty()
@@ -63,7 +65,7 @@ def main(
         raise MisuseError("Parquet cannot be shown in a terminal", hint="add `--to FILE`")
     # Kafka's default of one minute is too long at a terminal.
     options |= {"config": {"default.api.timeout.ms": 15_000} | config} | ({"value_format": None} if raw else {})
-    session = Session(Path(data) if data else target, {}, lake, options)
+    session = Session(target_to_read(target, data, backup, at), {}, lake, options)
     for name, value in topic_option:
         _set_topic_option(session, name, value)
     if has_prompt:

@@ -9,7 +9,7 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from headwater._headwater import Record, Scan, infer_schema, scan
+from headwater._headwater import Record, Scan, infer_schema, pinned, scan
 from headwater._query.sampling import note, peek
 from headwater.errors import MisuseError
 
@@ -40,6 +40,7 @@ class _Kind(NamedTuple):
 
 def recognized_scan(topic: str, target: Any, options: Mapping[str, Any]) -> Scan:
     """Returns a scan that recognizes its formats, unless the options or the table of `lake` have them."""
+    target = pinned(target)
     options = {"batch_size": BATCH_SIZE, **options}
     if not options.keys() & {"value_format", "envelope"} and options.get("lake") is None:
         options |= recognize(topic, target, options)._asdict()

@@ -22,14 +22,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from headwater._extras import require
-from headwater._headwater import Scan
+from headwater._headwater import Scan, Snapshot, pinned
 from headwater._query import parts
 from headwater._query.formats import recognized_scan
 from headwater._query.mistakes import WORD, explained
 from headwater._query.sampling import note, sampled, widened
 from headwater._runtime.clients import Clients
 from headwater._topic import Topic
-from headwater._types import Target
+from headwater._types import ScanTarget
 from headwater.errors import CorruptRecordError, HeadwaterError, MisuseError, QueryError
 from headwater.lake._formats import open_existing
 
@@ -46,7 +46,7 @@ SHOW_TABLES = re.compile(r"\bshow\s+tables\b", re.I)
 
 def sql(
     query: str,
-    target: Target | PathLike[str],
+    target: ScanTarget,
     *,
     tables: Mapping[str, Any] | None = None,
     params: Sequence[Any] | Mapping[str, Any] | None = None,
@@ -126,7 +126,7 @@ class Session:
         self.engine = require("duckdb", "sql")
         require("pyarrow.dataset", "sql")
         catalog = options.pop("catalog", None)
-        self._target, self._options = target, options
+        self._target, self._options = pinned(target), options
         self.topic_options: dict[str, dict[str, Any]] = {}
         for location in lakes:
             if (topic := open_existing(location, catalog)[1].topic) in self.topic_options:
@@ -155,6 +155,8 @@ class Session:
         self._definitions = ""
 
     def topics(self) -> list[str]:
+        if isinstance(self._target, Snapshot):
+            return self._target.topics
         if isinstance(self._target, PathLike):
             found = (re.fullmatch(r"(.+)-\d+", folder.name) for folder in Path(self._target).iterdir())
             return sorted({match[1] for match in found if match and not match[1].startswith("__")})

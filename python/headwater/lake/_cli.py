@@ -6,10 +6,9 @@ import logging
 import sys
 import warnings
 from json import dumps
-from pathlib import Path
 from typing import Any
 
-from headwater._command import with_flags
+from headwater._command import target_to_read, with_flags
 from headwater.errors import BrokerError
 from headwater.lake._exporter import Exporter
 from headwater.lake._progress import Progress
@@ -52,6 +51,8 @@ def main(
     json: bool,
     quiet: bool,
     data: str | None = None,
+    backup: str | None = None,
+    at: str | None = None,
     **options: Any,
 ) -> int:
     log.addHandler(notes := _Notes())
@@ -59,7 +60,7 @@ def main(
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
-    exporter = Exporter(target=Path(data) if data else target, config=config, **options)
+    exporter = Exporter(target=target_to_read(target, data, backup, at), config=config, **options)
     try:
         if follow:
             progress = exporter.run(progress=not quiet if sys.stderr.isatty() else _CommitLines())

@@ -11,7 +11,7 @@ from difflib import get_close_matches
 from typing import Any
 
 from headwater._durations import Duration, seconds
-from headwater._headwater import scan
+from headwater._headwater import is_backup, scan
 from headwater._runtime.clients import Clients
 from headwater._runtime.compaction import CompactionCheck
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, send_dead_letter
@@ -19,7 +19,7 @@ from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import waiting
 from headwater._runtime.worker import Worker
-from headwater._types import Position, Target
+from headwater._types import Position, ScanTarget
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
 from headwater.lake._formats import Location
 from headwater.lake._progress import Progress
@@ -43,7 +43,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     not repeat them. It does not store `config`, `schema_registry` and `dead_letters`, so pass them each time.
 
     Args:
-        target: a `Broker`, the address of any Kafka-compatible cluster, or a stopped broker's directory as a `Path`.
+        target: a `Broker`, the address of any Kafka-compatible cluster, a stopped broker's directory as a `Path`, or a
+            backup as in `scan`.
         to: a directory, `s3://BUCKET/PREFIX`, or `NAMESPACE.TABLE` in a `catalog`. S3 uses the `AWS_*` variables.
         format: "parquet", "iceberg" or "delta"; default: that of the existing table, or "parquet".
         catalog: a pyiceberg `Catalog`, or the name of one in `.pyiceberg.yaml`. An Iceberg table works without one.
@@ -76,7 +77,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     def __init__(
         self,
         topic: str,
-        target: Target | os.PathLike[str],
+        target: ScanTarget,
         to: Location,
         *,
         format: Format | None = None,
@@ -101,24 +102,24 @@ class Exporter(Runnable["_ExportWorker", Progress]):
                 )
         _check_names(options)
         super().__init__(topic)
-        is_stopped_broker = isinstance(target, os.PathLike)
+        is_offline = isinstance(target, os.PathLike) or is_backup(target)
         for name, is_wrong, problem in [
             ("commit_records", commit_records is not None and not commit_records >= 1, "must be at least 1"),
             ("partition_by", not isinstance(partition_by, str | None), "must be the name of one column with times"),
             ("zstd_level", zstd_level not in range(1, 23), "must be a number from 1 to 22"),
             ("bad_rows", dead_letters and options.get("bad_rows"), "does not apply together with `dead_letters`"),
             ("dead_letters", dead_letters in (topic, ""), "must name another topic than the exported one"),
-            ("dead_letters", dead_letters and is_stopped_broker, "needs a running broker"),
+            ("dead_letters", dead_letters and is_offline, "needs a running broker"),
             ("current_state", "current_state" in options, "only applies to a scan"),
             ("lake", "lake" in options, "only applies to a scan"),
         ]:
             if is_wrong:
                 raise MisuseError(f"`{name}` {problem}", arguments={name: None, "dead_letters": None})
         self._clients = Clients(target, config)  # type: ignore[arg-type]
-        self._can_follow = end is None and not is_stopped_broker
+        self._can_follow = end is None and not is_offline
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
         source = Source(topic, target, on_data_loss, options | {"config": self._clients.for_scans})
-        check = None if is_stopped_broker else CompactionCheck(self._clients, topic, needs_history=True)
+        check = None if is_offline else CompactionCheck(self._clients, topic, needs_history=True)
         self._settings = Settings(
             source, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level, check
         )
@@ -179,7 +180,9 @@ class _ExportWorker(Worker):
 
     def attempt(self) -> None:
         if self.is_following and not self._exporter._can_follow:
-            raise MisuseError("an export with `end`, or from a stopped broker, cannot follow", hint="call `catch_up`")
+            raise MisuseError(
+                "an export with `end`, or without a running broker, cannot follow", hint="call `catch_up`"
+            )
         due = 0.0
         while not self.stopping.is_set():
             goals, now = self.open_goals(), time.monotonic()
@@ -199,7 +202,7 @@ class _ExportWorker(Worker):
 
 def export(
     topic: str,
-    target: Target | os.PathLike[str],
+    target: ScanTarget,
     to: Location,
     *,
     timeout: Duration | None = None,

@@ -10,7 +10,7 @@ from functools import partial
 from os import PathLike
 from typing import Any, Literal
 
-from headwater._headwater import Scan, TableColumns, infer_schema, scan
+from headwater._headwater import Scan, Snapshot, TableColumns, infer_schema, pinned, scan
 from headwater._query.formats import recognize
 from headwater._runtime.waits import waiting
 from headwater._schemas import is_definition
@@ -34,7 +34,9 @@ TYPE_SAMPLE_RECORDS = 100
 
 class Source:
     def __init__(self, topic: str, target: Any, on_data_loss: OnDataLoss, options: dict[str, Any]) -> None:
-        self.topic, self.on_data_loss, self._target = topic, on_data_loss, target
+        self.topic, self.on_data_loss, self._origin = topic, on_data_loss, target
+        # If the origin is a backup, each run reads one snapshot of it.
+        self._target = target
         self._given = {name: value for name, value in options.items() if value is not None}
         # A table stores the envelope that was recognized, so that later records cannot change it.
         self._recognizes = self._given.get("envelope") == "auto"
@@ -56,6 +58,7 @@ class Source:
         self, stored: State | None, start: Any, end: Any, partition_by: str | None, is_following: bool
     ) -> tuple[State, dict[int, int]]:
         """Resolves the positions of a run. Returns the state of a new table, and the offsets at which the run ends."""
+        self._target = pinned(self._origin)
         options = self._options(stored) if stored else self._stored
         if self._recognizes and not stored:
             bounds = {"start": start, "end": end, "on_data_loss": self.on_data_loss, "envelope": "auto"}
@@ -196,8 +199,10 @@ class Source:
                 )
             options = options | {"bad_rows": "column"}
         bounds = {"start": (state.offsets, _time(state.times[0])), "end": (ends, _time(state.times[1]))}
-        records = self._scan(options, **bounds)
-        topic_id, ranges = self._extent(records)
+        # A cluster's new gaps must fail this read, so that `compare` sees them. A backup also has gaps between records.
+        accepts_gaps = isinstance(self._target, Snapshot) and self.on_data_loss == "warn"
+        records = self._scan(options, **bounds, **({"on_data_loss": "warn"} if accepts_gaps else {}))
+        topic_id, ranges = self._extent(records, warns=accepts_gaps)
         if topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read")
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):

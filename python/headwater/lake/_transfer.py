@@ -40,7 +40,7 @@ class Settings:
     commit_records: int | None
     merge: bool
     zstd_level: int
-    # None for a stopped broker, which cannot tell the settings of a topic.
+    # None for a stopped broker or a backup, which an admin client cannot ask.
     compaction: CompactionCheck | None
 
 

@@ -1,6 +1,7 @@
 //! The errors of a scan. Errors of a partition contain its name.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -95,6 +96,12 @@ pub enum SourceError {
         /// The end of the partition according to its bounds.
         end: i64,
     },
+    /// A backup has never had these records: accept the loss, and continue after them.
+    #[error("offsets {} to {} were deleted before they were backed up", .0.start, .0.end - 1)]
+    Gap(Range<i64>),
+    /// A backup is damaged, or its store does not answer.
+    #[error(transparent)]
+    Backup(#[from] headwater_bucket::Error),
     /// A local log cannot be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -125,6 +132,9 @@ pub enum ScanError {
         /// Why.
         source: SourceError,
     },
+    /// A backup could not be read. Its errors name the partition themselves.
+    #[error(transparent)]
+    Backup(headwater_bucket::Error),
     /// The bounds name offsets that the topic does not hold: change them, or accept the loss.
     #[error("{}", listed(gaps, ", "))]
     DataLoss {
@@ -158,6 +168,8 @@ impl ScanError {
     pub(crate) fn source(of: &dyn PartitionSource, source: SourceError) -> ScanError {
         match source {
             SourceError::Interrupted(reason) => ScanError::Interrupted(reason),
+            SourceError::Backup(error) => ScanError::Backup(error),
+            SourceError::Gap(offsets) => ScanError::DataLoss { gaps: vec![Gap::inside(of, offsets)] },
             source => ScanError::Source { topic: of.topic().clone(), partition: of.partition(), source },
         }
     }

@@ -69,6 +69,10 @@ impl Gap {
         Gap(format!("{topic}-{partition}: {problem}"))
     }
 
+    pub(crate) fn inside(source: &dyn PartitionSource, offsets: Range<i64>) -> Gap {
+        Gap(format!("{}-{}: {}", source.topic(), source.partition(), SourceError::Gap(offsets)))
+    }
+
     /// Creates the gap for offsets that carry another topic id.
     pub fn of_other_topic(topic: &str) -> Gap {
         Gap(format!("topic {topic} was recreated, or the offsets belong to another topic"))
@@ -118,7 +122,9 @@ impl Extent {
             let source = &mut *sources[index];
             let offsets = planner.offsets(source, bounds);
             let extent = apply_times(plan, source, offsets);
-            partitions.push(extent.map_err(|error| ScanError::source(source, error))?);
+            let extent = extent.map_err(|error| ScanError::source(source, error))?;
+            planner.warn_of_gaps(source, &extent.range);
+            partitions.push(extent);
         }
         Ok(Extent { topic, topic_id, partitions, warnings: planner.finish()? })
     }
@@ -215,6 +221,15 @@ impl Planner<'_> {
             self.held_back.push(format!("{topic}-{partition} at offset {} of {last}", bounds.end));
         }
         first..last.min(bounds.end).max(first)
+    }
+
+    /// A scan that accepts no loss only fails when it reaches a gap, because a query may read just a part of it.
+    fn warn_of_gaps(&mut self, source: &dyn PartitionSource, range: &Range<i64>) {
+        if self.plan.on_data_loss == OnDataLoss::Warn {
+            let inside =
+                source.gaps().into_iter().filter(|gap| gap.start.max(range.start) < gap.end.min(range.end));
+            self.gaps.extend(inside.map(|gap| Gap::inside(source, gap)));
+        }
     }
 
     /// Returns the warnings.

@@ -4,6 +4,7 @@
 //!  PartitionSource ── raw batches ──> Decoder ── columns ──> RecordBatch ──> Scan (RecordBatchReader) ──> export
 //!   a Log in this process                                                     └─> FFI_ArrowArrayStream
 //!   a stopped broker's directory
+//!   a backup
 //!   a consumer over the network
 //!
 //!  the bounds of a `ScanPlan` become an `Extent`: the offsets to read in each partition

@@ -6,7 +6,7 @@ use arrow_array::RecordBatch;
 use headwater_record::BatchError;
 
 use crate::source::PartitionSource;
-use crate::{DecodeError, Decoder, FilePosition, Filled, ScanError, ScanPlan, SourceError};
+use crate::{DecodeError, Decoder, FilePosition, Filled, OnDataLoss, ScanError, ScanPlan, SourceError};
 
 /// Reads one partition batch by batch.
 pub(crate) struct PartitionScan {
@@ -92,6 +92,12 @@ impl PartitionScan {
         let raw = match self.source.read(self.next, self.plan.read_size(), &*self.plan.interrupt) {
             Err(SourceError::OffsetOutOfRange { start, .. }) if self.skips_deleted && start > self.next => {
                 self.next = start;
+                return Ok(());
+            }
+            Err(SourceError::Gap(gap))
+                if self.skips_deleted || self.plan.on_data_loss == OnDataLoss::Warn =>
+            {
+                self.next = gap.end;
                 return Ok(());
             }
             read => read.map_err(|error| ScanError::source(&*self.source, error))?,

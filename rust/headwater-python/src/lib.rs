@@ -77,6 +77,8 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::selection::offsets_at;
     #[pymodule_export]
+    use super::tables::snapshot::{Snapshot, is_backup, pinned};
+    #[pymodule_export]
     use super::tables::values::InferredSchema;
     use super::*;
 

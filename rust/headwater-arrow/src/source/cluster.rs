@@ -22,11 +22,9 @@ use headwater_record::{TopicPartition, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::{Bounds, PartitionSource, RawBatches, Sources};
+use super::{Bounds, PartitionSource, RawBatches, Sources, WAIT_SLICE};
 use crate::{Interrupt, SourceError};
 
-/// The interval at which the interrupt is checked while waiting for the cluster.
-const WAIT_SLICE: Duration = Duration::from_millis(100);
 /// How long to wait for data before checking that the records still exist.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Partitions that the consumer fetches at a time: the current one and the next.
@@ -131,15 +129,7 @@ impl Shared {
         interrupt: &dyn Interrupt,
         work: impl Future<Output = Result<T, impl Into<SourceError>>>,
     ) -> Result<T, SourceError> {
-        self.runtime.block_on(async {
-            let mut work = std::pin::pin!(work);
-            loop {
-                interrupt.check()?;
-                if let Ok(done) = tokio::time::timeout(WAIT_SLICE, &mut work).await {
-                    return done.map_err(Into::into);
-                }
-            }
-        })
+        super::wait(&self.runtime, interrupt, work)
     }
 
     /// Looks up the bounds of partitions, with one request of each kind per leader.

@@ -1,5 +1,6 @@
 //! Sources of raw batches, one per partition.
 
+mod backup;
 mod cluster;
 mod log;
 mod memory;
@@ -7,7 +8,9 @@ mod read_only;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
+pub use backup::BackupSource;
 use bytes::Bytes;
 pub use cluster::{ClusterSources, SCAN_SETTINGS};
 use headwater_client::FetchedPartition;
@@ -16,8 +19,12 @@ use headwater_record::Uuid;
 pub use log::{LogSource, SegmentReader};
 pub use memory::MemorySource;
 pub use read_only::{ReadOnlySources, StoppedDirError};
+use tokio::runtime::Handle;
 
 use crate::{FilePosition, Interrupt, ScanError, SourceError};
+
+/// The interval at which a waiting source checks the interrupt.
+const WAIT_SLICE: Duration = Duration::from_millis(100);
 
 /// The partitions of one topic. They serve one pass over the records.
 pub type Sources = Vec<Box<dyn PartitionSource>>;
@@ -93,6 +100,11 @@ pub trait PartitionSource: Send {
     /// [`SourceError`].
     fn bounds(&mut self, interrupt: &dyn Interrupt) -> Result<Bounds, SourceError>;
 
+    /// Returns the offsets whose records are known to be lost. Reading them fails with [`SourceError::Gap`].
+    fn gaps(&self) -> Vec<Range<i64>> {
+        Vec::new()
+    }
+
     /// Returns the first offset whose record has a timestamp (in ms) of at least `timestamp`; `None` if there is none.
     ///
     /// # Errors
@@ -120,4 +132,21 @@ pub trait PartitionSource: Send {
         bytes_max: usize,
         interrupt: &dyn Interrupt,
     ) -> Result<RawBatches, SourceError>;
+}
+
+/// Waits for `work` and checks `interrupt` meanwhile.
+fn wait<T>(
+    runtime: &Handle,
+    interrupt: &dyn Interrupt,
+    work: impl Future<Output = Result<T, impl Into<SourceError>>>,
+) -> Result<T, SourceError> {
+    runtime.block_on(async {
+        let mut work = std::pin::pin!(work);
+        loop {
+            interrupt.check()?;
+            if let Ok(done) = tokio::time::timeout(WAIT_SLICE, &mut work).await {
+                return done.map_err(Into::into);
+            }
+        }
+    })
 }

@@ -73,6 +73,12 @@ pub(crate) struct Sql {
     /// Read the data directory of a stopped server instead of connecting to a running one
     #[arg(short, long, value_name = "DIR")]
     data: Option<PathBuf>,
+    /// Read a backup in a directory or at `s3://BUCKET/PREFIX` instead of connecting to a server
+    #[arg(long, value_name = "LOCATION", conflicts_with = "data")]
+    backup: Option<String>,
+    /// Read the backup as it was at this time, such as 2026-07-01T10:15Z
+    #[arg(long, value_name = "TIME", requires = "backup")]
+    at: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     values: ValueFlags,

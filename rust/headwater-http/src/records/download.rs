@@ -233,7 +233,7 @@ impl From<ScanError> for Error {
                 Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
             }
             ScanError::Reversed => Self::invalid(error),
-            ScanError::Open(_) | ScanError::Interrupted(_) => Self::not_ready(error),
+            ScanError::Open(_) | ScanError::Backup(_) | ScanError::Interrupted(_) => Self::not_ready(error),
         }
     }
 }

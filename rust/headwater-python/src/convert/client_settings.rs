@@ -15,6 +15,7 @@ use pyo3::types::{PyDict, PyString, PyTuple};
 use crate::broker::Broker;
 use crate::convert::config::{pairs, take, take_callable};
 use crate::errors::{IntoPyErr, invalid_argument, misuse};
+use crate::tables::snapshot::is_backup;
 
 /// The settings of one client, before they are parsed.
 #[derive(Default)]
@@ -135,7 +136,9 @@ fn take_dotted<'py>(config: Option<&Bound<'py, PyDict>>, name: &str) -> PyResult
 fn file_path(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Option<PathBuf>> {
     let path = match take_dotted(config, "config.file")? {
         Some(path) => Some(path.extract().map_err(|_| misuse(target.py(), "config_file expects a path"))?),
-        None if target.is_instance_of::<Broker>() || target.hasattr("__fspath__")? => None,
+        None if target.is_instance_of::<Broker>() || target.hasattr("__fspath__")? || is_backup(target) => {
+            None
+        }
         None => std::env::var_os(ConfigFile::VARIABLE).map(PathBuf::from),
     };
     Ok(path.filter(|path| !path.as_os_str().is_empty()))

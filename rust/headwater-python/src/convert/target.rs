@@ -30,10 +30,13 @@ pub(crate) fn bootstrap(target: &Bound<'_, PyAny>) -> PyResult<Bootstrap> {
 }
 
 fn parse(py: Python<'_>, servers: &str) -> PyResult<Bootstrap> {
-    let hint = if servers.contains("://") {
+    let hint = if servers.starts_with("s3://") {
+        "clients need a broker: restore the backup, or read it with scan, sql or export"
+    } else if servers.contains("://") {
         "omit the scheme"
     } else if servers.contains(['/', '\\']) {
-        "to read a data directory, open it with headwater.Broker(directory), or pass a pathlib.Path to scan or Topic"
+        "to read a data directory, open it with headwater.Broker(directory), or pass a pathlib.Path to scan or Topic, \
+         which also read the directory of a backup, with its backup.json"
     } else {
         "write host and port, such as \"localhost:9092\""
     };

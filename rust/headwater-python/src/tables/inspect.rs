@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::source::{PartitionSource, RawBatches};
-use headwater_arrow::{BytesLayout, Interrupt};
+use headwater_arrow::{BytesLayout, Interrupt, SourceError};
 use headwater_client::{ClientError, FetchedPartition};
 use headwater_env::Disk;
 use headwater_record::{BatchError, batches};
@@ -45,7 +45,7 @@ pub(crate) fn partition_bounds(
             let bounds = source.bounds(&*interrupt)?;
             Ok((source.partition(), bounds.start, bounds.end))
         };
-        sources.into_iter().map(read_bounds).collect::<Result<Vec<_>, headwater_arrow::SourceError>>()
+        sources.into_iter().map(read_bounds).collect::<Result<Vec<_>, SourceError>>()
     });
     bounds.map_err(|error| error.into_py_err(py))
 }
@@ -95,6 +95,10 @@ fn read(
     let mut next = start;
     while next < end && records.len() < limit {
         let raw = without_gil(py, || source.read(next, READ_BYTES, interrupt));
+        if let Err(SourceError::Gap(gap)) = &raw {
+            next = gap.end;
+            continue;
+        }
         let raw = raw.map_err(|error| error.into_py_err(py))?;
         let (whole, after) = check(&raw, next).map_err(|(offset, reason)| {
             let reason = reason.to_string();

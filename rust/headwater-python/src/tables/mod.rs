@@ -7,5 +7,6 @@ pub(crate) mod lake;
 pub(crate) mod scan;
 pub(crate) mod schema_registry;
 pub(crate) mod selection;
+pub(crate) mod snapshot;
 pub(crate) mod sources;
 pub(crate) mod values;

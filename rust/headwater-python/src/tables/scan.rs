@@ -22,6 +22,7 @@ use crate::tables::capsule;
 use crate::tables::export::TableReader;
 use crate::tables::lake;
 use crate::tables::selection;
+use crate::tables::snapshot::pinned;
 use crate::tables::sources::{self, ReadConfig};
 use crate::tables::values::{self, InferredSchema, TableArguments};
 use crate::wait::without_gil;
@@ -106,6 +107,7 @@ pub(crate) fn scan(
     current_state: bool,
 ) -> PyResult<Scan> {
     let topic = topic_name("scan", topic)?;
+    let target = pinned(target.bind(py))?.unbind();
     if batch_size == 0 || batch_size > ROWS {
         return Err(misuse(py, &format!("batch_size expects a number from 1 to {ROWS}, got {batch_size}")));
     }
@@ -199,6 +201,7 @@ pub(crate) fn infer_schema(
     schema_registry: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<InferredSchema> {
     let topic = topic_name("infer_schema", topic)?;
+    let target = pinned(target.bind(py))?.unbind();
     let plan = selection::plan(py, &topic, start, end, partitions, "fail")?;
     let mut table = TableArguments {
         value: (Some(value_format), None),
@@ -585,6 +588,7 @@ impl IntoPyErr for ScanError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self {
             ScanError::Source { source, .. } => source.into_py_err(py),
+            ScanError::Backup(error) => error.into_py_err(py),
             ScanError::Interrupted(_) => signals::interruption(),
             ScanError::Open(error) => {
                 error.downcast().map_or_else(|other| misuse(py, &other.to_string()), |error| *error)

@@ -1,4 +1,4 @@
-//! Opens the sources of scans and exports: an embedded broker, a stopped broker's directory, or any cluster.
+//! Opens the sources of scans and exports: an embedded broker, a stopped broker's directory, a backup, or any cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{env, runtime};
 use crate::tables::schema_registry;
+use crate::tables::snapshot::{Snapshot, pinned};
 use crate::wait::without_gil;
 
 /// The arguments `config` and `isolation_level` of a scan.
@@ -69,6 +70,9 @@ pub(crate) fn open(
         };
         return Ok(logs.into_iter().map(source).collect());
     }
+    if let Ok(snapshot) = pinned(target)?.cast::<Snapshot>() {
+        return snapshot.get().sources(py, topic, isolation);
+    }
     if is_directory(target)? {
         let directory: PathBuf = target.extract()?;
         let env = env()?;
@@ -93,6 +97,9 @@ pub(crate) fn registry(
 ) -> PyResult<Option<Schemas>> {
     if given.is_some() {
         return given.map(schema_registry::at_url).transpose();
+    }
+    if let Ok(snapshot) = pinned(target)?.cast::<Snapshot>() {
+        return snapshot.get().schemas().map(Some);
     }
     if is_directory(target)? {
         let (py, directory) = (target.py(), target.extract::<PathBuf>()?);
@@ -139,6 +146,7 @@ impl IntoPyErr for headwater_arrow::SourceError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self {
             Self::Client(error) => error.into_py_err(py),
+            Self::Backup(error) => error.into_py_err(py),
             Self::Interrupted(_) => crate::signals::interruption(),
             error @ Self::OffsetOutOfRange { .. } => ExceptionClass::Offset.error(
                 py,
@@ -168,7 +176,9 @@ impl IntoPyErr for StoppedDirError {
             Self::Directory(OpenDirError::Lock(_)) => {
                 Some("while a broker is running, pass the Broker or its address instead of the directory")
             }
-            Self::Directory(OpenDirError::Missing { .. }) => Some("expected the data directory of a broker"),
+            Self::Directory(OpenDirError::Missing { .. }) => {
+                Some("expected the data directory of a broker, or a backup")
+            }
             _ => None,
         };
         ExceptionClass::Storage.error(py, &hints::with_hint(&self.to_string(), hint), code, false, false)

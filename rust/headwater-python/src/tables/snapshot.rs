@@ -1,0 +1,170 @@
+//! `Snapshot`: a backup at one manifest, as the target of scans.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use headwater_arrow::source::{BackupSource, Sources};
+use headwater_arrow::{ScanBound, Schemas};
+use headwater_bucket::{At, Backup, Error, IDENTITY_KEY, State, bucket_at};
+use headwater_client::IsolationLevel;
+use headwater_env::Disk;
+use headwater_registry::Registry;
+use pyo3::prelude::*;
+
+use crate::convert::offset_spec::position_text;
+use crate::errors::{ExceptionClass, IntoPyErr, invalid_argument, misuse};
+use crate::hints;
+use crate::runtime::{OwnerProcess, env, runtime};
+use crate::wait::wait;
+
+/// Shorter than the retries of a scan, so that a mistyped endpoint fails quickly.
+const FIRST_RETRIES_FOR: Duration = Duration::from_secs(5);
+
+/// A backup at one manifest.
+#[pyclass(frozen, module = "headwater")]
+pub(crate) struct Snapshot {
+    #[pyo3(get)]
+    location: String,
+    backup: Backup,
+    state: State,
+    owner: OwnerProcess,
+}
+
+/// Returns whether `target` is a snapshot, the URL of a bucket, or a directory with a backup.
+#[pyfunction]
+pub(crate) fn is_backup(target: &Bound<'_, PyAny>) -> bool {
+    let has_backup = |path: PathBuf| {
+        let text = path.to_string_lossy();
+        text.starts_with("s3://")
+            || text.starts_with("file://")
+            || (!text.is_empty() && Disk::REAL.exists(&path.join(IDENTITY_KEY)).unwrap_or(false))
+    };
+    target.is_instance_of::<Snapshot>() || target.extract::<PathBuf>().is_ok_and(has_backup)
+}
+
+/// Replaces the location of a backup with its latest snapshot. Returns other targets as they are.
+#[pyfunction]
+pub(crate) fn pinned<'py>(target: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    if target.is_instance_of::<Snapshot>() || !is_backup(target) {
+        return Ok(target.clone());
+    }
+    let py = target.py();
+    Ok(Bound::new(py, Snapshot::new(py, target.extract()?, None, None)?)?.into_any())
+}
+
+#[pymethods]
+impl Snapshot {
+    #[new]
+    #[pyo3(signature = (location, *, at=None, manifest=None))]
+    fn new(
+        py: Python<'_>,
+        location: PathBuf,
+        at: Option<&Bound<'_, PyAny>>,
+        manifest: Option<u64>,
+    ) -> PyResult<Snapshot> {
+        let at = match (at, manifest) {
+            (Some(_), Some(_)) => return Err(misuse(py, "`at` and `manifest` exclude each other")),
+            (Some(time), None) => At::Time(time_ms(time)?),
+            (None, number) => number.map_or(At::Latest, At::Manifest),
+        };
+        let mut location = location.to_string_lossy().into_owned();
+        if !location.contains("://") && !location.is_empty() {
+            // The working directory can change, and differs in other processes.
+            location = std::path::absolute(&location)?.to_string_lossy().into_owned();
+        }
+        let state = wait(py, open(py, &location, FIRST_RETRIES_FOR)?.state(at))?;
+        let backup = open(py, &location, headwater_bucket::RETRY_FOR)?;
+        Ok(Snapshot { location, backup, state, owner: OwnerProcess::current() })
+    }
+
+    #[getter]
+    fn manifest(&self) -> u64 {
+        self.state.number
+    }
+
+    #[getter]
+    fn time<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let module = py.import("datetime")?;
+        let arguments = (self.state.time_ms as f64 / 1000.0, module.getattr("timezone")?.getattr("utc")?);
+        module.getattr("datetime")?.call_method1("fromtimestamp", arguments)
+    }
+
+    #[getter]
+    fn topics(&self) -> Vec<String> {
+        let names: BTreeSet<&String> = self.state.topics.values().map(|topic| &topic.name).collect();
+        names.into_iter().cloned().collect()
+    }
+
+    fn __getnewargs_ex__(&self) -> ((String,), BTreeMap<&'static str, u64>) {
+        ((self.location.clone(),), BTreeMap::from([("manifest", self.state.number)]))
+    }
+
+    fn __repr__(&self) -> String {
+        format!("Snapshot({:?}, manifest={})", self.location, self.state.number)
+    }
+}
+
+impl Snapshot {
+    pub(crate) fn sources(
+        &self,
+        py: Python<'_>,
+        topic: &str,
+        isolation: IsolationLevel,
+    ) -> PyResult<Sources> {
+        let backup = match self.owner.is_current() {
+            true => self.backup.clone(),
+            // A forked process cannot use the runtime and the connections of its parent.
+            false => open(py, &self.location, headwater_bucket::RETRY_FOR)?,
+        };
+        if let Some(sources) =
+            BackupSource::of_topic(&backup, &self.state, topic, isolation, runtime()?.handle())
+        {
+            return Ok(sources);
+        }
+        let similar = hints::did_you_mean(py, topic, &self.topics())?;
+        let message = format!("the backup in `{}` has no topic {topic:?}{similar}", self.location);
+        Err(ExceptionClass::Storage.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), false, false))
+    }
+
+    pub(crate) fn schemas(&self) -> PyResult<Schemas> {
+        let records = self.state.schemas.iter().map(|(key, value)| (key.clone(), Some(value.to_string())));
+        Ok(Schemas::new(Registry::from_records(records), runtime()?.handle().clone()))
+    }
+}
+
+fn open(py: Python<'_>, location: &str, retry_for: Duration) -> PyResult<Backup> {
+    let env = env()?;
+    Ok(Backup::new(&env, bucket_at(&env, location).map_err(|error| error.into_py_err(py))?, retry_for))
+}
+
+fn time_ms(given: &Bound<'_, PyAny>) -> PyResult<i64> {
+    let time_ms = position_text("at", given)?.and_then(|text| text.parse::<ScanBound>().ok()?.time_ms);
+    time_ms.ok_or_else(|| {
+        invalid_argument(
+            given.py(),
+            "at",
+            &format!("expects a time such as \"2026-07-01T10:15Z\", got {given:?}"),
+        )
+    })
+}
+
+impl IntoPyErr for Error {
+    fn into_py_err(self, py: Python<'_>) -> PyErr {
+        let hint = match &self {
+            Error::Records { .. } => {
+                Some("the other offsets may be intact: select them with `start`, `end` and `partitions`")
+            }
+            _ => None,
+        };
+        let class =
+            if matches!(self, Error::Invalid(_)) { ExceptionClass::Misuse } else { ExceptionClass::Storage };
+        class.error(
+            py,
+            &hints::with_hint(&self.to_string(), hint),
+            None,
+            matches!(self, Error::Unavailable(_)),
+            false,
+        )
+    }
+}
