@@ -10,6 +10,7 @@ use headwater_controller::{NewTopic, TopicImage};
 use headwater_coordinator::share::{Cause, DeadLetter};
 use headwater_env::time::Backoff;
 use headwater_log::{Isolation, Origin, ReadError};
+use headwater_mirror::MirrorState;
 use headwater_record::{
     BatchBuilder, BatchView, Compression, DecompressBuffer, RecordHeader, RecordView, validate_for_produce,
 };
@@ -135,7 +136,10 @@ impl Shares {
             .and_then(|topic| topic.partition(index).cloned());
         let (partition, now_ms) = (partition.map_err(text)?, self.context.env.wall_ms());
         validate_for_produce(&batch, &partition.settings().rules, now_ms).map_err(text)?.apply(&mut batch);
-        let epoch = partition.leader_epoch();
+        let (epoch, mirror) = self.context.partitions.epoch_and_mirror(&partition);
+        if mirror.is_some_and(|mirror| mirror.state != MirrorState::Promoted) {
+            return Err(format!("topic `{}` is read-only", partition.id().topic));
+        }
         let appended = partition.append_in(epoch, batch, Origin::Client, Acks::All, now_ms).map_err(text)?;
         let committed =
             tokio::time::timeout(COMMIT_TIMEOUT, partition.committed(epoch, appended.last_offset + 1)).await;
