@@ -91,7 +91,7 @@ impl Partition {
     }
 
     /// Applies the leader's response to a fetch at `position`. Blocking if
-    /// [`restarts_for`](Self::restarts_for) its records.
+    /// [`restarts_for`](Self::restarts_for) its records, or their offsets jump very far.
     pub(crate) fn apply_fetched(&self, position: &Position, data: &PartitionData) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;

@@ -307,9 +307,10 @@ impl Fetcher {
                 if self.context.is_throttled(&partition) {
                     self.context.throttle.charge(records.len() as u64);
                 }
-                let (restarts, replica) = (partition.restarts_for(records).is_some(), partition.clone());
+                let blocks = partition.restarts_for(records).is_some() || partition.log().jumps_for(records);
+                let replica = partition.clone();
                 let apply = move || replica.apply_fetched(&position, &data);
-                let applied = if restarts { self.context.env.blocking(apply).await } else { apply() };
+                let applied = if blocks { self.context.env.blocking(apply).await } else { apply() };
                 if applied.is_ok()
                     && let Some(next) = partition.next_log_start(log_start)
                 {

@@ -152,6 +152,12 @@ impl Log {
         outcome?.ok_or_else(|| incomplete().into())
     }
 
+    /// Returns whether [`Log::append_as_follower`] may have to flush, because the offsets jump very far.
+    pub fn jumps_for(&self, fetched: &[u8]) -> bool {
+        let far = self.log_end().saturating_add(FOLLOWER_SPAN_MAX);
+        batches(fetched).flatten().any(|view| view.header().base_offset > far)
+    }
+
     /// Appends the batches and adds their number to `batch_count`, even if a later one fails.
     fn append_groups(&self, fetched: &[u8], batch_count: &mut u64) -> Result<Option<Appended>, AppendError> {
         let config = self.0.config.load();

@@ -448,6 +448,11 @@ fn read(
     if may_differ && !is_empty && partition.log().begins_after_epoch(requested.last_epoch) {
         return Err(Rejection::OutOfRange { log_start, high_watermark });
     }
+    // A mirror that is copied again can start earlier than before. An empty follower has no epoch that would show it.
+    let is_mirror = || parts.cluster.controller.image().mirrors.get(partition.topic_id()).is_some();
+    if may_differ && is_empty && requested.last_epoch < 0 && requested.offset > log_start && is_mirror() {
+        return Err(Rejection::OutOfRange { log_start, high_watermark });
+    }
     if let Some(end) = partition.diverging_epoch(requested.last_epoch, requested.offset) {
         return Err(match end.end_offset {
             ..0 => Rejection::OutOfRange { log_start, high_watermark },
