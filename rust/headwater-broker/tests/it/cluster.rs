@@ -9,6 +9,7 @@ mod health;
 mod isolated_brokers;
 mod lagging_replicas;
 mod librdkafka;
+mod mirrors;
 mod nearby_replicas;
 mod outdated_leaders;
 mod recovery;

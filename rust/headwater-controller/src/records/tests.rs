@@ -3,6 +3,7 @@
 use headwater_access::{
     Acl, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind, Verifier,
 };
+use headwater_mirror::{Aborted, Gap, MirrorState, Promotion, Report, Source};
 use headwater_record::Uuid;
 use proptest::collection::vec;
 use proptest::option;
@@ -245,4 +246,49 @@ fn a_newer_type_or_version_is_reported() {
     let newer_version = [1, 0, 0, 0, 1, 0, 0, 9, 0, 0, 0, 0];
     assert_eq!(decode_batch(&newer_version), Err(RecordError::Newer { record_type: 0, version: 9 }));
     assert_eq!(decode_batch(&[2, 0, 0, 0, 0]), Err(RecordError::Newer { record_type: 0, version: 2 }));
+}
+
+#[test]
+fn the_format_of_a_mirror_does_not_change() {
+    let aborted = vec![Aborted { producer_id: 14, first_offset: 15 }];
+    let partition = MirrorPartition {
+        start: Some(1),
+        epochs: vec![(2, 3)],
+        caught_up_ms: Some(4),
+        forgotten: 5,
+        report: Some(Report { source_end: 6, time_ms: 7 }),
+        stopped: Some("s".into()),
+        gaps: vec![Gap { offsets: 8..9, reason: "g".into() }],
+        is_clearing: false,
+        promotion_epoch: 10,
+        promotion: Some(Promotion { end: 11, barrier: 12, aborted_count: 13, aborted }),
+    };
+    let mirror = Mirror {
+        topic: "t".into(),
+        topic_id: Uuid::from_bytes([7; 16]),
+        source: Source { cluster_id: "c".into(), topic: "u".into(), topic_id: Uuid::from_bytes([8; 16]) },
+        state: MirrorState::Promoted,
+        generation: 3,
+        copier: Uuid::from_bytes([9; 16]),
+        is_continuous: true,
+        notes: [("k".into(), "v".into())].into(),
+        partitions: vec![partition],
+    };
+    let golden = [
+        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 92, 0, 1, b't'][..],
+        &[7; 16],
+        &[1, b'c', 1, b'u'],
+        &[8; 16],
+        &[2, 6],
+        &[9; 16],
+        &[1, 1, 1, b'k', 1, b'v', 1],
+        &[
+            1, 2, 1, 4, 6, 1, 8, 10, 1, 12, 14, 1, 1, b's', 1, 16, 18, 1, b'g', 0, 20, 1, 22, 24, 13, 1, 28,
+            30,
+        ],
+    ]
+    .concat();
+    let batch = [MetadataRecord::Mirror(MirrorRecord::Topic(Box::new(mirror)))];
+    assert_eq!(encode_batch(&batch), golden);
+    assert_eq!(decode_batch(&golden).as_deref(), Ok(&batch[..]));
 }

@@ -1,15 +1,20 @@
 //! Clusters with logins, ACLs and quotas. The simulated network has no TLS.
 
 use bytes::Bytes;
+use headwater_mirror::{Change, PartitionChange};
 use headwater_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, EntityData, OpData, RequestEntryData,
 };
 use headwater_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
 };
+use headwater_protocol::messages::append_to_mirrors::{AppendToMirrorsRequest, MirrorAppend};
 use headwater_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use headwater_protocol::messages::peer::PeerRequest;
-use headwater_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use headwater_protocol::messages::{
+    AlterMirrorRequest, ApiVersionsRequest, DescribeMirrorsRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
+};
 
 use super::*;
 
@@ -30,6 +35,7 @@ const SECURED: &[(&str, &str)] = &[
 ];
 const SHORT_BURST: &[(&str, &str)] = &[("quota.window.num", "2")];
 const WRITE: i8 = 4;
+const ALTER: i8 = 7;
 
 /// Logs in on an open connection. Returns the error code, or `None` if the broker closes the connection.
 async fn try_login(client: &mut Client, user: &str) -> Option<ErrorCode> {
@@ -245,5 +251,49 @@ fn the_connection_rate_of_an_address_is_limited_but_not_that_of_nodes() {
         cluster.kill(2).await;
         cluster.start(&[2]).await;
         wait_for_full_isrs(&cluster).await;
+    });
+}
+
+#[test]
+fn a_copier_needs_its_permissions_and_is_throttled() {
+    sim::run(1, |env| async move {
+        let (cluster, outside) = (Cluster::with(&env, 1, SECURED).await, env.new_machine());
+        let mut admin = login(&outside, &cluster.machines[0], "admin").await;
+        let mut alice = login(&outside, &cluster.machines[0], "alice").await;
+        let alter = |topic: &str, change: &Change| AlterMirrorRequest {
+            topic: topic.into(),
+            generation: 1,
+            change: headwater_mirror::encode(change).into(),
+            ..Default::default()
+        };
+        let (start, copier, configs) = Default::default();
+        let start = Change::Start { start, copier, partitions: 1, replication_factor: -1, configs };
+        for internal in ["__consumer_offsets", "_schemas"] {
+            assert_eq!(
+                admin.call(&alter(internal, &start), 0).await.error_code,
+                ErrorCode::InvalidTopicException.code()
+            );
+        }
+        assert_eq!(admin.call(&alter(TOPIC, &start), 0).await.error_code, 0);
+        let topic_id = cluster.broker(0).metadata().topics.by_name(TOPIC).unwrap().id;
+        let batches = batch(&[&"v".repeat(20_000)]);
+        let partitions = vec![MirrorAppend { topic_id, generation: 1, batches, ..Default::default() }];
+        let append = AppendToMirrorsRequest { timeout_ms: 10_000, partitions };
+        let (denied, topics) =
+            (ErrorCode::TopicAuthorizationFailed.code(), || [TOPIC, "new"].map(String::from).into_iter());
+        assert_eq!(alice.call(&DescribeMirrorsRequest::default(), 0).await.mirrors.len(), 0);
+
+        allow_alice(&mut admin, WRITE, topics()).await;
+        assert_eq!(alice.call(&DescribeMirrorsRequest::default(), 0).await.mirrors.len(), 1);
+        assert_eq!(alice.call(&append, 0).await.results[0].error_code, denied);
+        assert_eq!(alice.call(&alter(TOPIC, &Change::Promote), 0).await.error_code, denied);
+
+        allow_alice(&mut admin, ALTER, topics()).await;
+        assert_eq!(alice.call(&alter("new", &start), 0).await.error_code, denied);
+        let clear = Change::Partitions(vec![(0, PartitionChange::Clear)]);
+        assert_eq!(alice.call(&alter(TOPIC, &clear), 0).await.error_code, denied);
+        set_default_quota(&cluster, "user", "producer_byte_rate", 1000.0).await;
+        let answer = alice.call(&append, 0).await;
+        assert!(answer.results[0].is_accepted && answer.throttle_time_ms > 0, "{answer:?}");
     });
 }
