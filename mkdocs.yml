@@ -185,6 +185,7 @@ nav:
       - explanations/index.md
       - Durability: explanations/durability.md
       - Clusters: cluster.md
+      - How copies work: copies.md
       - Threat model: threat-model.md
       - Simulation: simulation.md
       - Compared with Kafka and Redpanda: explanations/comparison.md
