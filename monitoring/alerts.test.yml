@@ -118,6 +118,33 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'headwater_mirror_stopped{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterMirrorStopped"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_mirror_report_age_seconds{job="headwater"}', values: 5x29 180+60x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterMirrorSilent"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_mirror_lag{job="headwater"}', values: 100x29 100001x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterMirrorLag"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'headwater_certificate_expiry_timestamp_seconds{job="headwater"}', values: 1211400x60}
     promql_expr_test:
       - *quiet

@@ -191,6 +191,42 @@ groups:
           summary: "A transaction in {{ $labels.topic }}-{{ $labels.partition }} has been open for more than 20 minutes"
           description: "Consumers with `read_committed` cannot get past it. Run `headwater doctor`."
 
+      - alert: HeadwaterMirrorStopped
+        expr: |
+          headwater_mirror_stopped > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMirrorStopped", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, topic, partition) kafka_cluster_partition_underminisr
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Copying to {{ $labels.topic }}-{{ $labels.partition }} has stopped"
+          description: "The copy could no longer be exact. Run `headwater doctor`."
+
+      - alert: HeadwaterMirrorSilent
+        expr: |
+          headwater_mirror_report_age_seconds > 120
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMirrorSilent", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, topic, partition) kafka_cluster_partition_underminisr
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No copier reports on the source of {{ $labels.topic }}-{{ $labels.partition }}"
+          description: "The lag is unknown. Check that `headwater mirror` runs and reaches both clusters."
+
+      - alert: HeadwaterMirrorLag
+        expr: |
+          headwater_mirror_lag > 100000
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMirrorLag", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, topic, partition) kafka_cluster_partition_underminisr
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.topic }}-{{ $labels.partition }} is more than 100,000 offsets behind"
+          description: "A forced promotion would lose these records. Check the copier's rate and connection."
+
       - alert: HeadwaterCertificateRejected
         expr: |
           headwater_certificate_rejected > 0

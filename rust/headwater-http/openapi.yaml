@@ -168,7 +168,7 @@ paths:
                     type: array
                     items:
                       type: object
-                      required: [name, internal, partitions, replication_factor, under_replicated, leaderless, records, written, bytes]
+                      required: [name, internal, partitions, replication_factor, under_replicated, leaderless, records, written, bytes, mirror]
                       properties:
                         name: {type: string}
                         internal: {type: boolean}
@@ -178,6 +178,7 @@ paths:
                         leaderless: {type: integer}
                         records: {type: [integer, "null"], description: "Retained offsets, including transaction markers and compacted records."}
                         written: {type: [integer, "null"], description: The sum of the end offsets.}
+                        mirror: {$ref: "#/components/schemas/Mirror"}
                         bytes: {type: [integer, "null"], description: The size on the leaders. Needs `describe` on the cluster.}
         default: {$ref: "#/components/responses/Error"}
     post:
@@ -220,8 +221,9 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [name, id, internal, partitions, warnings]
+                required: [name, id, internal, partitions, mirror, warnings]
                 properties:
+                  mirror: {$ref: "#/components/schemas/Mirror"}
                   name: {type: string}
                   id: {type: string}
                   internal: {type: boolean}
@@ -1052,6 +1054,33 @@ components:
         message: {type: string, description: What went wrong.}
         hint: {type: string, description: What to do.}
     Warnings: {type: array, items: {type: string}, description: Why parts of the answer are missing.}
+    Mirror:
+      type: [object, "null"]
+      description: The state of a topic that is or was a copy of another one, or is read-only. Null for other topics.
+      required: [topic, source_topic, source_cluster_id, state, continuous, lag, report_age_ms, partitions]
+      properties:
+        topic: {type: string}
+        source_topic: {type: string, description: Empty for a read-only topic that is no copy.}
+        source_cluster_id: {type: string}
+        state: {enum: [mirroring, promoting, promoted, read_only]}
+        continuous: {type: boolean, description: Whether a copier should be running at all times.}
+        lag: {type: [integer, "null"], description: "Offsets of the source that are not copied, as of the copier's last report."}
+        report_age_ms: {type: [integer, "null"], description: The age of the oldest report.}
+        partitions:
+          type: array
+          items:
+            type: object
+            properties:
+              partition: {type: integer}
+              start: {type: [integer, "null"]}
+              end: {type: [integer, "null"], description: The offset after the copied records.}
+              source_end: {type: [integer, "null"]}
+              lag: {type: [integer, "null"]}
+              report_age_ms: {type: [integer, "null"]}
+              stopped: {type: [string, "null"], description: Why copying has stopped.}
+              gaps: {type: array, items: {type: object, properties: {start: {type: integer}, end: {type: integer}, reason: {type: string}}}}
+              aborted_count: {type: integer, description: How many transactions the promotion has aborted.}
+              aborted: {type: array, maxItems: 100, items: {type: object, properties: {producer_id: {type: integer}, first_offset: {type: integer}}}}
     Format: {type: string, enum: [json, avro, protobuf, json-schema, auto, string, short, int, long, float, double], description: "Numbers are big-endian, as the serializers of Kafka write them."}
     Header:
       type: object

@@ -27,6 +27,7 @@ CHECKS = [
     "disks",
     "coordinators",
     "settings",
+    "mirrors",
     "rebalances",
     "commits",
     "retention",

@@ -51,6 +51,41 @@ pub struct MirrorDescription {
 }
 
 impl MirrorDescription {
+    /// Returns what commands and the REST API show.
+    pub fn status(&self) -> MirrorStatus {
+        let Mirror { topic, source, state, is_continuous, partitions, .. } = &self.mirror;
+        let status = |(partition, (state, log)): (i32, (&MirrorPartition, &Option<LogStatus>))| {
+            let promotion = state.promotion.as_ref();
+            let end = promotion.map(|promotion| promotion.end).or(log.map(|log| log.high_watermark));
+            let source_end = log.and_then(|log| log.source_end);
+            let gap =
+                |Gap { offsets, reason }: Gap| GapStatus { start: offsets.start, end: offsets.end, reason };
+            PartitionStatus {
+                partition,
+                start: log.map(|log| log.start),
+                end,
+                source_end,
+                lag: source_end.zip(end).map(|(source_end, end)| source_end.saturating_sub(end).max(0)),
+                report_age_ms: log.and_then(|log| log.report_age_ms),
+                stopped: state.stopped.clone(),
+                gaps: state.gaps.iter().cloned().map(gap).collect(),
+                aborted: promotion.map(|promotion| promotion.aborted.clone()).unwrap_or_default(),
+                aborted_count: promotion.map_or(0, |promotion| promotion.aborted_count),
+            }
+        };
+        let partitions: Vec<_> = (0..).zip(partitions.iter().zip(&self.logs)).map(status).collect();
+        MirrorStatus {
+            topic: topic.clone(),
+            source_topic: source.topic.clone(),
+            source_cluster_id: source.cluster_id.clone(),
+            state: *state,
+            continuous: *is_continuous,
+            lag: partitions.iter().try_fold(0, |sum: i64, one| Some(sum.saturating_add(one.lag?))),
+            report_age_ms: self.report_age_ms(),
+            partitions,
+        }
+    }
+
     /// Returns the sum of all lags; `None` if one is unknown.
     pub fn lag(&self) -> Option<i64> {
         self.logs.iter().try_fold(0, |sum: i64, log| Some(sum.saturating_add(log.as_ref()?.lag()?)))
@@ -84,4 +119,61 @@ impl LogStatus {
     pub fn lag(&self) -> Option<i64> {
         Some(self.source_end?.saturating_sub(self.high_watermark).max(0))
     }
+}
+
+/// A mirror as users see it. `None` means unknown.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct MirrorStatus {
+    /// Its name.
+    pub topic: String,
+    /// The name of its source; empty for a read-only topic that never was a mirror.
+    pub source_topic: String,
+    /// The id of the source's cluster.
+    pub source_cluster_id: String,
+    /// Who may write to it.
+    pub state: MirrorState,
+    /// Whether a copier should be running at all times.
+    pub continuous: bool,
+    /// The sum of the lags.
+    pub lag: Option<i64>,
+    /// The age of the oldest report on which the lag is based.
+    pub report_age_ms: Option<i64>,
+    /// Its partitions, by index.
+    pub partitions: Vec<PartitionStatus>,
+}
+
+/// One partition of a [`MirrorStatus`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PartitionStatus {
+    /// Its index.
+    pub partition: i32,
+    /// The log start.
+    pub start: Option<i64>,
+    /// The offset after the copied records.
+    pub end: Option<i64>,
+    /// The end of the source in the copier's last report.
+    pub source_end: Option<i64>,
+    /// The number of offsets from `end` to `source_end`. After a promotion, they are never copied.
+    pub lag: Option<i64>,
+    /// The age of that report.
+    pub report_age_ms: Option<i64>,
+    /// Why copying has stopped, if it has.
+    pub stopped: Option<String>,
+    /// The losses that an operator has accepted.
+    pub gaps: Vec<GapStatus>,
+    /// The first transactions that the promotion has aborted.
+    pub aborted: Vec<Aborted>,
+    /// The number of all of them.
+    pub aborted_count: usize,
+}
+
+/// A [`Gap`] as users see it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct GapStatus {
+    /// Its first offset.
+    pub start: i64,
+    /// The offset after it.
+    pub end: i64,
+    /// Why it could not be copied.
+    pub reason: String,
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Admin::cluster_health ─► connection, nodes, partitions ─┬► disks
-//!                                                           ├► coordinators, settings
+//!                                                           ├► coordinators, settings, mirrors
 //!                                                           └► rebalances, commits, retention, queues, transactions
 //! ```
 //!
@@ -14,6 +14,7 @@
 mod commits;
 mod coordinators;
 mod disks;
+mod mirrors;
 mod nodes;
 mod queues;
 mod rebalances;
@@ -33,13 +34,14 @@ use headwater_record::TopicPartition;
 use serde::Serialize;
 
 /// The names of the checks, in the order of their findings.
-const CHECKS: [&str; 12] = [
+const CHECKS: [&str; 13] = [
     "connection",
     "nodes",
     "partitions",
     "disks",
     "coordinators",
     "settings",
+    "mirrors",
     "rebalances",
     "commits",
     "retention",
@@ -170,6 +172,7 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     );
     report.add_outcome("coordinators", of_coordinators, coordinators);
     report.add_outcome("settings", of_settings, settings);
+    let copies = mirrors::check(admin, options.now_ms, &mut report).await;
     let skips_groups = may_hide_groups && admin.list_groups().await.is_ok_and(|groups| groups.is_empty());
     let observes = !skips_groups && !options.observe.is_zero();
     let commits = observes.then(|| commits::check(admin, options.observe, &mut of_commits));
@@ -180,7 +183,7 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
         OptionFuture::from(commits),
         retention::check(admin, &health, options.now_ms, &mut of_retention),
         queues::check(admin, &health, defaults.as_ref().ok(), &mut of_queues),
-        transactions::check(admin, &health, options, &mut of_transactions),
+        transactions::check(admin, &health, options, &copies, &mut of_transactions),
     );
     if let Some(rebalances) = rebalances {
         report.add_outcome("rebalances", of_rebalances, rebalances);

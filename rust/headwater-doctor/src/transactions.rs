@@ -27,9 +27,12 @@ pub(crate) async fn check(
     admin: &Admin,
     health: &ClusterHealth,
     options: &Options,
+    copies: &BTreeSet<String>,
     findings: &mut Findings,
 ) -> Result<(), ClientError> {
-    let blocked = blocked_partitions(admin, health).await?;
+    let mut partitions = led_partitions(health);
+    partitions.retain(|partition| !copies.contains(&*partition.topic));
+    let blocked = blocked_partitions(admin, &partitions).await?;
     let before = open_in(admin, &blocked).await?;
     if before.is_empty() {
         return Ok(());
@@ -82,9 +85,8 @@ pub(crate) async fn check(
 /// Returns the partitions whose last stable offset is below their high watermark, by leader.
 async fn blocked_partitions(
     admin: &Admin,
-    health: &ClusterHealth,
+    partitions: &BTreeSet<TopicPartition>,
 ) -> Result<BTreeMap<i32, Vec<TopicPartition>>, ClientError> {
-    let partitions = led_partitions(health);
     let specs = || partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest));
     // Read the ends before the stable offsets, so that records written in between do not look like an open transaction.
     let ends = offsets(admin, specs(), ReadUncommitted).await?;

@@ -160,6 +160,8 @@ fn transactions(node: &Node, out: &mut Exposition) {
     for replica in table.topics().flat_map(|topic| topic.online()) {
         let (id, progress) = (replica.id(), replica.log().progress());
         if progress.last_stable < progress.high_watermark
+            // The transactions of a mirror are those of its source.
+            && !node.cluster.controller.image().mirrors.is_copy(replica.topic_id())
             && node.session_expiry.still_leads(&id.topic, id.partition)
             && let Some(since_ms) = replica.log().transaction_open_since_ms()
         {

@@ -4,6 +4,7 @@ import { call, path } from "../api.js";
 import { Action, Delete } from "../components/dialog.js";
 import { Field } from "../components/form.js";
 import { Figures, Page, Tabs } from "../components/layout.js";
+import { Mirror, isWritable, mirrorBadge } from "../components/mirror.js";
 import { Replica, RoleLegend, TopicHealth, roleOf, useCompactedBadge } from "../components/partitions.js";
 import { Settings } from "../components/settings.js";
 import { Loaded } from "../components/status.js";
@@ -52,12 +53,14 @@ function Partitions({ name, partitions, nodes }) {
 export function TopicPage({ name, tab, cluster }) {
   const topic = useResource(path("topics", name));
   const health = !cluster.error && cluster.data?.topics.find((topic) => topic.name === name);
-  const badges = [health && TopicHealth(health), useCompactedBadge()(name)];
+  const mirror = topic.data?.mirror;
+  const badges = [health && TopicHealth(health), useCompactedBadge()(name), mirrorBadge(mirror)];
   const actions = topic.data && !topic.data.internal && html`
     <${Delete} what="topic ${name}" kind="" url=${() => path("topics", name)} confirm=${name} next=${link("topics")}>
       This deletes the topic and all its records. It cannot be undone.
     <//>
-    <${Produce} topic=${name} formats=${route().query} label="Produce record" kind="primary" />`;
+    ${isWritable(mirror) && html`
+      <${Produce} topic=${name} formats=${route().query} label="Produce record" kind="primary" />`}`;
   function details({ partitions }) {
     const [start, end] = [total(partitions, "start_offset"), total(partitions, "end_offset")];
     return html`
@@ -70,6 +73,7 @@ export function TopicPage({ name, tab, cluster }) {
       <${Tabs} base=${link("topics", name)} current=${tab} tabs=${{
         Records: html`<${RecordBrowser} topic=${name} />`,
         Partitions: html`<${Partitions} name=${name} partitions=${partitions} nodes=${cluster.data?.nodes} />`,
+        ...(mirror?.source_topic && { Source: html`<${Mirror} mirror=${mirror} />` }),
         Consumers: html`<${GroupList} topic=${name} />`,
         Settings: html`<${Settings} url=${path("topics", name, "configs")} scope="topic" />`,
       }} />`;

@@ -4,6 +4,7 @@ import { call } from "../api.js";
 import { Action } from "../components/dialog.js";
 import { Field, QueryToggle, optionalNumber } from "../components/form.js";
 import { Figures, Page } from "../components/layout.js";
+import { mirrorBadge } from "../components/mirror.js";
 import { TopicHealth, isInternal, topicLink, useCompactedBadge } from "../components/partitions.js";
 import { Loaded } from "../components/status.js";
 import { Table } from "../components/table.js";
@@ -12,7 +13,7 @@ import { useResource } from "../resource.js";
 import { link, route } from "../router.js";
 import { html } from "../view.js";
 
-const showName = ({ name, badge }) => html`<div class="row">${topicLink(name)}${badge}</div>`;
+const showName = ({ name, badge, mirror }) => html`<div class="row">${topicLink(name)}${badge}${mirrorBadge(mirror)}</div>`;
 
 const COLUMNS = [
   { title: "Name", value: "name", kind: "name", show: showName },

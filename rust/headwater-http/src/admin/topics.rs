@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::response::NoContent;
 use futures_util::future::join_all;
 use headwater_client::admin::NewTopic;
+use headwater_client::mirror::MirrorDescription;
 use headwater_client::{ClientError, PartitionMetadata};
 use headwater_record::TopicPartition;
 use serde::Deserialize;
@@ -25,11 +26,13 @@ use crate::request::JsonBody;
 struct Logs {
     ranges: LogRanges,
     sizes: BTreeMap<TopicPartition, i64>,
+    mirrors: BTreeMap<String, MirrorDescription>,
     warnings: Warnings,
 }
 
 impl Logs {
     async fn read(call: &Call, topics: Vec<(&Arc<str>, &[PartitionMetadata])>) -> Result<Self> {
+        let names: Vec<&str> = topics.iter().map(|&(name, _)| &**name).collect();
         let (mut by_leader, mut warnings) = (BTreeMap::<i32, Vec<_>>::new(), Warnings::default());
         for (name, partition) in topics.into_iter().flat_map(|(topic, partitions)| named(topic, partitions)) {
             match partition.leader {
@@ -40,7 +43,9 @@ impl Logs {
         let (admin, led) = (call.briefly(), by_leader.values().flatten().cloned().collect());
         let directories =
             join_all(by_leader.iter().map(|(leader, names)| admin.describe_log_dirs(*leader, Some(names))));
-        let (ranges, mut directories) = tokio::join!(log_ranges(&admin, led, &mut warnings), directories);
+        let mirrors = admin.describe_mirrors(Some(&names));
+        let (ranges, mut directories, mirrors) =
+            tokio::join!(log_ranges(&admin, led, &mut warnings), directories, mirrors);
         // Most users may not see sizes, and that is no problem to warn of.
         directories.retain(|outcome| !outcome.as_ref().is_err_and(ClientError::is_authorization));
         let directories =
@@ -48,6 +53,7 @@ impl Logs {
         Ok(Self {
             sizes: directories.flat_map(|directory| directory.sizes).collect(),
             ranges: ranges?,
+            mirrors: warnings.known("mirrors", mirrors).unwrap_or_default(),
             warnings,
         })
     }
@@ -69,7 +75,7 @@ fn replicas(PartitionMetadata { partition, leader, replicas, isr, .. }: &Partiti
 pub(crate) async fn list(call: AdminCall) -> Answer {
     let metadata = call.metadata().await?;
     let all = metadata.topics.values().flatten().map(|topic| (&topic.name, &topic.partitions[..])).collect();
-    let Logs { ranges, sizes, warnings } = Logs::read(&call, all).await?;
+    let Logs { ranges, sizes, mirrors, warnings } = Logs::read(&call, all).await?;
     let topics = metadata.topics.values().flatten().map(|topic| {
         let sum = |of: &dyn Fn(&TopicPartition) -> Option<i64>| -> Option<i64> {
             named(&topic.name, &topic.partitions).map(|(name, _)| of(&name)).sum()
@@ -85,6 +91,7 @@ pub(crate) async fn list(call: AdminCall) -> Answer {
             "records": sum(&|name| ranges.get(name).map(|range| range.end - range.start)),
             "written": sum(&|name| ranges.get(name).map(|range| range.end)),
             "bytes": sum(&|name| sizes.get(name).copied()),
+            "mirror": mirrors.get(&*topic.name).map(MirrorDescription::status),
         })
     });
     Ok(Json(json!({ "topics": Value::from_iter(topics), "warnings": warnings })))
@@ -108,7 +115,8 @@ pub(crate) async fn cleanup_policies(call: AdminCall) -> Answer {
 
 pub(crate) async fn describe(call: AdminCall, Path(name): Path<String>) -> Answer {
     let (topic, name) = (call.topic(&name).await?, name.into());
-    let Logs { ranges, sizes, warnings } = Logs::read(&call, vec![(&name, &topic.partitions)]).await?;
+    let Logs { ranges, sizes, mirrors, warnings } =
+        Logs::read(&call, vec![(&name, &topic.partitions)]).await?;
     let partitions = named(&name, &topic.partitions).map(|(name, partition)| {
         let mut row = replicas(partition);
         row["start_offset"] = json!(ranges.get(&name).map(|range| range.start));
@@ -121,6 +129,7 @@ pub(crate) async fn describe(call: AdminCall, Path(name): Path<String>) -> Answe
         "id": topic.topic_id.to_string(),
         "internal": topic.internal,
         "partitions": Value::from_iter(partitions),
+        "mirror": mirrors.get(&topic.name).map(MirrorDescription::status),
         "warnings": warnings,
     })))
 }

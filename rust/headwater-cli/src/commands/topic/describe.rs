@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use headwater_client::admin::{ConfigResource, OffsetSpec, TopicDescription};
+use headwater_client::mirror::{MirrorDescription, MirrorState, MirrorStatus};
 use headwater_client::{Admin, IsolationLevel};
 use headwater_record::TopicPartition;
 use serde::Serialize;
@@ -41,6 +42,8 @@ struct Described {
     internal: bool,
     configs: BTreeMap<String, Option<String>>,
     partitions: Vec<Row>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror: Option<MirrorStatus>,
 }
 
 #[derive(Serialize)]
@@ -66,10 +69,15 @@ impl Describe {
         let found = all_or_failure(found.map(|outcome| outcome.map_err(Failure::from)).collect())?;
         let starts = offsets(&admin, &found, OffsetSpec::Earliest).await?;
         let ends = offsets(&admin, &found, OffsetSpec::Latest).await?;
+        let mirrors = admin.describe_mirrors(Some(&names)).await;
+        let mirrors = mirrors
+            .inspect_err(|error| tracing::warn!(%error, "could not describe mirrors"))
+            .unwrap_or_default();
         let mut topics = Vec::with_capacity(found.len());
         for topic in found {
             let configs = changed_configs(&admin, &topic.name).await?;
-            topics.push(Described::new(topic, configs, &starts, &ends));
+            let mirror = mirrors.get(&topic.name).map(MirrorDescription::status);
+            topics.push(Described { mirror, ..Described::new(topic, configs, &starts, &ends) });
         }
         let text = if self.json { table::json(&topics) } else { show(&topics) };
         session.print(text).await
@@ -143,8 +151,36 @@ impl Described {
             configs,
             partitions,
             name: topic.name,
+            mirror: None,
         }
     }
+}
+
+fn show_mirror(mirror: &MirrorStatus) -> String {
+    let source = format!("{} in cluster {}", mirror.source_topic, mirror.source_cluster_id);
+    let mut text = match (mirror.state, mirror.lag.zip(mirror.report_age_ms)) {
+        (MirrorState::Mirroring, Some((lag, age_ms))) => {
+            format!("read-only mirror of {source}: lag {lag}, reported {} s ago\n", age_ms / 1000)
+        }
+        (MirrorState::Mirroring, None) => format!("read-only mirror of {source}: lag unknown\n"),
+        (MirrorState::Promoting, _) => format!("mirror of {source}: being promoted\n"),
+        (MirrorState::Promoted, _) => format!("copied from {source}\n"),
+        (MirrorState::ReadOnly, _) => "read-only since a switch to another cluster\n".to_owned(),
+    };
+    for one in &mirror.partitions {
+        for gap in &one.gaps {
+            let last = gap.end.saturating_sub(1);
+            let _ = writeln!(
+                text,
+                "partition {} has a gap from {} to {last}: {}",
+                one.partition, gap.start, gap.reason
+            );
+        }
+        if let Some(reason) = &one.stopped {
+            let _ = writeln!(text, "copying to partition {} has stopped: {reason}", one.partition);
+        }
+    }
+    text
 }
 
 fn show(topics: &[Described]) -> String {
@@ -152,6 +188,7 @@ fn show(topics: &[Described]) -> String {
     for (index, topic) in topics.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n" };
         let _ = writeln!(text, "{gap}{}  {}", topic.name, topic.id);
+        text.extend(topic.mirror.as_ref().map(show_mirror));
         for (key, value) in &topic.configs {
             let _ = writeln!(text, "{key}={}", value.as_deref().unwrap_or_default());
         }
