@@ -1,6 +1,7 @@
 //! Tests of the group rules through the public API of a shard.
 
 mod admin;
+mod consumer;
 mod expiry;
 mod failures;
 mod join;
