@@ -8,6 +8,7 @@ mod arbitrary;
 mod bursts;
 mod connection;
 mod consumers;
+mod members;
 mod old_versions;
 mod producers;
 mod schemas;
@@ -23,6 +24,7 @@ use headwater_env::TaskHandle;
 use headwater_env::sim::SimEnv;
 use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
+pub(super) use members::{MEMBER_TOPICS, Ownership};
 pub(super) use producers::key_of;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -60,6 +62,9 @@ enum Workload {
     OneAck,
     Transactions,
     Commits,
+    Members,
+    /// Most consumers of the other workloads use the consumer protocol, so their groups migrate.
+    ConsumerProtocol,
     Reassignments,
     ExactlyOnce,
     Bursts,
@@ -75,12 +80,14 @@ enum Workload {
 }
 
 /// The workloads, with the percentage of the runs that have them.
-const WORKLOADS: [(Workload, u64); 15] = [
+const WORKLOADS: [(Workload, u64); 17] = [
     (Workload::Pairs, 40),
     (Workload::Compaction, 50),
     (Workload::OneAck, 50),
     (Workload::Transactions, 50),
     (Workload::Commits, 40),
+    (Workload::Members, 40),
+    (Workload::ConsumerProtocol, 50),
     (Workload::Reassignments, 60),
     (Workload::ExactlyOnce, 25),
     (Workload::Bursts, 15),
@@ -107,6 +114,7 @@ pub(super) enum Event {
     /// All replicas in sync have the record.
     Acknowledged(Record),
     Consumed(Record),
+    Owns(Ownership),
     /// The position of a consumer changes, or would change. `None` is a reset.
     Moved {
         partition: TopicPartition,
@@ -253,7 +261,13 @@ impl Client {
             Workload::Schemas => {
                 (0..3).map(|writer| env.spawn("schema registry", new().register_schemas(writer))).collect()
             }
-            Workload::Racks => Vec::new(),
+            Workload::Members => {
+                for member in 0..3 {
+                    env.spawn("member", new().be_member(member));
+                }
+                Vec::new()
+            }
+            Workload::Racks | Workload::ConsumerProtocol => Vec::new(),
             Workload::OldVersions => {
                 old_versions::start(self);
                 Vec::new()
@@ -351,7 +365,14 @@ impl Client {
             ("client.rack", self.rack()),
             self.client_id(),
         ];
-        let config = ConsumerConfig::from_pairs([&usual, self.login, settings].concat()).unwrap();
+        let mut settings = [&usual, self.login, settings].concat();
+        let is_old = settings.contains(&("client.id", old_versions::CLIENT_ID));
+        if self.workloads.contains(&Workload::ConsumerProtocol) && !is_old && !one_in(&self.env, 3) {
+            let classic = ["session.timeout.ms", "heartbeat.interval.ms", "partition.assignment.strategy"];
+            settings.retain(|(name, _)| !classic.contains(name));
+            settings.push(("group.protocol", "consumer"));
+        }
+        let config = ConsumerConfig::from_pairs(settings).unwrap();
         Consumer::new(self.env.clone().into(), self.bootstrap.clone(), config).unwrap()
     }
 

@@ -27,6 +27,8 @@ milestones! {
     ZombieFenced,
     /// A worker of the exactly-once job had lost its partitions, and could not commit its offsets.
     WorkerFenced,
+    /// A member of a consumer group has given up a partition for another one.
+    PartitionReleased,
     TransactionOfVersion1,
     /// More requests than a coordinator handles in one turn were all successful.
     LargeBurstAnswered,

@@ -24,6 +24,9 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// Broker settings, and the values that a run chooses from. Small values exercise rare code paths more often.
 const SETTINGS: &[(&str, &[&str])] = &[
     ("broker.session.timeout.ms", &["3000", "9000"]),
+    ("group.consumer.assignment.interval.ms", &["0", "0", "1000"]),
+    ("group.consumer.heartbeat.interval.ms", &["1000"]),
+    ("group.consumer.session.timeout.ms", &["15000"]),
     ("group.initial.rebalance.delay.ms", &["0", "3000"]),
     ("group.max.session.timeout.ms", &["30000"]),
     ("group.min.session.timeout.ms", &["100"]),

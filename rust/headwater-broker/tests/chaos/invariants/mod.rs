@@ -3,7 +3,9 @@
 mod acknowledged_records_survive;
 mod deleted_records_stay_deleted;
 mod group_offsets_survive;
+mod groups_converge;
 mod images_are_equal;
+mod no_partition_has_two_owners;
 mod no_task_panics;
 mod no_task_syncs;
 mod nothing_lags;
@@ -63,6 +65,8 @@ pub(super) fn all(env: &SimEnv, plan: Plan) -> Vec<Box<dyn Invariant>> {
         Box::<acknowledged_records_survive::AcknowledgedRecordsSurvive>::default(),
         Box::new(transactions_are_atomic::TransactionsAreAtomic::new(plan)),
         Box::<group_offsets_survive::GroupOffsetsSurvive>::default(),
+        Box::<no_partition_has_two_owners::NoPartitionHasTwoOwners>::default(),
+        Box::new(groups_converge::GroupsConverge::new(env, plan)),
         Box::<records_are_copied_once::RecordsAreCopiedOnce>::default(),
         Box::<positions_never_move_back::PositionsNeverMoveBack>::default(),
         Box::<deleted_records_stay_deleted::DeletedRecordsStayDeleted>::default(),

@@ -4,6 +4,10 @@ use bytes::Bytes;
 use headwater_env::sim::SimEnv;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::Str;
+use headwater_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
+use headwater_protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, TopicPartitions,
+};
 use headwater_protocol::messages::delete_groups::DeleteGroupsRequest;
 use headwater_protocol::messages::describe_groups::DescribeGroupsRequest;
 use headwater_protocol::messages::heartbeat::HeartbeatRequest;
@@ -42,7 +46,7 @@ impl Sender {
         let (group_id, member_id) = (self.name(NAME), self.name(&self.member.id));
         let (generation_id, group_instance_id) =
             (self.int(self.member.generation), self.member.instance_id.clone());
-        match self.client.env.random_below(16) {
+        match self.client.env.random_below(20) {
             0..=5 => self.join().await,
             6 | 7 => {
                 let request = HeartbeatRequest { group_id, generation_id, member_id, group_instance_id };
@@ -66,7 +70,13 @@ impl Sender {
                 self.call(GROUP, OffsetDeleteRequest { group_id, topics }).await.map(drop)
             }
             14 => self.call(GROUP, DeleteGroupsRequest { groups_names: self.list(group_id) }).await.map(drop),
+            15..=18 => self.consumer_heartbeat().await,
             _ => {
+                let request = ConsumerGroupDescribeRequest {
+                    group_ids: self.list(group_id.clone()),
+                    ..Default::default()
+                };
+                self.call(GROUP, request).await?;
                 self.call(GROUP, ListGroupsRequest::default()).await?;
                 let request = DescribeGroupsRequest { groups: self.list(group_id), ..Default::default() };
                 self.call(GROUP, request).await.map(drop)
@@ -76,8 +86,9 @@ impl Sender {
 
     /// Joins the group, and usually syncs.
     async fn join(&mut self) -> Option<()> {
-        // Not a valid subscription, or the start of one with a forged length.
-        let metadata = Bytes::from_static(self.pick(&[&[][..], &[0, 1, 0x7f, 0xff, 0xff, 0xff]]));
+        // A subscription, nothing, or the start of one with a forged length.
+        let valid: &[u8] = b"\0\0\0\0\0\x01\0\x06events\xff\xff\xff\xff";
+        let metadata = Bytes::from_static(self.pick(&[valid, valid, &[], &[0, 1, 0x7f, 0xff, 0xff, 0xff]]));
         let request = JoinGroupRequest {
             group_id: self.name(NAME),
             session_timeout_ms: self.int(self.pick(&[100, 2000, 2000, 10_000])),
@@ -115,6 +126,27 @@ impl Sender {
         if self.call(GROUP, request).await?.error_code == 0 && self.member.instance_id.is_some() {
             self.client.reach(Milestone::ArbitraryStaticMemberSynced);
         }
+        Some(())
+    }
+
+    async fn consumer_heartbeat(&mut self) -> Option<()> {
+        let owned = TopicPartitions { topic_id: self.topic_id, partitions: self.list(self.int(0)) };
+        let joins = self.member.generation <= 0;
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: self.name(NAME),
+            member_id: self.name(&self.member.id),
+            member_epoch: self.int(self.member.generation.max(0)),
+            instance_id: self.member.instance_id.clone(),
+            rack_id: None,
+            rebalance_timeout_ms: self.int(3000),
+            subscribed_topic_names: Some(self.list(self.name(TOPIC))),
+            subscribed_topic_regex: self.mostly(None, &[Some(".*"), Some("("), Some("")]).map(Str::from),
+            server_assignor: self.one_in(4).then(|| self.name("range")),
+            topic_partitions: Some(if joins { Vec::new() } else { self.list(owned) }),
+        };
+        let response = self.call(GROUP, request).await?;
+        (self.member.id, self.member.generation) =
+            (response.member_id.unwrap_or_default(), response.member_epoch);
         Some(())
     }
 
