@@ -139,6 +139,15 @@ impl Client {
         self.fetch_metadata(Scope::All, timeout).await
     }
 
+    /// Returns the names of all topics except internal ones. Does not retry.
+    pub async fn topic_names(&self, timeout: Duration) -> Result<Vec<String>, ClientError> {
+        let answer = tokio::time::timeout(timeout, self.request_metadata(&Scope::All, false));
+        let timed_out = |_| ClientError::TimedOut { operation: "listing the topics".into(), after: timeout };
+        let topics = answer.await.map_err(timed_out)??.topics;
+        let names = topics.into_iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name);
+        Ok(names.map(|name| name.to_string()).collect())
+    }
+
     /// Returns why the last attempt to reach any broker failed; `None` before the first attempt and after a success.
     pub fn connect_error(&self) -> Option<Arc<ClientError>> {
         self.inner.connect_error.load_full()

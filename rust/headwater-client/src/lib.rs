@@ -36,13 +36,14 @@ mod net;
 mod offsets;
 pub mod partitioner;
 pub mod producer;
+mod share;
 mod wording;
 
 pub use admin::Admin;
 pub use client::{Client, Destination};
 pub use config::{
     Acks, AdminConfig, AssignmentStrategy, AutoOffsetReset, ClientConfig, ConfigError, ConfigFile, ConfigKey,
-    ConsumerConfig, GroupProtocol, IsolationLevel, ProducerConfig,
+    ConsumerConfig, GroupProtocol, IsolationLevel, ProducerConfig, ShareConsumerConfig,
 };
 pub use consumer::{
     Consumer, DecodeStop, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead, RebalanceEvent,
@@ -59,4 +60,5 @@ pub use producer::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, ProduceRecord, Producer, RecordHeader,
     RecordMetadata, ReportedRecord, TopicHandle,
 };
+pub use share::{Acknowledgement, RecordLock, ShareConsumer, ShareRecord};
 pub use wording::{Explanation, counted};

@@ -86,7 +86,7 @@ impl Admin {
         Ok(outcomes)
     }
 
-    async fn describe_configs_at(
+    pub(crate) async fn describe_configs_at(
         &self,
         to: &Destination,
         resources: &[&ConfigResource],

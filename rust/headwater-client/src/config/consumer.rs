@@ -110,7 +110,7 @@ impl AutoOffsetReset {
     }
 }
 
-const RESET: Value<AutoOffsetReset> = Value {
+pub(super) const RESET: Value<AutoOffsetReset> = Value {
     expects: "earliest, latest, none or by_duration:<ISO 8601 duration>",
     parse: |text| match text {
         "earliest" | "smallest" | "beginning" => Some(AutoOffsetReset::Earliest),

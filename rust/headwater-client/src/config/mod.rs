@@ -11,6 +11,7 @@ mod consumer;
 mod file;
 mod producer;
 pub mod properties;
+mod share;
 mod value;
 
 pub use admin::AdminConfig;
@@ -18,6 +19,7 @@ pub use client::ClientConfig;
 pub use consumer::{AssignmentStrategy, AutoOffsetReset, ConsumerConfig, GroupProtocol, IsolationLevel};
 pub use file::ConfigFile;
 pub use producer::{Acks, ProducerConfig};
+pub use share::ShareConsumerConfig;
 
 /// An invalid setting. The message contains the key as the user wrote it and the expected value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -22,6 +22,9 @@ use headwater_record::{
 
 use crate::error::{ClientError, TooLarge};
 
+/// The offset of a record, the header of its batch, and its bytes.
+pub(crate) type EncodedRecord<'a> = (i64, BatchHeader, &'a [u8]);
+
 /// Consecutive whole batches of one partition. Only the records in `start_offset..end_offset` are part of the poll.
 #[derive(Debug, Clone)]
 pub struct FetchedPartition {
@@ -203,6 +206,24 @@ impl RecordCursor<'_> {
             }
             return self.view(start, done).map(Some);
         }
+    }
+
+    /// Checks the next record, and returns it without decoding it.
+    pub(crate) fn next_encoded(&mut self) -> Result<Option<EncodedRecord<'_>>, ClientError> {
+        while self.block.is_some() || self.next_block()? {
+            let Some(RecordPlace { offset, start, done }) = self.step()? else { continue };
+            if offset >= self.fetched.end_offset {
+                break;
+            }
+            if offset >= self.fetched.start_offset {
+                self.view(start, done)?;
+                return Ok(self
+                    .block
+                    .as_ref()
+                    .map(|block| (offset, block.header, &block.records[start..block.position])));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the decompressed records of the last record's batch; its key and value are slices of this.

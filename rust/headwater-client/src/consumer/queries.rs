@@ -9,7 +9,7 @@ use headwater_record::TopicPartition;
 use super::Consumer;
 use crate::IsolationLevel;
 use crate::error::ClientError;
-use crate::metadata::{PartitionMetadata, Scope};
+use crate::metadata::PartitionMetadata;
 use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp};
 
 impl Consumer {
@@ -93,17 +93,6 @@ impl Consumer {
         let shared = self.shared();
         let outcomes = offsets::list(&shared.client, &specs, isolation, self.limit()).await?;
         outcomes.into_iter().map(|(partition, outcome)| Ok((partition, outcome?))).collect()
-    }
-
-    /// Returns the names of all topics except internal ones. Does not retry.
-    pub async fn topics(&self) -> Result<Vec<String>, ClientError> {
-        self.open()?;
-        let after = self.limit();
-        let answer = tokio::time::timeout(after, self.client().request_metadata(&Scope::All, false));
-        let timed_out = |_| ClientError::TimedOut { operation: "listing the topics".into(), after };
-        let topics = answer.await.map_err(timed_out)??.topics;
-        let names = topics.into_iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name);
-        Ok(names.map(|name| name.to_string()).collect())
     }
 
     /// Returns the partitions of a topic; `None` if it does not exist.

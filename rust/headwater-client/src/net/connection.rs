@@ -308,6 +308,13 @@ impl Connection {
         !self.shared.closed.is_cancelled()
     }
 
+    /// Waits until the connection is closed, and returns why.
+    pub(crate) async fn closed(&self) -> ClientError {
+        self.shared.closed.cancelled().await;
+        let reason = self.shared.reason.get().cloned().unwrap_or_else(|| "closed".into());
+        ClientError::Unreachable { node: self.shared.node.clone(), reason }
+    }
+
     /// Returns whether a request has waited longer than [`LATE_AFTER`] for its response.
     pub(crate) fn is_late(&self) -> bool {
         self.shared.has_waited(|_| LATE_AFTER)

@@ -1,0 +1,86 @@
+//! The lock of one delivery, which the application and the session task share.
+
+use std::sync::{Arc, OnceLock};
+
+use headwater_env::sync::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::error::ClientError;
+
+/// What a member decides about a record. The discriminant is Kafka's acknowledge type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acknowledgement {
+    /// The work is done; the record is not delivered again.
+    Accept = 1,
+    /// The record is delivered again, unless it has reached the group's delivery limit.
+    Release = 2,
+    /// The work cannot be done; the record is not delivered again.
+    Reject = 3,
+}
+
+/// The right to acknowledge one delivery of a record. It is renewed in the background (KIP-1222), and dropping it
+/// releases the record.
+pub struct RecordLock(pub(super) Arc<LockState>);
+
+pub(super) struct LockState {
+    /// The acknowledge type to send.
+    pub(super) decision: OnceLock<i8>,
+    pub(super) expires_at: Mutex<Instant>,
+    /// The broker's confirmation of `decision`, or why the lock was lost.
+    outcome: OnceLock<Result<(), ClientError>>,
+    ended: Notify,
+    wake_session: Arc<Notify>,
+}
+
+impl LockState {
+    pub(super) fn new(expires_at: Instant, wake_session: Arc<Notify>) -> Self {
+        let (decision, outcome) = (OnceLock::new(), OnceLock::new());
+        Self { decision, expires_at: Mutex::new(expires_at), outcome, ended: Notify::new(), wake_session }
+    }
+
+    pub(super) fn end(&self, outcome: Result<(), ClientError>) {
+        self.outcome.get_or_init(|| outcome);
+        self.ended.notify_waiters();
+    }
+}
+
+impl RecordLock {
+    /// Sends an acknowledgement in the background. Returns false if the record already has a different one.
+    pub fn acknowledge(&self, acknowledgement: Acknowledgement) -> bool {
+        if self.0.decision.set(acknowledgement as i8).is_ok() {
+            self.0.wake_session.notify_one();
+        }
+        self.allows(acknowledgement)
+    }
+
+    /// Returns whether the record has no acknowledgement yet, or this one.
+    pub fn allows(&self, acknowledgement: Acknowledgement) -> bool {
+        self.0.decision.get().is_none_or(|decision| *decision == acknowledgement as i8)
+    }
+
+    /// Waits until the broker has confirmed the acknowledgement.
+    ///
+    /// # Errors
+    /// Fails if the lock or the response was lost. The record may then be delivered again.
+    pub async fn confirmed(&self) -> Result<(), ClientError> {
+        loop {
+            let ended = self.0.ended.notified();
+            if let Some(outcome) = self.0.outcome.get() {
+                return outcome.clone();
+            }
+            ended.await;
+        }
+    }
+
+    /// Returns whether the record is not acknowledged yet, and its lock is neither expired nor known to be lost.
+    pub fn is_held(&self, now: Instant) -> bool {
+        self.0.decision.get().is_none() && self.0.outcome.get().is_none() && now < *self.0.expires_at.lock()
+    }
+}
+
+impl Drop for RecordLock {
+    fn drop(&mut self) {
+        self.acknowledge(Acknowledgement::Release);
+    }
+}

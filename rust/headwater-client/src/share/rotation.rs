@@ -1,0 +1,128 @@
+//! Chooses the broker that a poll asks next, and how long that broker may wait for records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::session::{self, Fetch, Found};
+use super::{Partitions, ShareRecord, Shared};
+use crate::backoff::Backoff;
+use crate::error::ClientError;
+use crate::net::LATE_AFTER;
+
+/// How often a poll looks for a broker while it has none to ask.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Default)]
+pub(super) struct Rotation {
+    brokers: BTreeMap<i32, Broker>,
+    /// The number of fetches so far.
+    turn: u64,
+}
+
+struct Broker {
+    session: mpsc::Sender<Fetch>,
+    /// The running fetch, and the time from which polls continue without it.
+    running: Option<(oneshot::Receiver<Found>, Instant)>,
+    last_turn: u64,
+    last_found: Found,
+    backoff: Backoff,
+    not_before: Instant,
+}
+
+impl Rotation {
+    pub(super) async fn poll(
+        &mut self,
+        shared: &Arc<Shared>,
+        records_max: usize,
+        deadline: Instant,
+    ) -> Result<Vec<ShareRecord>, ClientError> {
+        let turn_before = self.turn;
+        shared.state.lock().is_drained = false;
+        loop {
+            self.finish_fetches(shared).await;
+            let records = shared.take(records_max)?;
+            if !records.is_empty() {
+                return Ok(records);
+            }
+            let (mut leaders, is_complete) = shared.leaders()?;
+            if !is_complete {
+                shared.client.request_refresh();
+            }
+            let now = shared.client.env().now();
+            let next = self.next_broker(shared, &leaders, now);
+            if now >= deadline && next.is_none_or(|node| self.brokers[&node].last_turn > turn_before) {
+                let mut brokers = leaders.keys().map(|node| &self.brokers[node]);
+                shared.state.lock().is_drained = is_complete
+                    && !leaders.is_empty()
+                    && brokers.all(|broker| broker.running.is_none() && broker.last_found == Found::Nothing);
+                return Ok(records);
+            }
+            let Some(node) = next else {
+                tokio::time::timeout_at(deadline.min(now + RECHECK_INTERVAL), shared.changed.notified())
+                    .await
+                    .ok();
+                continue;
+            };
+            let mut wait = Duration::from_millis(shared.config.fetch_max_wait_ms) / leaders.len() as u32;
+            let partitions = leaders.remove(&node).unwrap_or_default();
+            let mut others = leaders.keys().map(|other| &self.brokers[other]);
+            if others.any(|other| other.running.is_none() && other.last_found == Found::Records) {
+                wait = Duration::ZERO;
+            }
+            self.start_fetch(shared, node, partitions, wait.min(deadline.saturating_duration_since(now)));
+        }
+    }
+
+    /// Waits for the running fetches, except for late ones: a broker that hangs must not hide the others.
+    async fn finish_fetches(&mut self, shared: &Shared) {
+        let env = shared.client.env();
+        for broker in self.brokers.values_mut() {
+            let Some((found, late_at)) = &mut broker.running else { continue };
+            let Ok(found) = tokio::time::timeout_at(*late_at, found).await else { continue };
+            broker.running = None;
+            broker.last_found = found.unwrap_or(Found::Error);
+            if broker.last_found == Found::Error {
+                broker.not_before = env.now() + broker.backoff.next(env);
+            } else {
+                broker.backoff.reset();
+            }
+        }
+    }
+
+    /// Starts a session task for each new leader, and returns the usable leader that has waited longest for its turn.
+    fn next_broker(
+        &mut self,
+        shared: &Arc<Shared>,
+        leaders: &BTreeMap<i32, Partitions>,
+        now: Instant,
+    ) -> Option<i32> {
+        let usable = leaders.keys().filter_map(|&node| {
+            let broker = self.brokers.entry(node).or_insert_with(|| Broker {
+                session: session::start(shared, node),
+                running: None,
+                last_turn: 0,
+                last_found: Found::Records,
+                backoff: shared.client.backoff(),
+                not_before: now,
+            });
+            (broker.running.is_none() && broker.not_before <= now).then_some((broker.last_turn, node))
+        });
+        usable.min().map(|(_, node)| node)
+    }
+
+    fn start_fetch(&mut self, shared: &Shared, node: i32, partitions: Partitions, wait: Duration) {
+        let Some(broker) = self.brokers.get_mut(&node) else { return };
+        let records_max = i32::try_from(shared.demand.load(Ordering::Relaxed)).unwrap_or(i32::MAX);
+        let (done, found) = oneshot::channel();
+        // If the task has ended, dropping `done` reports the failure.
+        broker.session.try_send(Fetch { partitions, records_max, wait, done }).ok();
+        self.turn += 1;
+        broker.last_turn = self.turn;
+        broker.running = Some((found, shared.client.env().now() + wait + LATE_AFTER));
+    }
+}

@@ -1,0 +1,391 @@
+//! The share session with one broker, and the locks that were acquired in it.
+//!
+//! A session has one request in flight, and ends with its connection. The broker then releases its records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use headwater_env::time::sleep_until_some;
+use headwater_protocol::messages::share_acknowledge::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
+};
+use headwater_protocol::messages::share_fetch::{
+    FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest, ShareFetchResponse,
+};
+use headwater_protocol::{ErrorCode, Request, Str};
+use headwater_record::Uuid;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::acquired::{Content, Reader};
+use super::lock::LockState;
+use super::{Acknowledgement, PartitionId, Partitions, RecordLock, ShareRecord, Shared};
+use crate::error::ClientError;
+use crate::net::{Connection, LATE_AFTER, Lane};
+
+/// The version of ShareFetch and ShareAcknowledge that has `record_limit` (KIP-1206) and renewal (KIP-1222).
+const VERSION: i16 = 2;
+const RECORD_LIMIT: i8 = 1;
+const GAP: i8 = 0;
+const RELEASE: i8 = Acknowledgement::Release as i8;
+const RENEW: i8 = 4;
+const CLOSE_EPOCH: i32 = -1;
+const RENEWALS_PER_LOCK: u32 = 3;
+/// Keeps a faulty broker from causing a busy loop of renewals.
+const LOCK_DURATION_MIN: Duration = Duration::from_millis(100);
+/// The longest wait of a fetch while records are held, because their acknowledgements queue behind it.
+const WAIT_WITH_LOCKS_MAX: Duration = Duration::from_millis(50);
+/// How long the records of a cancelled poll are kept for the next one.
+const UNCLAIMED_MAX: Duration = Duration::from_secs(30);
+
+/// The request of a poll.
+pub(super) struct Fetch {
+    pub(super) partitions: Partitions,
+    pub(super) records_max: i32,
+    pub(super) wait: Duration,
+    pub(super) done: oneshot::Sender<Found>,
+}
+
+/// The result of a fetch. Records and errors are passed through the shared state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    Records,
+    Nothing,
+    Error,
+}
+
+struct Session {
+    shared: Arc<Shared>,
+    node: i32,
+    connection: Option<Arc<Connection>>,
+    /// The epoch of the next request.
+    epoch: i32,
+    partitions: BTreeSet<PartitionId>,
+    /// By partition and first offset.
+    held: BTreeMap<(PartitionId, i64), Held>,
+    lock_duration: Duration,
+    decided: Arc<Notify>,
+}
+
+/// An acquired record, or a range of acquired offsets without readable records.
+struct Held {
+    lock: Arc<LockState>,
+    last_offset: i64,
+    renew_at: Instant,
+    /// One expired lock fails all acknowledgements of its partition. They are then repeated one by one.
+    goes_alone: bool,
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.lock.end(Err(ClientError::Closed));
+    }
+}
+
+/// The first offset, the last offset and the acknowledge type of each lock in a request.
+type Due = BTreeMap<PartitionId, Vec<(i64, i64, i8)>>;
+
+/// Starts the task of a session, which opens with its first fetch.
+pub(super) fn start(shared: &Arc<Shared>, node: i32) -> mpsc::Sender<Fetch> {
+    let (sender, fetches) = mpsc::channel(1);
+    let ended = CancellationToken::new();
+    shared.state.lock().sessions.push(ended.clone());
+    let session = Session {
+        shared: Arc::clone(shared),
+        node,
+        connection: None,
+        epoch: 0,
+        partitions: BTreeSet::new(),
+        held: BTreeMap::new(),
+        lock_duration: LOCK_DURATION_MIN,
+        decided: Arc::default(),
+    };
+    shared.client.env().spawn("client-share-session", session.run(fetches, ended.drop_guard()));
+    sender
+}
+
+/// Fails if a broker is too old for this consumer.
+pub(super) fn check_version(connection: &Connection) -> Result<(), ClientError> {
+    if connection.version_of::<ShareFetchRequest>(VERSION).is_ok_and(|version| version == VERSION) {
+        return Ok(());
+    }
+    let feature = "share groups with renewable locks, which Apache Kafka has since 4.2".into();
+    Err(ClientError::Unsupported { node: connection.node().to_owned(), feature })
+}
+
+impl Session {
+    async fn run(mut self, mut fetches: mpsc::Receiver<Fetch>, _ended: DropGuard) {
+        let (shared, decided) = (Arc::clone(&self.shared), Arc::clone(&self.decided));
+        loop {
+            self.acknowledge_due().await;
+            let connection = self.connection.clone();
+            let renew_at = self.held.values().map(|held| held.renew_at).min();
+            tokio::select! {
+                biased;
+                () = shared.leaving.cancelled() => break,
+                Some(error) = OptionFuture::from(connection.as_deref().map(Connection::closed)) => self.end(&error),
+                Some(fetch) = fetches.recv() => {
+                    let found = self.fetch(&fetch).await.unwrap_or_else(|error| {
+                        self.end(&error);
+                        shared.report(error);
+                        Found::Error
+                    });
+                    fetch.done.send(found).ok();
+                }
+                () = decided.notified() => {}
+                () = sleep_until_some(renew_at) => {
+                    let now = self.now();
+                    shared.state.lock().ready.retain(|record| now < record.acquired_at + UNCLAIMED_MAX);
+                }
+            }
+        }
+        // Closing the session would not release the records of partitions that have left it.
+        for held in self.held.values() {
+            held.lock.decision.get_or_init(|| RELEASE);
+        }
+        while !self.held.is_empty() {
+            self.acknowledge_due().await;
+        }
+        self.epoch = CLOSE_EPOCH;
+        self.acknowledge(Due::new()).await.ok();
+    }
+
+    fn now(&self) -> Instant {
+        self.shared.client.env().now()
+    }
+
+    fn subject(&self) -> String {
+        format!("share group {}", self.shared.config.group_id)
+    }
+
+    /// Gives up the session and its locks. The next fetch opens a new one.
+    fn end(&mut self, error: &ClientError) {
+        if let Some(connection) = self.connection.take() {
+            connection.close("the share session has ended");
+        }
+        self.epoch = 0;
+        self.partitions.clear();
+        std::mem::take(&mut self.held).values().for_each(|held| held.lock.end(Err(error.clone())));
+        self.shared.client.request_refresh();
+    }
+
+    async fn send<R: Request>(&mut self, request: R, wait: Duration) -> Result<R::Response, ClientError> {
+        let (client, connection) =
+            (&self.shared.client, self.connection.as_ref().ok_or(ClientError::Closed)?);
+        let response = connection.submit(&request, VERSION, wait + client.config().request_timeout())?;
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        client.refresh_while_late(wait + LATE_AFTER, response).await
+    }
+
+    fn set_lock_duration(&mut self, duration_ms: i32) {
+        if duration_ms > 0 {
+            self.lock_duration = Duration::from_millis(duration_ms as u64).max(LOCK_DURATION_MIN);
+        }
+    }
+
+    async fn fetch(&mut self, fetch: &Fetch) -> Result<Found, ClientError> {
+        if self.connection.is_none() {
+            let connection = Box::pin(self.shared.client.node_connection(self.node, Lane::Fetch)).await?;
+            check_version(&connection)?;
+            self.connection = Some(connection);
+        }
+        // The poll may have ended while this task was connecting.
+        if self.shared.demand.load(Ordering::Relaxed) == 0 {
+            return Ok(Found::Error);
+        }
+        let wait = if self.held.is_empty() { fetch.wait } else { fetch.wait.min(WAIT_WITH_LOCKS_MAX) };
+        let wanted: BTreeSet<PartitionId> = fetch.partitions.keys().copied().collect();
+        let added = wanted.difference(&self.partitions).map(|&(topic_id, partition_index)| {
+            (topic_id, FetchPartition { partition_index, acknowledgement_batches: Vec::new() })
+        });
+        let request = ShareFetchRequest {
+            group_id: Some(Str::from(&self.shared.config.group_id)),
+            member_id: Some(self.shared.member_id.clone()),
+            share_session_epoch: self.epoch,
+            max_wait_ms: wait.as_micros().div_ceil(1000) as i32,
+            min_bytes: 1,
+            max_bytes: self.shared.config.fetch_max_bytes as i32,
+            max_records: fetch.records_max,
+            batch_size: fetch.records_max,
+            share_acquire_mode: RECORD_LIMIT,
+            is_renew_ack: false,
+            topics: by_topic(added, |topic_id, partitions| FetchTopic { topic_id, partitions }),
+            forgotten_topics_data: by_topic(
+                self.partitions.difference(&wanted).copied(),
+                |topic_id, partitions| ForgottenTopic { topic_id, partitions },
+            ),
+        };
+        self.partitions = wanted;
+        let response = self.send(request, wait).await?;
+        ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
+        self.set_lock_duration(response.acquisition_lock_timeout_ms);
+        Ok(self.receive(&fetch.partitions, &response))
+    }
+
+    /// Keeps the locks of a response, and passes its records to the polls.
+    fn receive(&mut self, partitions: &Partitions, response: &ShareFetchResponse) -> Found {
+        let (shared, acquired_at) = (Arc::clone(&self.shared), self.now());
+        let mut reader = Reader::new(&shared.config);
+        let (mut records, mut has_acquired, mut has_failed) = (Vec::new(), false, false);
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let id = (topic.topic_id, data.partition_index);
+                let Some(source) = partitions.get(&id) else { continue };
+                let message = data.error_message.as_deref();
+                if let Err(error) = ClientError::check_with(data.error_code, message, || source.to_string()) {
+                    has_failed = true;
+                    shared.client.request_refresh();
+                    shared.report(error);
+                    continue;
+                }
+                for (offset, last_offset, content) in reader.read(source, data) {
+                    has_acquired = true;
+                    let lock = self.hold(id, offset, last_offset, acquired_at);
+                    if let Content::Record(header, encoded, delivery_count) = content {
+                        let (source, lock) = (source.clone(), RecordLock(lock));
+                        records.push(ShareRecord {
+                            source,
+                            offset,
+                            delivery_count,
+                            header,
+                            encoded,
+                            lock,
+                            acquired_at,
+                        });
+                    } else {
+                        lock.decision
+                            .get_or_init(|| if matches!(content, Content::Gap) { GAP } else { RELEASE });
+                    }
+                }
+            }
+        }
+        shared.state.lock().ready.extend(records);
+        if let Some(error) = reader.error {
+            shared.report(error);
+        }
+        match (has_acquired, has_failed) {
+            (true, _) => Found::Records,
+            (false, true) => Found::Error,
+            (false, false) => Found::Nothing,
+        }
+    }
+
+    fn hold(&mut self, id: PartitionId, offset: i64, last_offset: i64, now: Instant) -> Arc<LockState> {
+        let lock = Arc::new(LockState::new(now + self.lock_duration, Arc::clone(&self.decided)));
+        let renew_at = now + self.lock_duration / RENEWALS_PER_LOCK;
+        let held = Held { lock: Arc::clone(&lock), last_offset, renew_at, goes_alone: false };
+        if let Some(earlier) = self.held.insert((id, offset), held) {
+            let (code, message) =
+                (ErrorCode::InvalidRecordState, Some("the record was delivered again".into()));
+            earlier.lock.end(Err(ClientError::Rejected { code, subject: self.subject(), message }));
+        }
+        lock
+    }
+
+    /// Sends one request with the decisions of the application and the renewals that are due, if there are any.
+    async fn acknowledge_due(&mut self) {
+        let (now, mut due, mut full) = (self.now(), Due::new(), None);
+        for (&(id, offset), held) in &self.held {
+            let Some(kind) = held.lock.decision.get().copied().or((held.renew_at <= now).then_some(RENEW))
+            else {
+                continue;
+            };
+            if full == Some(id) || (held.goes_alone && due.contains_key(&id)) {
+                self.decided.notify_one();
+                continue;
+            }
+            full = held.goes_alone.then_some(id);
+            due.entry(id).or_default().push((offset, held.last_offset, kind));
+        }
+        if !due.is_empty()
+            && let Err(error) = self.acknowledge(due).await
+        {
+            self.end(&error);
+        }
+    }
+
+    async fn acknowledge(&mut self, mut due: Due) -> Result<(), ClientError> {
+        let (request, sent_at) = (self.acknowledge_request(&due), self.now());
+        let response = self.send(request, Duration::ZERO).await?;
+        ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
+        self.set_lock_duration(response.acquisition_lock_timeout_ms);
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let id = (topic.topic_id, data.partition_index);
+                let outcome = ClientError::check_with(data.error_code, data.error_message.as_deref(), || {
+                    self.subject()
+                });
+                self.apply_result(id, &due.remove(&id).unwrap_or_default(), &outcome, sent_at);
+            }
+        }
+        if due.is_empty() {
+            return Ok(());
+        }
+        let (node, reason) = (format!("broker {}", self.node), "a partition has no result".into());
+        Err(ClientError::Malformed { node, api: "ShareAcknowledge", reason })
+    }
+
+    fn acknowledge_request(&self, due: &Due) -> ShareAcknowledgeRequest {
+        let partitions = due.iter().map(|(&(topic_id, partition_index), locks)| {
+            let runs = locks
+                .chunk_by(|(_, last, kind), (first, _, next_kind)| last + 1 == *first && kind == next_kind);
+            let batches = runs.map(|run| {
+                let ((first_offset, _, kind), (_, last_offset, _)) = (run[0], run[run.len() - 1]);
+                AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![kind] }
+            });
+            (topic_id, AcknowledgePartition { partition_index, acknowledgement_batches: batches.collect() })
+        });
+        ShareAcknowledgeRequest {
+            group_id: Some(Str::from(&self.shared.config.group_id)),
+            member_id: Some(self.shared.member_id.clone()),
+            share_session_epoch: self.epoch,
+            is_renew_ack: due.values().flatten().any(|(_, _, kind)| *kind == RENEW),
+            topics: by_topic(partitions, |topic_id, partitions| AcknowledgeTopic { topic_id, partitions }),
+        }
+    }
+
+    /// Applies the result of one partition to the locks that were sent for it.
+    fn apply_result(
+        &mut self,
+        id: PartitionId,
+        sent: &[(i64, i64, i8)],
+        outcome: &Result<(), ClientError>,
+        sent_at: Instant,
+    ) {
+        let code = outcome.as_ref().err().and_then(ClientError::code);
+        let has_moved = matches!(code, Some(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch));
+        for &(offset, _, kind) in sent {
+            let Some(held) = self.held.get_mut(&(id, offset)) else { continue };
+            held.goes_alone = code == Some(ErrorCode::InvalidRecordState) && sent.len() > 1;
+            if held.goes_alone {
+                self.decided.notify_one();
+                continue;
+            }
+            if kind == RENEW && outcome.is_ok() {
+                *held.lock.expires_at.lock() = sent_at + self.lock_duration;
+            }
+            // A lock can outlast a failed renewal, for example if the group does not allow renewals.
+            if kind == RENEW && !has_moved && sent_at < *held.lock.expires_at.lock() {
+                held.renew_at = sent_at + self.lock_duration / RENEWALS_PER_LOCK;
+            } else {
+                held.lock.end(outcome.clone());
+                self.held.remove(&(id, offset));
+            }
+        }
+    }
+}
+
+fn by_topic<P, T>(partitions: impl Iterator<Item = (Uuid, P)>, topic: fn(Uuid, Vec<P>) -> T) -> Vec<T> {
+    let mut topics: Vec<(Uuid, Vec<P>)> = Vec::new();
+    for (id, partition) in partitions {
+        match topics.last_mut() {
+            Some((last, of_topic)) if *last == id => of_topic.push(partition),
+            _ => topics.push((id, vec![partition])),
+        }
+    }
+    topics.into_iter().map(|(id, partitions)| topic(id, partitions)).collect()
+}
