@@ -8,7 +8,7 @@ use clap::Args;
 use headwater_client::admin::Verdict;
 use headwater_client::{
     Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigError, ConfigFile, ConfigKey, ConsumerConfig,
-    ProducerConfig, SecuritySettings,
+    ProducerConfig, SecuritySettings, ShareConsumerConfig,
 };
 use serde::{Serialize, Serializer};
 
@@ -162,6 +162,13 @@ impl ClientFlags {
     /// Takes only the settings of connections from the file. Its `group.id` would move the offsets of an application.
     pub(crate) fn consumer_config(&self, options: &[(&str, &str)]) -> Result<ConsumerConfig, Failure> {
         Ok(ConsumerConfig::from_pairs(self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), options))?)
+    }
+
+    pub(crate) fn share_consumer_config(
+        &self,
+        options: &[(&str, &str)],
+    ) -> Result<ShareConsumerConfig, Failure> {
+        Ok(ShareConsumerConfig::from_pairs(self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), options))?)
     }
 
     /// Fails within seconds if no server responds. The operations themselves would retry for much longer.

@@ -6,6 +6,7 @@
 
 mod decoders;
 mod poll_loop;
+mod share;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use headwater_arrow::source::ClusterSources;
 use headwater_arrow::{
     BadRows, Extent, Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError,
 };
-use headwater_client::{Consumer, ConsumerConfig};
+use headwater_client::{ClientConfig, Consumer, ConsumerConfig};
 use headwater_record::TopicPartition;
 use poll_loop::Reading;
 use tokio::runtime::Handle;
@@ -39,6 +40,7 @@ const EXAMPLES: &str = examples!(
     "headwater consume flights --start -5 --format '%p/%o %k: %v\\n'",
     "headwater consume flights --start 2013-07-04 -n 100 --json",
     "headwater consume flights --follow --group dashboard",
+    "headwater consume tasks --follow --share-group workers",
     "headwater consume orders --value-format avro",
 );
 
@@ -47,6 +49,9 @@ const EXAMPLES: &str = examples!(
 /// Prints the records that exist when the command starts, then exits; with `--follow` it keeps waiting for new records.
 /// Without `--group` it reads all partitions and commits no offsets. With `--group` it shares the partitions with the
 /// other members, starts at the committed offsets, and commits offsets after their records have been printed.
+///
+/// With `--share-group` it takes records from a queue, and accepts them after they have been printed. Without
+/// `--follow` it then exits when no record has been available for a second.
 ///
 /// By default each value is followed by a newline. `--format '%v'` prints only the raw bytes of the values. On a
 /// terminal, control characters in records are escaped. With `--value-format`, Avro and Protobuf are printed as JSON.
@@ -86,6 +91,9 @@ pub(crate) struct Consume {
     /// Read as a member of this group
     #[arg(short, long)]
     group: Option<String>,
+    /// Take records as a member of this share group; a new group starts at `--start`, `earliest` or `latest`
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "end", "on_data_loss", "partitions"])]
+    share_group: Option<String>,
     /// Keep waiting for new records
     #[arg(short, long)]
     follow: bool,
@@ -110,18 +118,12 @@ pub(crate) struct Consume {
 
 impl Consume {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        if let Some(group) = &self.share_group {
+            return Box::pin(self.run_in_share_group(session, group)).await;
+        }
         let consumer = Consumer::new(session.env.clone(), self.client.servers()?, self.config()?)?;
         session.unless_interrupted(self.client.check_reachable(session, consumer.client())).await?;
-        // The reader of stdout may have stopped reading, which would block the shutdown forever.
-        let overdue = async {
-            session.interrupt.cancelled().await;
-            tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
-        };
-        tokio::select! {
-            biased;
-            outcome = self.read_and_close(session, &consumer) => outcome,
-            () = overdue => Err(Failure::Interrupted),
-        }
+        unless_overdue(session, self.read_and_close(session, &consumer)).await
     }
 
     async fn read_and_close(&self, session: &Session, consumer: &Consumer) -> Result<(), Failure> {
@@ -135,15 +137,28 @@ impl Consume {
         outcome.and(written).and(closed)
     }
 
+    /// Returns `--start` as the reset policy of the group that `option` names.
+    fn group_start(&self, option: &str) -> Result<&'static str, Failure> {
+        if self.start != ScanBound::EARLIEST && self.start != ScanBound::LATEST {
+            return Err(Failure::usage(format!(
+                "with `{option}`, `--start` can only be `earliest` or `latest`"
+            ))
+            .hint(format!("without `{option}`, `--start` accepts any offset or time")));
+        }
+        Ok(if self.start == ScanBound::LATEST { "latest" } else { "earliest" })
+    }
+
+    fn decoders(&self, session: &Session, config: &ClientConfig) -> Result<Decoders, Failure> {
+        let mut table = self.formats.table(session, &self.client)?;
+        table.decoding.limit = headwater_arrow::DecodeLimit::of(config);
+        Decoders::new(&table, self.bad_rows)
+    }
+
     fn config(&self) -> Result<ConsumerConfig, Failure> {
         let reset = match &self.group {
             None if self.on_data_loss == OnDataLoss::Fail => "none",
-            Some(_) if self.start == ScanBound::LATEST => "latest",
-            Some(_) if self.start != ScanBound::EARLIEST => {
-                return Err(Failure::usage("with `--group`, `--start` can only be `earliest` or `latest`")
-                    .hint("without `--group`, `--start` accepts any offset or time"));
-            }
-            _ => "earliest",
+            None => "earliest",
+            Some(_) => self.group_start("--group")?,
         };
         let mut settings = vec![("allow.auto.create.topics", "false"), ("auto.offset.reset", reset)];
         if let Some(group) = &self.group {
@@ -154,9 +169,7 @@ impl Consume {
     }
 
     async fn read(&self, session: &Session, consumer: &Consumer, output: &mut Output) -> Result<(), Failure> {
-        let mut table = self.formats.table(session, &self.client)?;
-        table.decoding.limit = headwater_arrow::DecodeLimit::of(&consumer.config().client);
-        let decoders = Decoders::new(&table, self.bad_rows)?;
+        let decoders = self.decoders(session, &consumer.config().client)?;
         let reading = session.unless_interrupted(self.begin(session, consumer, decoders)).await?;
         reading.run(session, output).await
     }
@@ -210,13 +223,32 @@ impl Consume {
     }
 }
 
+/// Gives `work` a limited time after a signal. The reader of stdout may have stopped, which would block it forever.
+async fn unless_overdue(
+    session: &Session,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let overdue = async {
+        session.interrupt.cancelled().await;
+        tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
+    };
+    tokio::select! {
+        biased;
+        outcome = work => outcome,
+        () = overdue => Err(Failure::Interrupted),
+    }
+}
+
+fn no_such_topic(topic: &str) -> Failure {
+    Failure::new(format!("there is no topic `{topic}`")).hint("`headwater topic list` shows the topics")
+}
+
 /// Looks up the offsets to read, as a scan does. Blocking.
 fn find_extent(cluster: &ClusterSources, topic: &str, plan: &ScanPlan) -> Result<Extent, Failure> {
     let failed =
         |error| if let SourceError::Client(error) = error { error.into() } else { Failure::new(error) };
-    let mut sources = cluster.of_topic(topic, &*plan.interrupt).map_err(failed)?.ok_or_else(|| {
-        Failure::new(format!("there is no topic `{topic}`")).hint("`headwater topic list` shows the topics")
-    })?;
+    let mut sources =
+        cluster.of_topic(topic, &*plan.interrupt).map_err(failed)?.ok_or_else(|| no_such_topic(topic))?;
     Extent::of(plan, &mut sources).map_err(|error| match error {
         ScanError::Source { source, .. } => failed(source),
         ScanError::DataLoss { .. } => {
