@@ -49,6 +49,7 @@ __all__ = [
     "RecordMetadata",
     "RowDecoder",
     "Scan",
+    "ShareConsumer",
     "TableColumns",
     "TableFile",
     "TableReader",
@@ -536,6 +537,7 @@ class Record:
         headers: _Headers | None = None,
         leader_epoch: int | None = None,
         timestamp_type: int = 0,
+        delivery_count: int | None = None,
     ) -> Self: ...
     def __hash__(self) -> int: ...
     def __eq__(self, other: object, /) -> bool: ...
@@ -554,6 +556,9 @@ class Record:
     @property
     def timestamp_type(self) -> int:
         """0: set by the producer (CreateTime); 1: set by the broker (LogAppendTime)."""
+    @property
+    def delivery_count(self) -> int | None:
+        """How often a share group has delivered the record, starting at 1. None outside share groups."""
     @property
     def key(self) -> Any:
         """Bytes or None, or the result of the deserializer."""
@@ -743,6 +748,89 @@ class Consumer:
         _error: BaseException | None = None,
         _traceback: TracebackType | None = None,
     ) -> None: ...
+
+@final
+class ShareConsumer:
+    """Takes records from a queue: a share group (KIP-932) gives each record to one worker at a time.
+
+        with headwater.ShareConsumer("localhost:9092", "tasks", group="workers") as queue:
+            for record in queue:
+                work(record.value)
+                queue.accept(record)
+
+    A record is finished only by `accept` or `reject`. Until then, its lock is renewed in the background (KIP-1222). It
+    is released if its loop ends, the consumer closes, the process dies, or the program drops the record. After
+    `share.delivery.count.limit` deliveries, 5 by default, the group gives up on it.
+
+    A loop holds one record at a time, and raises `MisuseError` if it continues without an acknowledgement. Several
+    threads can each run their own loop; all methods are thread-safe.
+
+    Args:
+        target: a `Broker`, or the address of Headwater or of Apache Kafka 4.2 or later.
+        topics: one topic or several. Those that do not exist are read as soon as they exist.
+        group: the share group; required unless `config` has `group.id`. A new group starts with the records that are
+            waiting, unless `auto_offset_reset` or the group's `share.auto.offset.reset` says otherwise.
+        key_deserializer, value_deserializer: functions that convert bytes to your objects.
+        config: Kafka's client settings by name, as for `Consumer`. Locks, the delivery limit, dead letters and the
+            isolation level are configs of the group, which `Admin.alter_group_config` changes.
+        settings: the same as keywords. They override `config`.
+
+    Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
+    """
+    def __new__(
+        cls,
+        target: Target,
+        topics: str | Sequence[str],
+        *,
+        group: str | None = None,
+        key_deserializer: Callable[[bytes], Any] | None = None,
+        value_deserializer: Callable[[bytes], Any] | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Any,
+    ) -> Self: ...
+    def poll(self, *, max_records: int = 1, timeout: Duration | None = None) -> Records:
+        """Locks and returns up to `max_records` records (KIP-1206). Ask only for as many as you can start.
+
+        Waits up to `timeout` for the first one (None: forever), but long enough to ask each broker once, and then
+        returns an empty list. Records of earlier polls stay locked. Warns if no broker is reachable or a topic does
+        not exist.
+
+        If a deserializer raises, so does this call. That record is released, and the next call returns the others.
+        """
+    def accept(self, records: Record | Iterable[Record]) -> bool:
+        """Marks records as done, and waits for the broker. Repeating the call is harmless.
+
+        Returns:
+            True if the broker has confirmed all of them, so that they are not delivered again. False, with a
+                `LockLostWarning`, if a lock or the response was lost. Another worker may then repeat the work.
+
+        Raises:
+            MisuseError: a record was already released or rejected, or is not an object that this consumer returned.
+        """
+    def release(self, records: Record | Iterable[Record]) -> bool:
+        """Gives records back for another attempt, unless this was their last delivery. Otherwise like `accept`."""
+    def reject(self, records: Record | Iterable[Record]) -> bool:
+        """Gives up on records, which go to the group's dead-letter topic if it has one. Otherwise like `accept`."""
+    def holds(self, record: Record) -> bool:
+        """Whether the record still needs an acknowledgement, and its lock is not known to be lost. Never waits."""
+    def subscription(self) -> list[str]:
+        """The subscribed topics, sorted."""
+    @property
+    def member_id(self) -> str:
+        """The id of this member in its group."""
+    def close(self, timeout: Duration | None = 30.0) -> None:
+        """Releases the unfinished records and leaves the group. Waiting polls and loops raise `ClosedError`."""
+    def __iter__(self) -> Iterator[Record]: ...
+    def __enter__(self) -> Self: ...
+    def __exit__(
+        self,
+        kind: type[BaseException] | None = None,
+        _error: BaseException | None = None,
+        _traceback: TracebackType | None = None,
+    ) -> None: ...
+    def _abandon(self, record: Record) -> bool:
+        """Releases a record that has no acknowledgement, without waiting. Returns whether it was held."""
+    def _use_asyncio(self) -> None: ...
 
 @final
 class Admin:

@@ -1,6 +1,6 @@
 """The exceptions of this package.
 
-All of them derive from `HeadwaterError` and, where one fits, from a builtin exception too: `except TimeoutError` works.
+All errors derive from `HeadwaterError` and, where one fits, from a builtin exception too: `except TimeoutError` works.
 `code` is Kafka's name of the error, if the protocol has one.
 """
 
@@ -17,6 +17,7 @@ __all__ = [
     "ConnectionFailedError",
     "CorruptRecordError",
     "HeadwaterError",
+    "LockLostWarning",
     "MissingLibraryError",
     "MisuseError",
     "OffsetError",
@@ -133,3 +134,7 @@ class CorruptRecordError(HeadwaterError):
 
 class StorageError(HeadwaterError, OSError):
     """A data directory or a file cannot be used."""
+
+
+class LockLostWarning(RuntimeWarning):
+    """The broker did not confirm an acknowledgement of a `ShareConsumer`, so the record may be delivered again."""

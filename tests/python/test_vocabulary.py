@@ -19,7 +19,7 @@ import yaml
 from headwater import _headwater, connect, lake, streams
 
 ROOT = Path(__file__).parents[2]
-CLIENTS = ("Producer", "Consumer", "Admin")
+CLIENTS = ("Producer", "Consumer", "ShareConsumer", "Admin")
 RUNNABLES = (streams.Job, connect.Runner, lake.Exporter)
 WITHOUT_SUBJECT = {*CLIENTS, "Topics", "connect.status"}
 DURATION = re.compile(r"(.*_)?(timeout|interval|duration|age|delay|grace|gap|within|every|stable_for|observe|watch)")

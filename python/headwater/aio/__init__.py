@@ -1,4 +1,4 @@
-"""The producer, the consumer and the admin client for asyncio.
+"""The producer, the consumers and the admin client for asyncio.
 
 They have the methods, arguments, results and errors of the blocking clients. Each method that can wait is a coroutine.
 """
@@ -6,5 +6,6 @@ They have the methods, arguments, results and errors of the blocking clients. Ea
 from headwater.aio._admin import Admin
 from headwater.aio._consumer import Consumer
 from headwater.aio._producer import Producer
+from headwater.aio._share import ShareConsumer
 
-__all__ = ["Admin", "Consumer", "Producer"]
+__all__ = ["Admin", "Consumer", "Producer", "ShareConsumer"]

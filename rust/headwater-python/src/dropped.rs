@@ -5,6 +5,7 @@ use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
 use tokio::task::JoinHandle;
 
+use crate::call::Style;
 use crate::runtime::{OwnerProcess, runtime};
 use crate::wait::wait;
 
@@ -23,6 +24,16 @@ pub(crate) fn close_in_background(close: BoxFuture<'static, ()>) {
     if let (Some(closing), Ok(runtime)) = (&mut *CLOSING.lock(), runtime()) {
         closing.retain(|(owner, task)| !owner.is_current() || !task.is_finished());
         closing.push((OwnerProcess::current(), runtime.spawn(close)));
+    }
+}
+
+/// Runs `close`, which must have a time limit: in the background for an asyncio client, and otherwise now.
+pub(crate) fn close(style: &Style, close: BoxFuture<'static, ()>) {
+    if style.is_asyncio() && can_close_in_background() {
+        close_in_background(close);
+    } else if let Ok(runtime) = runtime() {
+        // Waiting with the GIL held cannot deadlock, because runtime threads never need it.
+        runtime.block_on(close);
     }
 }
 

@@ -53,6 +53,8 @@ mod _headwater {
     #[pymodule_export]
     use super::consumer::rows::RowDecoder;
     #[pymodule_export]
+    use super::consumer::share::ShareConsumer;
+    #[pymodule_export]
     use super::convert::client_settings::connection_settings;
     #[pymodule_export]
     use super::convert::duration::duration_seconds;

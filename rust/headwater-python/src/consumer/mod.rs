@@ -9,6 +9,7 @@ pub(crate) mod poll_arrow;
 pub(crate) mod poll_warning;
 pub(crate) mod record;
 pub(crate) mod rows;
+pub(crate) mod share;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ use crate::convert::target;
 use crate::convert::tuples::{self, by_partition, read_offsets, read_partition, read_partitions};
 use crate::dropped;
 use crate::errors::{IntoPyErr, misuse};
-use crate::runtime::{OwnerProcess, env, runtime};
+use crate::runtime::{OwnerProcess, env};
 use crate::tables::schema_registry::LastRegistry;
 use crate::tables::values::TableArguments;
 
@@ -668,12 +669,7 @@ impl Drop for Consumer {
                 tracing::debug!(%error, "consumer dropped without leaving its group");
             }
         });
-        if self.style.is_asyncio() && dropped::can_close_in_background() {
-            dropped::close_in_background(close);
-        } else if let Ok(runtime) = runtime() {
-            // Waiting with the GIL held cannot deadlock, because runtime threads never need it.
-            runtime.block_on(close);
-        }
+        dropped::close(&self.style, close);
     }
 }
 

@@ -106,7 +106,9 @@ impl Consumer {
             self.state().events.extend(events);
             self.notify_listener(py).await?;
             self.warning.begin(began);
-            self.warning.warn(py, &self.style, &self.inner, now()).await?;
+            self.warning
+                .warn(py, &self.style, self.inner.client(), self.inner.missing_topics(), now())
+                .await?;
             let left = deadline.saturating_duration_since(now());
             if left.is_zero() {
                 return Ok(partitions);

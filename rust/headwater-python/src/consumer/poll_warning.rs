@@ -7,7 +7,7 @@ use std::ffi::CString;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_client::{ClientError, Consumer};
+use headwater_client::{Client, ClientError};
 use headwater_env::sync::Mutex;
 use pyo3::exceptions::{PyException, PyRuntimeWarning};
 use pyo3::prelude::*;
@@ -59,13 +59,16 @@ impl PollWarning {
         &self,
         py: Python<'_>,
         style: &Style,
-        consumer: &Consumer,
+        client: &Client,
+        missing_topics: Vec<Arc<str>>,
         now: Instant,
     ) -> PyResult<()> {
         let reason = {
             let state = self.state.lock();
             let Some(since) = state.since else { return Ok(()) };
-            let Some(reason) = reason(consumer, now.saturating_duration_since(since)) else { return Ok(()) };
+            let Some(reason) = reason(client, missing_topics, now.saturating_duration_since(since)) else {
+                return Ok(());
+            };
             if state.last.as_ref() == Some(&reason) {
                 return Ok(());
             }
@@ -74,7 +77,7 @@ impl PollWarning {
         let message = match reason.clone() {
             Reason::Unreachable(error) => format!("no records yet, still retrying: {error}"),
             Reason::MissingTopic(topic) => {
-                let existing = topics(py, style, consumer).await?;
+                let existing = topics(py, style, client).await?;
                 // It may have been created since the last metadata.
                 if existing.iter().any(|name| **name == *topic) {
                     return Ok(());
@@ -92,15 +95,15 @@ impl PollWarning {
 }
 
 /// Returns the names of the existing topics; none if the broker does not answer soon.
-async fn topics(py: Python<'_>, style: &Style, consumer: &Consumer) -> PyResult<Vec<String>> {
-    match style.wait(py, consumer.within(TOPICS_TIMEOUT).topics()).await {
+async fn topics(py: Python<'_>, style: &Style, client: &Client) -> PyResult<Vec<String>> {
+    match style.wait(py, client.topic_names(TOPICS_TIMEOUT)).await {
         Err(error) if error.is_instance_of::<PyException>(py) => Ok(Vec::new()),
         listed => listed,
     }
 }
 
-fn reason(consumer: &Consumer, waited: Duration) -> Option<Reason> {
-    if let Some(error) = consumer.client().connect_error()
+fn reason(client: &Client, missing_topics: Vec<Arc<str>>, waited: Duration) -> Option<Reason> {
+    if let Some(error) = client.connect_error()
         && waited >= UNREACHABLE_AFTER
         && matches!(&*error, ClientError::Unreachable { .. })
     {
@@ -109,6 +112,6 @@ fn reason(consumer: &Consumer, waited: Duration) -> Option<Reason> {
             hints::of_client(&error).as_deref(),
         )));
     }
-    let missing = consumer.missing_topics().into_iter().next();
+    let missing = missing_topics.into_iter().next();
     missing.filter(|_| waited >= MISSING_AFTER).map(Reason::MissingTopic)
 }

@@ -4,16 +4,17 @@
 //! decompressed), so a record that is kept holds one batch in memory, not the whole response.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use headwater_arrow::Part;
-use headwater_client::{FetchedPartition, RecordFormat};
+use headwater_client::{FetchedPartition, RecordFormat, ShareRecord};
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
 use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString, PyTuple, PyType};
 
+use super::share::Lock;
 use crate::convert::bytes_like;
 use crate::convert::serializer::Serializer;
 use crate::display;
@@ -50,6 +51,9 @@ struct Batch {
     topic: Py<PyString>,
     leader_epoch: Option<i32>,
     timestamp_type: i32,
+    /// Only set for a record of a share group, which does not share this struct with other records.
+    delivery_count: Option<i16>,
+    lock: OnceLock<Lock>,
 }
 
 /// A position in the batch, or the result of a deserializer.
@@ -82,6 +86,8 @@ impl Batch {
             source,
             leader_epoch: header.leader_epoch(),
             timestamp_type: header.timestamp_type() as i32,
+            delivery_count: None,
+            lock: OnceLock::new(),
         }
     }
 
@@ -108,6 +114,29 @@ impl Field {
 }
 
 impl Record {
+    /// Creates the record of a delivery, without its lock.
+    pub(super) fn of_share_group(
+        py: Python<'_>,
+        acquired: &ShareRecord,
+        deserializers: &Deserializers,
+    ) -> PyResult<Self> {
+        let ShareRecord { source, header, encoded, .. } = acquired;
+        let topic = PyString::new(py, &source.topic).unbind();
+        let mut batch = Batch::new(py, source.clone(), &topic, header, encoded);
+        batch.delivery_count = Some(acquired.delivery_count);
+        let layout = RecordLayout::new(acquired.view().map_err(|error| error.into_py_err(py))?);
+        layout.record(py, Arc::new(batch), encoded.as_ptr() as usize, deserializers)
+    }
+
+    pub(super) fn lock(&self) -> &OnceLock<Lock> {
+        &self.batch.lock
+    }
+
+    /// Names the record in a message.
+    pub(super) fn describe(&self) -> String {
+        format!("the record at offset {} of {}", self.offset, self.batch.source)
+    }
+
     /// Returns the key or the value. Fails if a deserializer has turned it into something other than bytes.
     pub(super) fn bytes<'a>(&'a self, py: Python<'a>, part: Part) -> PyResult<Option<&'a [u8]>> {
         match if part == Part::Key { &self.key } else { &self.value } {
@@ -140,6 +169,7 @@ impl Record {
             headers,
             leader_epoch,
             timestamp_type,
+            self.batch.delivery_count,
         )
             .into_pyobject(py)
     }
@@ -151,10 +181,10 @@ impl Record {
     #[pyo3(
         signature = (
             topic, partition, offset, timestamp=-1, key=None, value=None, headers=None, leader_epoch=None,
-            timestamp_type=0
+            timestamp_type=0, delivery_count=None
         ),
         text_signature = "(topic, partition, offset, timestamp=-1, key=None, value=None, headers=None, leader_epoch=None, \
-                          timestamp_type=0)"
+                          timestamp_type=0, delivery_count=None)"
     )]
     #[expect(clippy::too_many_arguments, reason = "the attributes of a record")]
     fn new(
@@ -167,6 +197,7 @@ impl Record {
         headers: Option<&Bound<'_, PyAny>>,
         leader_epoch: Option<i32>,
         timestamp_type: i32,
+        delivery_count: Option<i16>,
     ) -> PyResult<Self> {
         let mut data = Vec::new();
         let mut append = |bytes: &[u8]| {
@@ -179,7 +210,15 @@ impl Record {
         };
         let headers = Some(bytes_like::headers(headers)?.into_iter().map(header).collect());
         let source = TopicPartition { topic: topic.to_str()?.into(), partition };
-        let batch = Batch { data: data.into(), source, topic: topic.unbind(), leader_epoch, timestamp_type };
+        let batch = Batch {
+            data: data.into(),
+            source,
+            topic: topic.unbind(),
+            leader_epoch,
+            timestamp_type,
+            delivery_count,
+            lock: OnceLock::new(),
+        };
         let field = |object: Option<Py<PyAny>>| object.map_or(Field::Raw(NULL), Field::Deserialized);
         Ok(Self { batch: Arc::new(batch), offset, timestamp, key: field(key), value: field(value), headers })
     }
@@ -215,6 +254,11 @@ impl Record {
     #[getter]
     fn timestamp_type(&self) -> i32 {
         self.batch.timestamp_type
+    }
+
+    #[getter]
+    fn delivery_count(&self) -> Option<i16> {
+        self.batch.delivery_count
     }
 
     #[getter]
@@ -311,9 +355,13 @@ fn field(
 /// Adds a note that names the record to the exception of a deserializer.
 fn add_note(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, i64)) -> PyErr {
     let (topic, partition, next) = (batch.topic.bind(py), batch.source.partition, offset + 1);
+    let remedy = match batch.delivery_count {
+        Some(_) => "poll again until it reaches the delivery limit".to_owned(),
+        None => format!("call seek((\"{topic}\", {partition}), {next}) to skip it"),
+    };
     let note = format!(
-        "the {part}_deserializer failed on the record at offset {offset} of {topic}-{partition}; call \
-         seek((\"{topic}\", {partition}), {next}) to skip it, or read without the deserializer"
+        "the {part}_deserializer failed on the record at offset {offset} of {topic}-{partition}; {remedy}, or read \
+         without the deserializer"
     );
     // Fails before Python 3.11, which has no notes.
     error.value(py).call_method1("add_note", (note,)).ok();

@@ -5,7 +5,8 @@ use std::ffi::CString;
 use std::path::PathBuf;
 
 use headwater_client::{
-    AdminConfig, ConfigError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig, Token, TokenCallback,
+    AdminConfig, ConfigError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig, ShareConsumerConfig,
+    Token, TokenCallback,
 };
 use headwater_env::Disk;
 use pyo3::exceptions::{PyTypeError, PyUserWarning};
@@ -119,7 +120,7 @@ macro_rules! configs {
         }
     )*};
 }
-configs!(AdminConfig, ConsumerConfig, ProducerConfig);
+configs!(AdminConfig, ConsumerConfig, ProducerConfig, ShareConsumerConfig);
 
 /// Raises a `UserWarning` for each sentence.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
