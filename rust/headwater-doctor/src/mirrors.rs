@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_problem_is_told_apart_from_a_healthy_mirror() {
+    fn each_problem_has_its_own_kind() {
         let kind = |change: fn(&mut Mirror, &mut LogStatus)| {
             let partitions = vec![MirrorPartition { caught_up_ms: Some(900_000), ..Default::default() }];
             let mut mirror = Mirror { is_continuous: true, partitions, ..Mirror::default() };

@@ -45,11 +45,11 @@ pub enum MirrorState {
     /// Only the current copier.
     #[default]
     Mirroring,
-    /// Nobody, while the leaders abort open transactions and write their barriers.
+    /// No client, while the leaders abort open transactions and write their barriers.
     Promoting,
     /// Producers, as in any other topic.
     Promoted,
-    /// Nobody, but open transactions can end. A source is in this state during a planned switch.
+    /// No client, but open transactions can end. A source is in this state during a planned switch.
     ReadOnly,
 }
 

@@ -7,7 +7,7 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::alter_mirror::{AlterMirrorRequest, AlterMirrorResponse};
 use headwater_security::{AUDIT, Actor};
 
-use super::{Refusal, authorize_copier};
+use super::{Rejection, authorize_copier};
 use crate::budgets::TopicLedger;
 use crate::config::BrokerConfig;
 use crate::handlers::{HandlerResult, is_internal};
@@ -43,7 +43,11 @@ pub(crate) async fn handle(mut call: Call, request: AlterMirrorRequest, parts: &
 }
 
 /// Returns the encoded state after the change.
-async fn alter(call: &mut Call, request: &AlterMirrorRequest, parts: &Parts<'_>) -> Result<Vec<u8>, Refusal> {
+async fn alter(
+    call: &mut Call,
+    request: &AlterMirrorRequest,
+    parts: &Parts<'_>,
+) -> Result<Vec<u8>, Rejection> {
     let (name, image) = (&*request.topic, parts.controller.image());
     authorize_copier(&call.context, name)?;
     let change = Some(&request.change[..])
@@ -90,7 +94,7 @@ async fn alter(call: &mut Call, request: &AlterMirrorRequest, parts: &Parts<'_>)
     }
     let image = parts.controller.image();
     let topic =
-        image.topics.by_name(name).ok_or_else(|| super::refusal(ErrorCode::UnknownTopicOrPartition))?;
+        image.topics.by_name(name).ok_or_else(|| super::rejection(ErrorCode::UnknownTopicOrPartition))?;
     let Some(mirror) = image.mirrors.get(topic.id) else { return Ok(Vec::new()) };
     check_still_copier(mirror, &change, generation).map_err(|reason| (ErrorCode::ProducerFenced, reason))?;
     Ok(headwater_mirror::encode(&**mirror))
@@ -101,7 +105,7 @@ fn check(
     image: &MetadataImage,
     name: &str,
     change: &Change,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let denied = |operation| {
         Err((ErrorCode::TopicAuthorizationFailed, format!("this needs {operation} on the topic")))
     };

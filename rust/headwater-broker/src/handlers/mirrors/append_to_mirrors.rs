@@ -22,7 +22,7 @@ use headwater_protocol::messages::append_to_mirrors::{
 use headwater_record::BatchHeader;
 use tokio::time::Instant;
 
-use super::{Refusal, authorize_copier, refusal};
+use super::{Rejection, authorize_copier, rejection};
 use crate::budgets::TopicLedger;
 use crate::cluster::isolation::SessionExpiry;
 use crate::handlers::{HandlerResult, error_codes};
@@ -81,12 +81,12 @@ pub(crate) async fn handle(
                 }
                 found = match is_confirmed {
                     Some(true) => find(&call, parts, &requested),
-                    _ => Err(refusal(ErrorCode::NotLeaderOrFollower)),
+                    _ => Err(rejection(ErrorCode::NotLeaderOrFollower)),
                 };
             }
             outcomes.push(match found {
                 Ok(target) => append(&call, parts, target, requested).await,
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
             });
         }
     }
@@ -95,7 +95,7 @@ pub(crate) async fn handle(
         if let Ok(target) = &*outcome
             && let Err(code) = committed(target, deadline).await
         {
-            *outcome = Err(refusal(code));
+            *outcome = Err(rejection(code));
         }
     }
     move_log_starts(parts.env, &mut outcomes).await;
@@ -105,7 +105,7 @@ pub(crate) async fn handle(
 
 /// Returns whether the answer may depend on a change that the copier has just made, and that this broker may not know
 /// yet: a start, a gap, the end of a stop, or a cleared log.
-fn needs_latest_state(requested: &MirrorAppend, found: &Result<Target, Refusal>) -> bool {
+fn needs_latest_state(requested: &MirrorAppend, found: &Result<Target, Rejection>) -> bool {
     let end = requested.expected_end;
     match (found, BatchHeader::parse(&requested.batches)) {
         (Err((code, _)), _) => matches!(code, ErrorCode::PolicyViolation | ErrorCode::OffsetOutOfRange),
@@ -120,7 +120,7 @@ async fn append(
     parts: &Parts<'_>,
     target: Target,
     requested: MirrorAppend,
-) -> Result<Target, Refusal> {
+) -> Result<Target, Rejection> {
     let MirrorAppend { expected_end, next_offset, batches, .. } = requested;
     if !target.is_accepted || (batches.is_empty() && next_offset <= expected_end) {
         return Ok(target);
@@ -153,11 +153,11 @@ async fn append(
 }
 
 /// Checks everything but the batches, and records the copier's report.
-fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Target, Refusal> {
+fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Target, Rejection> {
     let (image, index) = (parts.controller.image(), requested.partition);
-    let topic = image.topics.by_id(requested.topic_id).ok_or_else(|| refusal(ErrorCode::UnknownTopicId))?;
+    let topic = image.topics.by_id(requested.topic_id).ok_or_else(|| rejection(ErrorCode::UnknownTopicId))?;
     authorize_copier(&call.context, &topic.name)?;
-    let retry = || refusal(ErrorCode::NotLeaderOrFollower);
+    let retry = || rejection(ErrorCode::NotLeaderOrFollower);
     let mirror = image
         .mirrors
         .get(topic.id)
@@ -167,8 +167,10 @@ fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Targ
         return Err(retry());
     }
     mirror.check_copier(requested.generation).map_err(|reason| (ErrorCode::ProducerFenced, reason))?;
-    let partition =
-        parts.partitions.led(&topic.name, index).map_err(|error| refusal(error_codes::unavailable(error)))?;
+    let partition = parts
+        .partitions
+        .led(&topic.name, index)
+        .map_err(|error| rejection(error_codes::unavailable(error)))?;
     let (assigned, state) = topic.partition(index).zip(mirror.partition(index)).ok_or_else(retry)?;
     if state.is_clearing || partition.topic_id() != topic.id {
         return Err(retry());
@@ -184,7 +186,7 @@ fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Targ
 }
 
 /// Checks that the append hides no loss. Returns whether it jumps over an accepted gap.
-fn check_continuation(state: &MirrorPartition, requested: &MirrorAppend) -> Result<bool, Refusal> {
+fn check_continuation(state: &MirrorPartition, requested: &MirrorAppend) -> Result<bool, Rejection> {
     if let Some(reason) = &state.stopped {
         return Err((ErrorCode::PolicyViolation, format!("copying has stopped: {reason:.300}")));
     }
@@ -212,7 +214,7 @@ async fn committed(target: &Target, deadline: Instant) -> Result<(), ErrorCode> 
 }
 
 /// Moves the log starts with a single write.
-async fn move_log_starts(env: &Env, outcomes: &mut [Result<Target, Refusal>]) {
+async fn move_log_starts(env: &Env, outcomes: &mut [Result<Target, Rejection>]) {
     let next_start = |target: &Target| {
         // A repeated request is not accepted, but its first attempt may have ended before this step.
         let is_reached = target.is_accepted || target.start <= target.end;
@@ -239,7 +241,7 @@ async fn move_log_starts(env: &Env, outcomes: &mut [Result<Target, Refusal>]) {
     }
 }
 
-fn result(outcome: Result<Target, Refusal>) -> MirrorAppendResult {
+fn result(outcome: Result<Target, Rejection>) -> MirrorAppendResult {
     match outcome {
         Ok(Target { partition, is_accepted, end, .. }) => {
             let Progress { log_start, high_watermark, .. } = partition.log().progress();

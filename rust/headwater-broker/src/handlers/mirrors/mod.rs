@@ -12,14 +12,14 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::context::RequestContext;
 
 /// An error code and its message.
-type Refusal = (ErrorCode, String);
+type Rejection = (ErrorCode, String);
 
-fn refusal(code: ErrorCode) -> Refusal {
+fn rejection(code: ErrorCode) -> Rejection {
     (code, code.message().to_owned())
 }
 
 /// Checks for `Write` and `Alter`. A copier can forge transaction markers, so `Write` is not enough.
-fn authorize_copier(context: &RequestContext, topic: &str) -> Result<(), Refusal> {
+fn authorize_copier(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
     let may = |operation| authorize(context, operation, Resource::Topic(topic));
     match may(Operation::Write) && may(Operation::Alter) {
         true => Ok(()),
@@ -28,7 +28,7 @@ fn authorize_copier(context: &RequestContext, topic: &str) -> Result<(), Refusal
 }
 
 /// Returns the leader epoch in which ordinary clients may change a partition.
-pub(super) fn writable_epoch(partitions: &LocalPartitions, partition: &Partition) -> Result<i32, Refusal> {
+pub(super) fn writable_epoch(partitions: &LocalPartitions, partition: &Partition) -> Result<i32, Rejection> {
     let (epoch, mirror) = partitions.epoch_and_mirror(partition);
     let Some(mirror) = mirror else { return Ok(epoch) };
     let lacks_barrier =
