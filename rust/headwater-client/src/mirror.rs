@@ -57,7 +57,8 @@ impl MirrorDescription {
         let status = |(partition, (state, log)): (i32, (&MirrorPartition, &Option<LogStatus>))| {
             let promotion = state.promotion.as_ref();
             let end = promotion.map(|promotion| promotion.end).or(log.map(|log| log.high_watermark));
-            let source_end = log.and_then(|log| log.source_end);
+            let source_end =
+                log.and_then(|log| log.source_end).or(state.report.map(|report| report.source_end));
             let gap =
                 |Gap { offsets, reason }: Gap| GapStatus { start: offsets.start, end: offsets.end, reason };
             PartitionStatus {

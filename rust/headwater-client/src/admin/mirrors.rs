@@ -124,8 +124,13 @@ impl Admin {
     ) -> Result<BTreeMap<String, MirrorDescription>, ClientError> {
         let request = |only_logs| DescribeMirrorsRequest { topics: topics.clone(), only_logs };
         let mut described = BTreeMap::new();
-        // The controller has the newest metadata.
-        for found in self.client.send(&Destination::Controller, request(false)).await?.mirrors {
+        // The controller has the newest metadata, but a description must also work while it is down.
+        let newest = self.client.send(&Destination::Controller, request(false));
+        let answer = match tokio::time::timeout(LEADER_WAIT_MAX.min(self.limit() / 4), newest).await {
+            Ok(Ok(answer)) => answer,
+            _ => self.client.call_any(0, |_| request(false)).await?.body,
+        };
+        for found in answer.mirrors {
             let mirror = decode(&found.mirror)?;
             let mut description = MirrorDescription { logs: vec![None; mirror.partitions.len()], mirror };
             add_logs(&mut description, &found);
