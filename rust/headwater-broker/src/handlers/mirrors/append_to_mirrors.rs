@@ -137,12 +137,15 @@ async fn append(
     paid.map_err(|error| (ErrorCode::PolicyViolation, error.to_string()))?;
     let records = copy.records;
     let write = move || partition.append_copy(epoch, expected_end, &copy, skips_gap);
-    let is_accepted = user.compute.run(parts.env, write).await.map_err(|error| {
-        (
-            error_codes::write(&error),
-            format!("cannot store the records from offset {expected_end} on: {error}"),
-        )
-    })?;
+    let is_accepted = match user.compute.run(parts.env, write).await {
+        Ok(is_accepted) => is_accepted,
+        Err(error) => {
+            // On a full disk, only following the source's log start makes room.
+            move_log_starts(parts.env, &mut [Ok(target)]).await;
+            let message = format!("cannot store the records from offset {expected_end} on: {error}");
+            return Err((error_codes::write(&error), message));
+        }
+    };
     if is_accepted {
         parts.metrics.produced_records.inc_by(records);
         parts.metrics.produced_bytes.inc_by(bytes);
