@@ -1,5 +1,6 @@
 //! Fuzz targets for record batches and compression.
 
+use headwater_log::CheckedCopy;
 use headwater_record::compression::{compress, decompress};
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{
@@ -29,6 +30,10 @@ pub fn record_batch(input: &[u8]) {
         timestamp_after_ms_max: if flags & 16 != 0 { 1000 } else { i64::MAX },
         from_client: flags & 32 != 0,
     };
+    if CheckedCopy::new(bytes.clone(), 0..10, 0, rules.compacted.then_some(DECOMPRESSED_MAX)).is_ok() {
+        let is_intact = batches(&bytes).all(|batch| batch.is_ok_and(|batch| batch.verify_crc().is_ok()));
+        assert!(is_intact, "a mirror accepted a damaged batch");
+    }
     let mut buffer = DecompressBuffer::new();
     let mut walk = batches(&bytes);
     for batch in walk.by_ref() {

@@ -66,7 +66,8 @@ fn repeated_lost_and_replaced_writers_change_nothing() {
 #[test]
 fn a_copy_has_no_gap_or_duplicate_after_power_failures() {
     // The second start is too far from 0 for the index of one segment.
-    for (seed, first) in (0..6).zip([0, 1 << 40].into_iter().cycle()) {
+    for seed in sim::seeds(2) {
+        let first = if seed % 2 == 0 { 0 } else { 1 << 40 };
         sim::run(seed, |env| async move {
             let mut target = Target::new(&env, 3, &[]).await;
             let offsets = move || (0..30).map(move |index: i64| first + index * 3);
@@ -149,23 +150,23 @@ fn a_gap_must_be_accepted_and_aborts_open_transactions() {
 
 #[test]
 fn no_replica_keeps_records_of_a_partition_that_is_copied_again() {
-    for seed in 0..6 {
+    for seed in sim::seeds(4) {
         sim::run(seed, |env| async move {
             let mut target = Target::new(&env, 3, &[]).await;
             let old = target.request(0, &[at(0, batch(&["old"; 2]))]);
             target.send(Append { source_start: (seed % 3) as i64, ..old }).await.unwrap();
             sleep(Duration::from_secs(10)).await;
             let absent = (target.cluster.wait_for_leader(0).await + 1) % 3;
-            if seed < 3 {
+            if seed % 2 == 0 {
                 target.cluster.kill(absent).await;
             }
             target.change(PartitionChange::Clear).await;
-            if seed >= 3 {
+            if seed % 2 == 1 {
                 target.fail(&env, 60).await;
             }
             assert_eq!(target.append(-1, &[]).await, 0);
             target.append(0, &[0, 1, 2].map(|offset| at(offset, batch(&["new"])))).await;
-            if seed < 3 {
+            if seed % 2 == 0 {
                 target.cluster.start(&[absent]).await;
             }
             assert_eq!(target.finish().await, ["0:new", "1:new", "2:new"]);
@@ -174,7 +175,7 @@ fn no_replica_keeps_records_of_a_partition_that_is_copied_again() {
 }
 
 #[test]
-fn invalid_batches_and_a_full_disk_leave_the_log_unchanged() {
+fn invalid_batches_leave_the_log_unchanged() {
     sim::run(1, |env| async move {
         let target = Target::new(&env, 1, &[("cleanup.policy", "compact")]).await;
         let valid = at(1, batch(&["a"]));
@@ -208,12 +209,41 @@ fn invalid_batches_and_a_full_disk_leave_the_log_unchanged() {
             code(target.send(Append { next_offset: i64::MAX, ..request.clone() }).await),
             ErrorCode::InvalidRecord
         );
+        assert!(target.send(request).await.unwrap().is_accepted);
+    });
+}
+
+#[test]
+fn a_mirror_on_a_full_disk_still_follows_the_log_start() {
+    sim::run(1, |env| async move {
+        let target = Target::new(&env, 1, &[]).await;
+        target.append(0, &[at(0, batch(&["a", "b"]))]).await;
+        let request = Append { source_start: 1, ..target.request(2, &[at(2, batch(&["c"]))]) };
         let machine = &target.cluster.machines[0].env;
         machine.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on("/t-").lasting());
         let error = send(&target.admin.within(Duration::from_secs(2)), request.clone()).await.unwrap_err();
-        assert!(error.is(ErrorCode::KafkaStorageError) && error.to_string().contains("offset 0"), "{error}");
+        assert!(error.is(ErrorCode::KafkaStorageError) && error.to_string().contains("offset 2"), "{error}");
+        assert_eq!(target.log().await.log_start(), 1);
         machine.disk().clear_faults();
         assert!(target.send(request).await.unwrap().is_accepted);
+    });
+}
+
+#[test]
+fn only_producers_with_open_transactions_use_the_budget() {
+    sim::run(1, |env| async move {
+        let target = Target::new(&env, 1, &[]).await;
+        let of_many = |template: Bytes| {
+            Vec::from_iter((0..12_000).map(|id| {
+                let mut batch = at(id, template.clone());
+                patch::set_producer(&mut batch, id, 0, 0);
+                batch
+            }))
+        };
+        let open = target.request(0, &of_many(in_transaction(&env, 0, "v")));
+        assert_eq!(code(target.send(open).await), ErrorCode::PolicyViolation);
+        target.append(0, &of_many(batch(&["v"]))).await;
+        assert_eq!(target.log().await.producer_count(), 0);
     });
 }
 

@@ -5,7 +5,7 @@ use crate::transactional::{Identity, committed_values, find, init};
 
 #[test]
 fn a_promotion_reports_the_same_whenever_the_power_fails() {
-    for seed in 0..12 {
+    for seed in sim::seeds(4) {
         sim::run(seed, |env| async move {
             let mut target = Target::new(&env, 3, &[]).await;
             let copied = [
@@ -18,7 +18,7 @@ fn a_promotion_reports_the_same_whenever_the_power_fails() {
             target.append(0, &copied).await;
             // Nothing but the cluster continues it.
             target.admin.alter_mirror(&target.mirror, Change::Promote).await.unwrap();
-            target.fail(&env, 1 + seed * 15).await;
+            target.fail(&env, 1 + seed % 4 * 40).await;
             target.produce(record(&env, (0, 0), "new")).await.unwrap();
             let aborted =
                 [(2, 3), (1, 4)].map(|(producer_id, first_offset)| Aborted { producer_id, first_offset });
