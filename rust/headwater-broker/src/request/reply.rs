@@ -106,7 +106,7 @@ pub(crate) enum HandlerError {
 }
 
 /// The error code and the message of a response.
-pub(crate) type Refusal = (ErrorCode, Option<String>);
+pub(crate) type Failure = (ErrorCode, Option<String>);
 
 /// The outcome of a handler.
 pub(crate) type HandlerResult = Result<Reply, HandlerError>;

@@ -29,6 +29,8 @@ const LETTERS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Records are not copied from a batch that decompresses to more than this.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+/// Nor is a record with more headers than this.
+const HEADERS_MAX: usize = 10_000;
 
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
 
@@ -201,6 +203,9 @@ impl Letters {
         original: Option<&RecordView<'_>>,
         note: &str,
     ) -> Result<bool, String> {
+        if original.is_some_and(|record| record.headers.len() > HEADERS_MAX) {
+            return self.add(letter, None, "; the record has too many headers to be copied");
+        }
         let source = self.queue.partition.id();
         let cause = match letter.cause {
             Cause::Rejected => "rejected by the consumer",
@@ -214,8 +219,7 @@ impl Letters {
             ("__dlq.errors.delivery.count", letter.delivery_count.to_string()),
             ("__dlq.errors.message", format!("{cause}{note}")),
         ];
-        // A header takes at least two bytes, so a record with more than these is too large in any case.
-        let own = original.iter().flat_map(|record| record.headers.iter()).take(self.bytes_max / 2);
+        let own = original.iter().flat_map(|record| record.headers.iter());
         let own = own.filter(|header| !header.key.starts_with(b"__dlq.errors."));
         let mut headers: Vec<_> =
             own.map(|header| RecordHeader { key: header.key, value: header.value }).collect();

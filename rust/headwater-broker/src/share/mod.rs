@@ -8,7 +8,7 @@
 //!
 //! A [`Queue`] runs the state machine of `headwater_coordinator::share`. Its task claims the stored state, and then
 //! stores every change, with one write in flight. A response that acknowledges or acquires records waits for that
-//! write. Once another leader has claimed the state, the writes fail, so a deposed leader cannot hand out a record that
+//! write. Once another leader has claimed the state, the writes fail, so a deposed leader cannot deliver a record that
 //! was accepted elsewhere.
 
 mod dead_letters;
@@ -35,12 +35,12 @@ use crate::config::ShareSettings;
 use crate::coordinator::{CoordinatorContext, GroupCoordinator};
 use crate::metrics::ShareMetrics;
 use crate::partition::Partition;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 
 /// A topic id and a partition index.
 pub(crate) type PartitionId = (Uuid, i32);
 
-fn over_budget(error: OverBudget) -> Refusal {
+fn over_budget(error: OverBudget) -> Failure {
     (ErrorCode::PolicyViolation, Some(error.to_string()))
 }
 
@@ -93,7 +93,7 @@ impl Shares {
         session: &Session,
         partition: &Arc<Partition>,
         user: &Arc<User>,
-    ) -> Result<Arc<Queue>, Refusal> {
+    ) -> Result<Arc<Queue>, Failure> {
         let id = (partition.topic_id(), partition.id().partition);
         if let Some(queue) = session.queue(id) {
             return Ok(queue);

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::reading::Reading;
-use super::{PartitionId, Refusal, Session, over_budget};
+use super::{Failure, PartitionId, Session, over_budget};
 use crate::budgets::{Lease, OverBudget, User};
 use crate::config::ShareSettings;
 use crate::metrics::ShareMetrics;
@@ -39,19 +39,25 @@ pub(crate) struct Queue {
     /// Time zero of the state machine.
     origin: Instant,
     state: Mutex<State>,
-    /// The newest version that is committed; `None` once the queue has ended.
-    stored: watch::Sender<Option<u64>>,
+    status: watch::Sender<Status>,
     /// Wakes the task.
     pub(super) changed: Notify,
     /// Fetches that wait for released records, or for room among the unfinished ones.
     waiters: Arc<Waiters>,
 }
 
+#[derive(Default)]
+struct Status {
+    /// The newest version that is committed.
+    stored: u64,
+    has_ended: bool,
+}
+
 struct State {
     /// `None` before the claim, and after the end.
     records: Option<SharePartition>,
     /// Why the claim fails, if clients need to know.
-    problem: Option<Refusal>,
+    problem: Option<Failure>,
     memory: Lease,
 }
 
@@ -87,7 +93,7 @@ impl Drop for Delivery {
     }
 }
 
-fn locks_lost() -> Refusal {
+fn locks_lost() -> Failure {
     let message = "the leader has changed or the offsets were reset; the records may be delivered again";
     (ErrorCode::NotLeaderOrFollower, Some(message.to_owned()))
 }
@@ -105,7 +111,7 @@ impl Queue {
             origin: env.now(),
             leader_epoch: partition.leader_epoch(),
             state: Mutex::new(State { records: None, problem: None, memory }),
-            stored: watch::Sender::new(Some(0)),
+            status: watch::Sender::new(Status::default()),
             changed: Notify::new(),
             waiters: Arc::default(),
             env,
@@ -120,7 +126,7 @@ impl Queue {
         (self.partition.topic_id(), self.partition.id().partition)
     }
 
-    /// Starts to hand out records, after the claim.
+    /// Starts to deliver records, after the claim.
     pub(super) fn start(&self, records: SharePartition) {
         self.state.lock().records = Some(records);
         self.set_problem(None);
@@ -129,13 +135,13 @@ impl Queue {
 
     /// Drops all locks, and ends all waits.
     pub(super) fn end(&self) {
-        self.stored.send_replace(None);
+        self.status.send_modify(|status| status.has_ended = true);
         self.state.lock().records = None;
         self.waiters.notify_all();
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.stored.borrow().is_none()
+        self.status.borrow().has_ended
     }
 
     /// Returns whether this broker still leads in the epoch of the queue.
@@ -145,17 +151,17 @@ impl Queue {
 
     /// Returns whether all changes are stored, and all dead letters are written.
     pub(super) fn is_at_rest(&self) -> bool {
-        let stored = *self.stored.borrow();
-        self.change(|records, _| Some(records.version()) == stored && records.dead_letters().next().is_none())
+        let stored = self.status.borrow().stored;
+        self.change(|records, _| records.version() == stored && records.dead_letters().next().is_none())
             .unwrap_or(true)
     }
 
     /// Returns why the queue cannot start.
-    pub(crate) fn problem(&self) -> Option<Refusal> {
+    pub(crate) fn problem(&self) -> Option<Failure> {
         self.state.lock().problem.clone()
     }
 
-    pub(super) fn set_problem(&self, problem: Option<Refusal>) {
+    pub(super) fn set_problem(&self, problem: Option<Failure>) {
         self.state.lock().problem = problem;
     }
 
@@ -194,14 +200,14 @@ impl Queue {
     }
 
     pub(super) fn set_stored(&self, version: u64) {
-        self.stored.send_replace(Some(version));
+        self.status.send_modify(|status| status.stored = version);
     }
 
     /// Waits until `version` is committed. Requires a [`flush`](Self::flush).
-    pub(crate) async fn stored(&self, version: u64) -> Result<(), Refusal> {
-        let mut stored = self.stored.subscribe();
-        let reached = stored.wait_for(|stored| stored.is_none_or(|stored| stored >= version)).await;
-        if reached.is_ok_and(|stored| stored.is_some()) { Ok(()) } else { Err(locks_lost()) }
+    pub(crate) async fn stored(&self, version: u64) -> Result<(), Failure> {
+        let mut status = self.status.subscribe();
+        let reached = status.wait_for(|status| status.has_ended || status.stored >= version).await;
+        if reached.is_ok_and(|status| status.stored >= version) { Ok(()) } else { Err(locks_lost()) }
     }
 
     /// Notifies `notify` when there may be more to acquire. Call this before [`acquire`](Self::acquire).
@@ -277,7 +283,7 @@ impl Queue {
         holder: Holder,
         settings: &ShareSettings,
         acknowledgements: &Acknowledgements,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, Failure> {
         let log_start = self.partition.log().log_start();
         let step = |records: &mut SharePartition, now_ms| {
             records.rules = settings.rules();

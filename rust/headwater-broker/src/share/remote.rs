@@ -11,7 +11,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
-use super::{PartitionId, Queue, Refusal, Shares};
+use super::{Failure, PartitionId, Queue, Shares};
 use crate::coordinator::OFFSETS;
 use crate::peers::{Kind, Purpose, decode, encode};
 use crate::request::context::Order;
@@ -46,7 +46,7 @@ impl Shares {
         queue: &Queue,
         claim: u64,
         change: StateChange,
-    ) -> Result<StateReply, Refusal> {
+    ) -> Result<StateReply, Failure> {
         let coordinator = {
             let image = self.context.cluster.controller.image();
             // Without the topic, there are no groups.

@@ -14,7 +14,7 @@ use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 use tokio::sync::Notify;
 
-use super::{PartitionId, Queue, Refusal, over_budget};
+use super::{Failure, PartitionId, Queue, over_budget};
 use crate::budgets::{Budget, Lease};
 use crate::config::{BrokerConfig, ShareSettings};
 use crate::metrics::ShareMetrics;
@@ -91,7 +91,7 @@ impl Sessions {
         connection: &Arc<ConnectionContext>,
         key: (Name, Name),
         epoch: i32,
-    ) -> Result<Arc<Session>, Refusal> {
+    ) -> Result<Arc<Session>, Failure> {
         let known = self.open.lock().get(&key).cloned();
         let session = match known {
             Some(session) if epoch != 0 || session.belongs_to(connection) => session,
@@ -122,7 +122,7 @@ impl Sessions {
         &self,
         connection: &Arc<ConnectionContext>,
         key: (Name, Name),
-    ) -> Result<Arc<Session>, Refusal> {
+    ) -> Result<Arc<Session>, Failure> {
         let memory = &connection.usage().user.state;
         let slots = self.slots.share(memory.user());
         let slot = slots
@@ -210,7 +210,7 @@ impl Session {
         added: &[PartitionId],
         forgotten: impl Iterator<Item = PartitionId>,
         notify: &Arc<Notify>,
-    ) -> Result<Vec<PartitionId>, Refusal> {
+    ) -> Result<Vec<PartitionId>, Failure> {
         let state = &mut *self.state.lock();
         let new = added.iter().filter(|id| !state.fetched.contains(*id)).count();
         if new > 0 {

@@ -20,7 +20,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 /// After this time without a write, a queue ends if it is unused, and otherwise checks that its claim still holds.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Runs until the leader epoch or the claim ends, or nobody uses the queue.
+/// Runs until the leader epoch or the claim ends, or no session uses the queue.
 pub(super) async fn run(shares: Arc<Shares>, queue: Arc<Queue>) {
     let log = queue.partition.log();
     let writer = Writer {
@@ -72,8 +72,8 @@ impl Writer<'_> {
                     queue.set_problem(Some((ErrorCode::UnknownTopicOrPartition, Some(message))));
                 }
                 Ok(_) => queue.set_problem(Some((ErrorCode::FencedLeaderEpoch, None))),
-                Err(refusal @ (ErrorCode::PolicyViolation, _)) => queue.set_problem(Some(refusal)),
-                Err(refusal) => self.report(&backoff, refusal.0),
+                Err(error @ (ErrorCode::PolicyViolation, _)) => queue.set_problem(Some(error)),
+                Err(error) => self.report(&backoff, error.0),
             }
             if start.is_none() {
                 backoff.sleep().await;
@@ -161,8 +161,8 @@ impl Writer<'_> {
                     queue.set_stored(version);
                 }
                 Ok(_) => return None,
-                Err(refusal) => {
-                    self.report(&backoff, refusal.0);
+                Err(error) => {
+                    self.report(&backoff, error.0);
                     backoff.sleep().await;
                 }
             }

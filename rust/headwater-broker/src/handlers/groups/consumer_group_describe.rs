@@ -12,7 +12,7 @@ use headwater_protocol::messages::consumer_group_describe::{
 };
 use headwater_protocol::{ErrorCode, Str};
 
-use super::{Refusal, failure, is_authorized, name, refusal, request_by_partition, text};
+use super::{Failure, explain, failure, is_authorized, name, request_by_partition, text};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
@@ -52,7 +52,7 @@ pub(crate) async fn handle(
     let groups = requested.into_iter().map(|group_id| {
         let result = match described.remove(group_id.as_str()) {
             Some(Ok(group)) => to_wire(&call.context, &image, &group),
-            Some(Err(error)) => Err(refusal(group_id, error)),
+            Some(Err(error)) => Err(explain(group_id, error)),
             None => Err((ErrorCode::GroupAuthorizationFailed, None)),
         };
         let mut group = result.unwrap_or_else(|(code, message)| DescribedGroup {
@@ -75,7 +75,7 @@ fn to_wire(
     context: &RequestContext,
     image: &MetadataImage,
     group: &DescribedConsumerGroup,
-) -> Result<DescribedGroup, Refusal> {
+) -> Result<DescribedGroup, Failure> {
     let members: Vec<Member> = group.members.iter().map(|member| member_to_wire(image, member)).collect();
     let assignments = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
     let may_describe =

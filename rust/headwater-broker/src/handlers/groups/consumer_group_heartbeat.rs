@@ -16,7 +16,7 @@ use headwater_protocol::messages::consumer_group_heartbeat::{
 };
 use headwater_protocol::{ErrorCode, Str, Uuid};
 
-use super::{Refusal, authorize_heartbeat, check_level, failure, member_user, name, refusal};
+use super::{Failure, authorize_heartbeat, check_level, explain, failure, member_user, name};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::{HandlerResult, patterns};
 use crate::request::authorize::{Operation, Resource};
@@ -65,13 +65,13 @@ async fn heartbeat(
     env: &Env,
     image: Arc<MetadataImage>,
     groups: &GroupCoordinator,
-) -> Result<ConsumerHeartbeatReply, Refusal> {
+) -> Result<ConsumerHeartbeatReply, Failure> {
     let (group_id, topics) = (request.group_id.as_str(), request.subscribed_topic_names.as_deref());
     check_level(&image, "consumers with `group.protocol=consumer`")?;
     authorize_heartbeat(&call.context, group_id, topics)?;
     let owned: usize = request.topic_partitions.iter().flatten().map(|topic| topic.partitions.len()).sum();
     if owned + topics.map_or(0, <[Str]>::len) > ENTRIES_MAX {
-        return Err(refusal(
+        return Err(explain(
             group_id,
             GroupError::InvalidRequest("the request lists too many topics and partitions"),
         ));
@@ -86,10 +86,10 @@ async fn heartbeat(
             Ok(GroupReply::ConsumerHeartbeat(reply)) => return Ok(reply),
             // Another request of the member has changed its pattern meanwhile.
             Ok(GroupReply::MatchPattern(_)) if is_repeated => {
-                return Err(refusal(group_id, Rejection::Loading.into()));
+                return Err(explain(group_id, Rejection::Loading.into()));
             }
             Ok(GroupReply::MatchPattern(pattern)) => pattern,
-            other => return Err(refusal(group_id, failure(other))),
+            other => return Err(explain(group_id, failure(other))),
         };
         matched = Some((pattern.clone(), matching_topics(call, env, image.clone(), pattern).await?));
     }
@@ -101,9 +101,9 @@ async fn matching_topics(
     env: &Env,
     image: Arc<MetadataImage>,
     pattern: Name,
-) -> Result<Vec<Name>, Refusal> {
+) -> Result<Vec<Name>, Failure> {
     let connection = call.context.connection.clone();
-    let search = move || -> Result<Vec<Name>, Refusal> {
+    let search = move || -> Result<Vec<Name>, Failure> {
         let compiled = patterns::compile(&pattern).map_err(|reason| {
             let message =
                 format!("invalid regular expression `{pattern:.300}`: {reason}; use the syntax of RE2");

@@ -27,7 +27,7 @@ use crate::coordinator::{GroupCoordinator, member_id_ending};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 
 /// Sends one request to each coordinator of the groups, with the groups that it coordinates. Returns each reply
 /// together with these groups.
@@ -70,12 +70,12 @@ pub(super) fn failure(outcome: Result<GroupReply, Rejection>) -> GroupError {
 }
 
 /// Returns the error of a group with a message.
-pub(super) fn refusal(group_id: &str, error: GroupError) -> Refusal {
+pub(super) fn explain(group_id: &str, error: GroupError) -> Failure {
     (error.code(), Some(format!("group `{group_id:.300}`: {error}")))
 }
 
 /// Checks that all nodes know the groups of Kafka 4: an older coordinator would take one for an empty classic group.
-pub(super) fn check_level(image: &MetadataImage, what: &str) -> Result<(), Refusal> {
+pub(super) fn check_level(image: &MetadataImage, what: &str) -> Result<(), Failure> {
     image
         .require_level(METADATA_LEVEL_GROUPS, what)
         .map_err(|message| (ErrorCode::UnsupportedVersion, Some(message)))
@@ -86,7 +86,7 @@ pub(super) fn authorize_heartbeat(
     context: &RequestContext,
     group_id: &str,
     topics: Option<&[Str]>,
-) -> Result<(), Refusal> {
+) -> Result<(), Failure> {
     if !is_authorized(context, Operation::Read, group_id) {
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }

@@ -16,7 +16,7 @@ use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::request::authorize::Operation;
 use crate::request::call::Call;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 
 /// Handles an AlterShareGroupOffsets request.
 pub(crate) async fn handle(
@@ -29,7 +29,7 @@ pub(crate) async fn handle(
         AlterShareGroupOffsetsResponse { throttle_time_ms: call.throttle_ms(), ..Default::default() };
     match alter(&call, request, controller, groups).await {
         Ok(topics) => response.responses = topics,
-        Err(refusal) => (response.error_code, response.error_message) = to_wire(Some(refusal)),
+        Err(error) => (response.error_code, response.error_message) = to_wire(Some(error)),
     }
     call.reply(&response)
 }
@@ -39,7 +39,7 @@ async fn alter(
     request: AlterShareGroupOffsetsRequest,
     controller: &Controller,
     groups: &GroupCoordinator,
-) -> Result<Vec<Topic>, Refusal> {
+) -> Result<Vec<Topic>, Failure> {
     let image = controller.image();
     admit(call, &image, Operation::Read, &request.group_id)?;
     let (mut answers, mut altered) = (Vec::new(), BTreeMap::new());

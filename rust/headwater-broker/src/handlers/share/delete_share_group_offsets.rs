@@ -13,7 +13,7 @@ use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::request::authorize::Operation;
 use crate::request::call::Call;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 
 /// Handles a DeleteShareGroupOffsets request.
 pub(crate) async fn handle(
@@ -26,7 +26,7 @@ pub(crate) async fn handle(
         DeleteShareGroupOffsetsResponse { throttle_time_ms: call.throttle_ms(), ..Default::default() };
     match delete(&call, request, controller, groups).await {
         Ok(topics) => response.responses = topics,
-        Err(refusal) => (response.error_code, response.error_message) = to_wire(Some(refusal)),
+        Err(error) => (response.error_code, response.error_message) = to_wire(Some(error)),
     }
     call.reply(&response)
 }
@@ -36,7 +36,7 @@ async fn delete(
     request: DeleteShareGroupOffsetsRequest,
     controller: &Controller,
     groups: &GroupCoordinator,
-) -> Result<Vec<Topic>, Refusal> {
+) -> Result<Vec<Topic>, Failure> {
     let image = controller.image();
     admit(call, &image, Operation::Delete, &request.group_id)?;
     let ids: Vec<_> = (request.topics.iter())

@@ -19,7 +19,7 @@ use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 use crate::share::{PartitionId, Shares};
 
 type Offsets = BTreeMap<PartitionId, Option<ShareOffsets>>;
@@ -58,7 +58,7 @@ pub(crate) async fn handle(
                     .map(|topic| describe(&call, &image, topic, &offsets, &ends))
                     .collect();
             }
-            Err(refusal) => (group.error_code, group.error_message) = to_wire(Some(refusal)),
+            Err(error) => (group.error_code, group.error_message) = to_wire(Some(error)),
         }
         group
     });
@@ -73,7 +73,7 @@ async fn look_up(
     image: &MetadataImage,
     groups: &GroupCoordinator,
     group_id: &str,
-) -> Result<Offsets, Refusal> {
+) -> Result<Offsets, Failure> {
     admit(call, image, Operation::Describe, group_id)?;
     match ask(call, groups, group_id, ShareRequest::Offsets).await? {
         ShareReply::Offsets(offsets) => Ok(offsets),

@@ -17,7 +17,7 @@ use crate::metrics::Metrics;
 use crate::partition::{LocalPartitions, Partition};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 use crate::server::quotas::QuotaUsage;
 use crate::share::{FINAL_EPOCH, PartitionId, Queue, Session, Shares};
 
@@ -58,7 +58,7 @@ impl Received {
     }
 }
 
-pub(super) fn invalid(reason: &str) -> Refusal {
+pub(super) fn invalid(reason: &str) -> Failure {
     (ErrorCode::InvalidRequest, Some(reason.to_owned()))
 }
 
@@ -68,7 +68,7 @@ pub(super) fn admit<'a>(
     parts: &Parts<'_>,
     group_id: Option<&'a str>,
     member_id: Option<&'a str>,
-) -> Result<(&'a str, &'a str), Refusal> {
+) -> Result<(&'a str, &'a str), Failure> {
     let is_valid = |id: &&str| (1..=ID_BYTES_MAX).contains(&id.len());
     let group_id = group_id.filter(is_valid).ok_or_else(|| invalid("the group id is missing or too long"))?;
     super::admit(call, &parts.cluster.controller.image(), Operation::Read, group_id)?;
@@ -80,7 +80,7 @@ pub(super) fn find(
     call: &Call,
     parts: &Parts<'_>,
     (topic_id, index): PartitionId,
-) -> Result<Arc<Partition>, Refusal> {
+) -> Result<Arc<Partition>, Failure> {
     let table = parts.partitions.table();
     let topic = table.find_id(topic_id).map_err(|error| (error_codes::unavailable(error), None))?;
     if !authorize(&call.context, Operation::Read, Resource::Topic(&topic.name)) {
@@ -101,7 +101,7 @@ pub(super) struct Exchange {
     pub(super) settings: Arc<ShareSettings>,
     /// The acknowledgements that count once their queue has stored this version.
     applied: Vec<(PartitionId, Arc<Queue>, u64)>,
-    failed: Vec<(PartitionId, Refusal)>,
+    failed: Vec<(PartitionId, Failure)>,
 }
 
 impl Exchange {
@@ -114,7 +114,7 @@ impl Exchange {
         epoch: i32,
         is_renewal: bool,
         received: Received,
-    ) -> Result<Exchange, Refusal> {
+    ) -> Result<Exchange, Failure> {
         let session = parts.shares.sessions.begin(
             &call.context.connection,
             (group_id.into(), member_id.into()),
@@ -145,7 +145,7 @@ impl Exchange {
             });
             match outcome {
                 Ok(change) => applied.push(change),
-                Err(refusal) => failed.push((id, refusal)),
+                Err(error) => failed.push((id, error)),
             }
         }
         if epoch == FINAL_EPOCH {
@@ -160,7 +160,7 @@ impl Exchange {
     }
 
     /// Waits until the acknowledgements are committed. Returns the partitions for which they are not.
-    pub(super) async fn confirm(&mut self, deadline: Instant) -> Vec<(PartitionId, Refusal)> {
+    pub(super) async fn confirm(&mut self, deadline: Instant) -> Vec<(PartitionId, Failure)> {
         self.flush();
         for (id, queue, version) in std::mem::take(&mut self.applied) {
             let stored =
@@ -169,7 +169,7 @@ impl Exchange {
                         "the acknowledgements are not stored yet; the records may be delivered again";
                     Err((ErrorCode::RequestTimedOut, Some(message.to_owned())))
                 });
-            self.failed.extend(stored.err().map(|refusal| (id, refusal)));
+            self.failed.extend(stored.err().map(|error| (id, error)));
         }
         std::mem::take(&mut self.failed)
     }

@@ -16,17 +16,17 @@ use headwater_controller::{MetadataImage, TopicImage};
 use headwater_coordinator::groups::{GroupReply, GroupRequest, ShareReply, ShareRequest};
 use headwater_protocol::{ErrorCode, Str};
 
-use super::groups::{check_level, failure, refusal};
+use super::groups::{check_level, explain, failure};
 use crate::coordinator::GroupCoordinator;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 
 /// For a reply of the coordinator that does not match the request.
-const UNEXPECTED: Refusal = (ErrorCode::UnknownServerError, None);
+const UNEXPECTED: Failure = (ErrorCode::UnknownServerError, None);
 
 /// Checks that the client may perform an operation on a group, and that the cluster supports share groups.
-fn admit(call: &Call, image: &MetadataImage, operation: Operation, group_id: &str) -> Result<(), Refusal> {
+fn admit(call: &Call, image: &MetadataImage, operation: Operation, group_id: &str) -> Result<(), Failure> {
     if !authorize(&call.context, operation, Resource::Group(group_id)) {
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
@@ -52,15 +52,15 @@ async fn ask(
     groups: &GroupCoordinator,
     group_id: &str,
     request: ShareRequest,
-) -> Result<ShareReply, Refusal> {
+) -> Result<ShareReply, Failure> {
     let request = GroupRequest::Share(group_id.into(), request);
     match groups.request_for(Some(call.user()), group_id, request, &call.order).await {
         Ok(GroupReply::Share(reply)) => Ok(reply),
-        other => Err(refusal(group_id, failure(other))),
+        other => Err(explain(group_id, failure(other))),
     }
 }
 
 /// Returns the error code and the message for a response.
-fn to_wire(refusal: Option<Refusal>) -> (i16, Option<Str>) {
-    refusal.map_or((0, None), |(code, message)| (code.code(), message.map(Str::from)))
+fn to_wire(error: Option<Failure>) -> (i16, Option<Str>) {
+    error.map_or((0, None), |(code, message)| (code.code(), message.map(Str::from)))
 }

@@ -9,7 +9,7 @@ use headwater_protocol::messages::share_acknowledge::{
 };
 
 pub(crate) use super::exchange::Parts;
-use super::exchange::{Exchange, Received, STORE_WAIT_MAX, admit};
+use super::exchange::{Exchange, Received, STORE_WAIT_MAX, admit, find};
 use super::to_wire;
 use crate::handlers::HandlerResult;
 use crate::handlers::leader_hints::{Leader, LeaderEndpoint, LeaderHints};
@@ -39,17 +39,18 @@ pub(crate) async fn handle(call: Call, request: ShareAcknowledgeRequest, parts: 
     });
     let mut exchange = match begun {
         Ok(exchange) => exchange,
-        Err(refusal) => {
-            (response.error_code, response.error_message) = to_wire(Some(refusal));
+        Err(error) => {
+            (response.error_code, response.error_message) = to_wire(Some(error));
             return call.reply(&response);
         }
     };
-    for (id, refusal) in exchange.confirm(parts.env.now() + STORE_WAIT_MAX).await {
-        errors.insert(id, Some(refusal));
+    errors.iter_mut().for_each(|(id, error)| *error = find(&call, parts, *id).err());
+    for (id, error) in exchange.confirm(parts.env.now() + STORE_WAIT_MAX).await {
+        errors.insert(id, Some(error));
     }
     let mut hints = LeaderHints::new(&call, parts.cluster);
-    for ((topic_id, partition_index), refusal) in errors {
-        let (error_code, error_message) = to_wire(refusal);
+    for ((topic_id, partition_index), error) in errors {
+        let (error_code, error_message) = to_wire(error);
         let Leader { leader_id, leader_epoch } =
             hints.leader(("", topic_id), partition_index, error_code).unwrap_or(Leader::UNKNOWN);
         let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };

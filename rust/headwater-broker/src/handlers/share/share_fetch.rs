@@ -25,7 +25,7 @@ use crate::handlers::leader_hints::{Leader, LeaderEndpoint, LeaderHints};
 use crate::handlers::{HandlerResult, error_codes};
 use crate::request::call::Call;
 use crate::request::context::Order;
-use crate::request::reply::{Chunk, Refusal, Reply};
+use crate::request::reply::{Chunk, Failure, Reply};
 use crate::share::{Delivery, FINAL_EPOCH, PartitionId, Queue};
 
 /// The acquire mode in which `MaxRecords` is exact (KIP-1206).
@@ -34,8 +34,8 @@ const RECORD_LIMIT: i8 = 1;
 /// What the response says about a partition.
 #[derive(Default)]
 struct Answer {
-    error: Option<Refusal>,
-    acknowledge_error: Option<Refusal>,
+    error: Option<Failure>,
+    acknowledge_error: Option<Failure>,
     delivery: Option<Delivery>,
 }
 
@@ -53,9 +53,8 @@ struct Fetch {
 pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &Parts<'_>) -> HandlerResult {
     let mut fetch = match Fetch::begin(&call, &request, parts) {
         Ok(fetch) => fetch,
-        Err(refusal) => {
-            let ((error_code, error_message), throttle_time_ms) =
-                (to_wire(Some(refusal)), call.throttle_ms());
+        Err(error) => {
+            let ((error_code, error_message), throttle_time_ms) = (to_wire(Some(error)), call.throttle_ms());
             return call.reply(&ShareFetchResponse {
                 throttle_time_ms,
                 error_code,
@@ -85,8 +84,8 @@ pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &P
         fetch.acquire_or_wait(&call, parts, demand, bytes_min, deadline).await;
     }
     let deadline = parts.env.now() + STORE_WAIT_MAX;
-    for (id, refusal) in fetch.exchange.confirm(deadline).await {
-        fetch.answers.entry(id).or_default().acknowledge_error = Some(refusal);
+    for (id, error) in fetch.exchange.confirm(deadline).await {
+        fetch.answers.entry(id).or_default().acknowledge_error = Some(error);
     }
     for answer in fetch.answers.values_mut() {
         if let Some(delivery) = answer.delivery.take() {
@@ -100,7 +99,7 @@ pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &P
 
 impl Fetch {
     /// Checks the request, applies its acknowledgements, and updates the partitions of its session.
-    fn begin(call: &Call, request: &ShareFetchRequest, parts: &Parts<'_>) -> Result<Fetch, Refusal> {
+    fn begin(call: &Call, request: &ShareFetchRequest, parts: &Parts<'_>) -> Result<Fetch, Failure> {
         let member = admit(call, parts, request.group_id.as_deref(), request.member_id.as_deref())?;
         let (mut received, mut named, epoch) = (Received::default(), Vec::new(), request.share_session_epoch);
         for topic in &request.topics {
@@ -161,7 +160,7 @@ impl Fetch {
                     .and_then(|partition| parts.shares.queue(session, &partition, user))
                 {
                     Ok(queue) => queues.push((id, queue)),
-                    Err(refusal) => (answers.entry(id).or_default().error, is_last) = (Some(refusal), true),
+                    Err(error) => (answers.entry(id).or_default().error, is_last) = (Some(error), true),
                 }
             }
             // Before looking for records, so that no change in between is missed.
@@ -243,7 +242,7 @@ impl Fetch {
     }
 }
 
-fn read_failure(parts: &Parts<'_>, queue: &Queue, error: &ReadError) -> Refusal {
+fn read_failure(parts: &Parts<'_>, queue: &Queue, error: &ReadError) -> Failure {
     let id = queue.partition.id();
     match error_codes::read(error) {
         // Only the log of a follower shrinks.

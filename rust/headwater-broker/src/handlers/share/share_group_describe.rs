@@ -14,7 +14,7 @@ use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
 use crate::request::call::Call;
-use crate::request::reply::Refusal;
+use crate::request::reply::Failure;
 
 /// Handles a ShareGroupDescribe request. A group that is named twice is described once.
 pub(crate) async fn handle(
@@ -34,8 +34,8 @@ pub(crate) async fn handle(
                 ..group
             },
             Ok(group) => group,
-            Err(refusal) => {
-                let (error_code, error_message) = to_wire(Some(refusal));
+            Err(error) => {
+                let (error_code, error_message) = to_wire(Some(error));
                 DescribedGroup { error_code, error_message, group_id, ..DescribedGroup::default() }
             }
         });
@@ -48,7 +48,7 @@ async fn describe(
     controller: &Controller,
     groups: &GroupCoordinator,
     group_id: &str,
-) -> Result<DescribedGroup, Refusal> {
+) -> Result<DescribedGroup, Failure> {
     admit(call, &controller.image(), Operation::Describe, group_id)?;
     let ShareReply::Describe(group) = ask(call, groups, group_id, ShareRequest::Describe).await? else {
         return Err(UNEXPECTED);

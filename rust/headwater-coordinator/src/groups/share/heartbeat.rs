@@ -26,7 +26,7 @@ impl ShareHeartbeat {
             0 if self.topics.as_ref().is_none_or(BTreeSet::is_empty) => {
                 "a member that joins must subscribe to topics"
             }
-            ..LEAVE_EPOCH => "the member epoch is below -1",
+            epoch if epoch < LEAVE_EPOCH => "the member epoch is below -1",
             _ => return Ok(()),
         };
         Err(GroupError::InvalidRequest(reason))

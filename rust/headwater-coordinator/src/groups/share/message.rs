@@ -91,7 +91,7 @@ pub struct StartOffsets {
 pub struct ShareOffsets {
     /// The oldest record that is not finished.
     pub start_offset: i64,
-    /// The epoch of the last leader that has handed out records, or 0.
+    /// The epoch of the last leader that has delivered records, or 0.
     pub leader_epoch: i32,
     pub(super) next_offset: i64,
     pub(super) unfinished: i64,

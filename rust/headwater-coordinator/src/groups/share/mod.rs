@@ -3,7 +3,7 @@
 //! Everything but the session timers changes only by replay, and any subset of a group's records is a valid group.
 //!
 //! Deliberately absent: Kafka's target assignment. Members share partitions and revoke nothing, so each heartbeat can
-//! compute the assignment of its own member. The records themselves are handed out by [`crate::share`].
+//! compute the assignment of its sender. The records themselves are delivered by [`crate::share`].
 
 mod assignor;
 mod heartbeat;
