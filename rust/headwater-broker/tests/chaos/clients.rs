@@ -11,6 +11,7 @@ mod consumers;
 mod members;
 mod old_versions;
 mod producers;
+mod queues;
 mod schemas;
 mod transactions;
 
@@ -26,6 +27,7 @@ use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
 pub(super) use members::{MEMBER_TOPICS, Ownership};
 pub(super) use producers::key_of;
+pub(super) use queues::{DELIVERIES_MAX, QueueEvent};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -51,6 +53,8 @@ pub(super) const BULK: &str = "bulk";
 pub(super) const BURSTS: &str = "bursts";
 /// Gets more partitions and other settings, and loses its oldest records.
 pub(super) const CHANGING: &str = "changing";
+/// Gets the dead letters of the share group.
+pub(super) const DEAD_LETTERS: &str = "dlq.events";
 /// The start of the names of topics that are created and deleted repeatedly.
 pub(super) const TEMPORARY: &str = "temporary";
 
@@ -73,6 +77,7 @@ enum Workload {
     Changes,
     Probes,
     Schemas,
+    Queue,
     /// Some clients of the other workloads use old versions of the protocol.
     OldVersions,
     /// Consumers name a rack. If the nodes have racks, they then read from followers.
@@ -80,7 +85,7 @@ enum Workload {
 }
 
 /// The workloads, with the percentage of the runs that have them.
-const WORKLOADS: [(Workload, u64); 17] = [
+const WORKLOADS: [(Workload, u64); 18] = [
     (Workload::Pairs, 40),
     (Workload::Compaction, 50),
     (Workload::OneAck, 50),
@@ -98,6 +103,7 @@ const WORKLOADS: [(Workload, u64); 17] = [
     (Workload::Schemas, 25),
     (Workload::OldVersions, 30),
     (Workload::Racks, 50),
+    (Workload::Queue, 40),
 ];
 
 /// A record with its partition and offset. The value is the name of the writer and an increasing number.
@@ -155,6 +161,7 @@ pub(super) enum Event {
     },
     /// The id and the schema of each version, read after the last registration of a writer.
     SchemasListed(Vec<(i64, String)>),
+    Queue(QueueEvent),
     Reached(Milestone),
 }
 
@@ -257,6 +264,10 @@ impl Client {
                 env.spawn("producer of the changing topic", new().produce(CHANGING, "changing")),
                 env.spawn("admin of the changing topic", new().change_topics()),
             ],
+            Workload::Queue => {
+                env.spawn("share group", new().run_queue());
+                Vec::new()
+            }
             Workload::Probes => vec![env.spawn("sender of probes", new().send_probes())],
             Workload::Schemas => {
                 (0..3).map(|writer| env.spawn("schema registry", new().register_schemas(writer))).collect()
@@ -287,6 +298,9 @@ impl Client {
             Workload::ExactlyOnce => Some(self.topic(COPIES, &[segment_ms()])),
             Workload::Bursts => Some(self.topic(BURSTS, &[segment_ms()])),
             Workload::Changes => Some(self.topic(CHANGING, &[segment_ms()])),
+            Workload::Queue => {
+                Some(self.topic(DEAD_LETTERS, &[("errors.deadletterqueue.group.enable", "true")]))
+            }
             Workload::Schemas => Some(self.schemas_topic()),
             Workload::LargeBatches => {
                 let codec = ("compression.type", pick(&self.env, &["producer", "producer", "lz4"]));

@@ -23,6 +23,8 @@ mod membership;
 mod milestones;
 mod nodes;
 mod runner;
+#[path = "../it/share_requests.rs"]
+mod share_requests;
 
 use std::time::Duration;
 

@@ -32,6 +32,8 @@ milestones! {
     TransactionOfVersion1,
     /// More requests than a coordinator handles in one turn were all successful.
     LargeBurstAnswered,
+    /// A record of the share group was delivered for the last time.
+    LastDelivery,
     SegmentFilled,
     SettingChanged,
     PartitionAdded,

@@ -21,6 +21,8 @@ mod produce;
 mod reassignments;
 mod restart;
 mod settings;
+mod share;
+mod share_requests;
 mod simulated;
 mod support;
 mod topics;

@@ -1,5 +1,6 @@
 //! What must hold in every run, one file each.
 
+mod accepted_records_never_return;
 mod acknowledged_records_survive;
 mod deleted_records_stay_deleted;
 mod group_offsets_survive;
@@ -13,6 +14,7 @@ mod offsets_never_decrease;
 mod one_leader_per_epoch;
 mod one_record_per_offset;
 mod positions_never_move_back;
+mod queued_records_are_finished;
 mod records_are_copied_once;
 mod replicas_are_identical;
 mod requests_are_answered;
@@ -67,6 +69,8 @@ pub(super) fn all(env: &SimEnv, plan: Plan) -> Vec<Box<dyn Invariant>> {
         Box::<group_offsets_survive::GroupOffsetsSurvive>::default(),
         Box::<no_partition_has_two_owners::NoPartitionHasTwoOwners>::default(),
         Box::new(groups_converge::GroupsConverge::new(env, plan)),
+        Box::<accepted_records_never_return::AcceptedRecordsNeverReturn>::default(),
+        Box::<queued_records_are_finished::QueuedRecordsAreFinished>::default(),
         Box::<records_are_copied_once::RecordsAreCopiedOnce>::default(),
         Box::<positions_never_move_back::PositionsNeverMoveBack>::default(),
         Box::<deleted_records_stay_deleted::DeletedRecordsStayDeleted>::default(),
