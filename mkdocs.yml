@@ -186,6 +186,7 @@ nav:
       - Durability: explanations/durability.md
       - Clusters: cluster.md
       - How copies work: copies.md
+      - Share groups: explanations/share-groups.md
       - Threat model: threat-model.md
       - Simulation: simulation.md
       - Compared with Kafka and Redpanda: explanations/comparison.md
