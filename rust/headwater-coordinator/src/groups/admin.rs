@@ -30,6 +30,9 @@ impl GroupShard {
 
     pub(super) fn describe_consumers(&self, group_ids: &[Name]) -> GroupReply {
         let describe = |id: &Name| {
+            if id.is_empty() {
+                return Err(GroupError::InvalidGroupId);
+            }
             self.consumer.get(id).map(|group| group.describe(&self.config)).ok_or_else(|| self.not_found(id))
         };
         GroupReply::DescribeConsumers(group_ids.iter().map(describe).collect())

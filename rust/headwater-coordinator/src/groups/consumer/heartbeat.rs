@@ -149,7 +149,7 @@ impl ConsumerGroup {
             // A static member with the classic protocol does not say when it leaves.
             let is_taken = self.static_member(instance_id).is_some_and(|(id, member)| {
                 *id != request.member_id
-                    && member.current.epoch != AWAY_EPOCH
+                    && member.current.epoch > JOIN_EPOCH
                     && member.profile.classic.is_none()
             });
             return if is_taken { Err(GroupError::UnreleasedInstanceId) } else { Ok(None) };

@@ -84,7 +84,7 @@ impl ConsumerGroup {
         });
         let subscriptions = self.subscriptions.iter().map(|(subscription, members)| {
             let names = subscription.topics.iter().chain(&subscription.pattern_key);
-            names_bytes(names.clone()) + (members - 1) * names.map(|name| name.len() + 1).sum::<usize>()
+            names_bytes(names.clone()) + (members - 1) * names.map(repeated_bytes).sum::<usize>()
         });
         let patterns = self.patterns.values().map(|matches| names_bytes(&matches.topics));
         MAPS_BYTES + members.chain(subscriptions).chain(patterns).sum::<usize>()
@@ -173,7 +173,11 @@ impl ConsumerGroups {
             topics.len() != old.subscription.topics.len()
                 || topics.iter().any(|topic| old.subscription.topics.binary_search(topic).is_err())
         }) {
-            bytes += names_bytes(topics) + group.partitions_growth(&request.catalog, topics);
+            let one = |name: &Name| {
+                if group.is_subscribed_to(name) { repeated_bytes(name) } else { names_bytes([name]) }
+            };
+            bytes +=
+                topics.iter().map(one).sum::<usize>() + group.partitions_growth(&request.catalog, topics);
         }
         if let Some((pattern, topics)) = &request.matched {
             let key = old
@@ -208,4 +212,9 @@ fn wrong_epoch(member: &Member) -> GroupError {
 
 fn names_bytes<'a>(names: impl IntoIterator<Item = &'a Name>) -> usize {
     names.into_iter().map(|name| ENTRY_BYTES + NAME_COPIES * name.len()).sum()
+}
+
+/// Members share equal subscriptions, but their records and descriptions repeat each name.
+fn repeated_bytes(name: &Name) -> usize {
+    ENTRY_BYTES / 2 + name.len()
 }

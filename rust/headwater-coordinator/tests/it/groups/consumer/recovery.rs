@@ -87,3 +87,18 @@ fn a_failed_write_fails_its_request_and_the_coordinator_repeats_its_own() {
     d.advance(45_000);
     assert_eq!(described(d).state, GroupState::Empty);
 }
+
+#[test]
+fn a_static_member_returns_wherever_its_first_attempt_was_interrupted() {
+    let d = &mut driver();
+    let [a] = stable(d, [static_member("a", "one")]);
+    leave(d, &a, -2);
+    let start = d.log.len();
+    send(d, &static_member("b", "one")).unwrap();
+    let log = d.log.clone();
+    for end in start..=log.len() {
+        d.log = log[..end].to_vec();
+        d.restart();
+        assert_eq!(send(d, &static_member("b", "one")).unwrap().assignment, a.owned, "{end}");
+    }
+}
