@@ -67,7 +67,8 @@ impl Leadership {
             || !Arc::ptr_eq(&before.configs, &self.image.configs)
         {
             let catalog = self.groups.catalog();
-            self.groups.runtime.notify_all(|| GroupRequest::Metadata(catalog.clone())).await;
+            // A coordinator that misses this gets the metadata with the next heartbeat.
+            self.groups.runtime.offer_all(|| GroupRequest::Metadata(catalog.clone()));
         }
         let deleted: Vec<(Name, Uuid)> = (self.image.topics.changed_since(&before.topics))
             .filter_map(|(old, new)| old.filter(|_| new.is_none()))

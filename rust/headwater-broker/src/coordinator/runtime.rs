@@ -38,6 +38,8 @@ use crate::tasks::Tasks;
 
 /// The queue length of one partition. When the queue is full, senders wait.
 const QUEUE_MAX: usize = 1_024;
+/// The queue length from which a coordinator that is not loaded gets no optional requests.
+const UNLOADED_OFFERS_MAX: usize = 16;
 /// Partitions that are loaded at the same time.
 const LOADS_AT_ONCE: usize = 4;
 /// The pauses between attempts to load.
@@ -249,6 +251,17 @@ impl<S: Shard> CoordinatorRuntime<S> {
                     partition,
                     "dropped a notification: coordinator is not loaded and its queue is full"
                 );
+            }
+        }
+    }
+
+    /// Like [`notify_all`](Self::notify_all), for a request that may be lost. It never waits, and does not fill the queue
+    /// of a coordinator that cannot be loaded.
+    pub(crate) fn offer_all(&self, request: impl Fn() -> S::Request) {
+        for loaded in self.loaded.load().values() {
+            let queued = QUEUE_MAX - loaded.messages.capacity();
+            if queued < UNLOADED_OFFERS_MAX || *loaded.phase.borrow() == Phase::Active {
+                drop(loaded.messages.try_send(Message::Request(request(), oneshot::channel().0, None)));
             }
         }
     }

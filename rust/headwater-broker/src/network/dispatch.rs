@@ -123,6 +123,7 @@ fn turns_for(api_key: ApiKey, user: &User) -> Option<&Share> {
         SchemaRegistry => Some(&user.registry),
         OffsetFetch
         | DescribeGroups
+        | ConsumerGroupDescribe
         | ListGroups
         | DescribeTransactions
         | ListTransactions
