@@ -1,4 +1,4 @@
-// Produces or consumes with the Java client: Lines BOOTSTRAP TOPIC [GROUP]
+// Produces or consumes with the Java client: Lines BOOTSTRAP TOPIC [GROUP [PROTOCOL]]
 // programs.py describes the input and the output. benches/failover.py also runs the producer.
 
 import java.time.Duration;
@@ -14,7 +14,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 class Lines {
     public static void main(String[] args) {
         if (args.length > 2) {
-            consume(args[0], args[1], args[2]);
+            consume(args[0], args[1], args[2], args.length > 3 ? args[3] : "classic");
         } else {
             produce(args[0], args[1]);
         }
@@ -37,9 +37,10 @@ class Lines {
         }
     }
 
-    static void consume(String bootstrap, String topic, String group) {
-        Map<String, Object> config =
-                Map.of("bootstrap.servers", bootstrap, "group.id", group, "auto.offset.reset", "earliest");
+    static void consume(String bootstrap, String topic, String group, String protocol) {
+        Map<String, Object> config = Map.of(
+                "bootstrap.servers", bootstrap, "group.id", group,
+                "group.protocol", protocol, "auto.offset.reset", "earliest");
         var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
         consumer.subscribe(List.of(topic));
         while (true) {

@@ -1,4 +1,4 @@
-"""Consumes with a Python client: consume.py CLIENT BOOTSTRAP TOPIC GROUP. programs.py describes the output."""
+"""Consumes with a Python client: consume.py CLIENT BOOTSTRAP TOPIC GROUP [PROTOCOL]. See programs.py."""
 
 from __future__ import annotations
 
@@ -6,17 +6,19 @@ import asyncio
 import sys
 
 
-def kafka_python(bootstrap: str, topic: str, group: str) -> None:
+def kafka_python(bootstrap: str, topic: str, group: str, protocol: str = "classic") -> None:
     from kafka import KafkaConsumer
 
+    assert protocol == "classic"
     for record in KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest"):
         print(record.partition, record.offset, record.value.decode(), flush=True)
 
 
-def confluent(bootstrap: str, topic: str, group: str) -> None:
+def confluent(bootstrap: str, topic: str, group: str, protocol: str = "classic") -> None:
     from confluent_kafka import Consumer
 
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"})
+    settings = {"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"}
+    consumer = Consumer(settings | {"group.protocol": protocol})
     consumer.subscribe([topic])
     while True:
         message = consumer.poll()
@@ -24,8 +26,10 @@ def confluent(bootstrap: str, topic: str, group: str) -> None:
         print(message.partition(), message.offset(), message.value().decode(), flush=True)
 
 
-def aiokafka(bootstrap: str, topic: str, group: str) -> None:
+def aiokafka(bootstrap: str, topic: str, group: str, protocol: str = "classic") -> None:
     from aiokafka import AIOKafkaConsumer
+
+    assert protocol == "classic"
 
     async def run() -> None:
         consumer = AIOKafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest")
@@ -36,10 +40,10 @@ def aiokafka(bootstrap: str, topic: str, group: str) -> None:
     asyncio.run(run())
 
 
-def headwater(bootstrap: str, topic: str, group: str) -> None:
+def headwater(bootstrap: str, topic: str, group: str, protocol: str = "classic") -> None:
     from headwater import Consumer
 
-    consumer = Consumer(bootstrap, topic, group=group, auto_offset_reset="earliest")
+    consumer = Consumer(bootstrap, topic, group=group, group_protocol=protocol, auto_offset_reset="earliest")
     while True:
         for record in consumer.poll(timeout=1):
             print(record.partition, record.offset, record.value.decode(), flush=True)

@@ -21,7 +21,7 @@ class Member:
     def __init__(self, connection: Connection, kind: str, group: str, topic: str) -> None:
         self.connection, self.kind, self.topic = connection, kind, topic
         self.ids = {"group_id": group, "member_id": member_id()}
-        self.epoch = 0
+        self.epoch = self.interval_ms = 0
         self.assigned: list[Message] = []
 
     def request(self) -> Message:
@@ -33,7 +33,7 @@ class Member:
     def heartbeat(self) -> list[Message]:
         """Returns the assignment."""
         response = self.connection.call_until_ok(f"{self.kind.title()}GroupHeartbeat", 1, **self.request())
-        self.epoch = response["member_epoch"]
+        self.epoch, self.interval_ms = response["member_epoch"], response["heartbeat_interval_ms"]
         if response["assignment"]:
             self.assigned = response["assignment"]["topic_partitions"]
         return self.assigned

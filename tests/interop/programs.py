@@ -3,6 +3,7 @@
 A producer reads lines `PARTITION VALUE` until its input ends. It prints `PARTITION OFFSET VALUE` for each acknowledged
 record, and the offset -1 for a record that it has dropped. A consumer joins a group and prints the same line for each
 record, until it is killed. Both exit on errors, except those of a consumer that rejoins its group.
+An argument after the group names its protocol, `classic` or `consumer`.
 """
 
 from __future__ import annotations

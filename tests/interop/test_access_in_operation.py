@@ -13,6 +13,7 @@ from pathlib import Path
 import headwater
 import pytest
 from cluster import until
+from members import Member
 from secured_server import fetch_request
 from server import Server, free_port
 from server import headwater as command
@@ -31,6 +32,7 @@ class Node:
             "offsets.topic.num.partitions=1",
             "transaction.state.log.num.partitions=1",
             "group.initial.rebalance.delay.ms=0",
+            "group.consumer.session.timeout.ms=1800000",
         )
         self.server = Server(folder / "data", *settings, config_file=self.secrets / "node-1/server.properties")
         self.tls = ssl.create_default_context(cafile=self.secrets / "ca.pem")
@@ -111,6 +113,26 @@ def test_the_next_coordinator_knows_the_user_of_a_member(node: Node) -> None:
         assert members(other, "absent")
         node.admin.delete_scram_credentials("absent")
         until(lambda: not members(other, "absent"), "the member is removed")
+
+
+def test_a_pattern_follows_the_acls_and_its_member_is_removed_with_its_user(node: Node) -> None:
+    user, acl = "matcher", headwater.Acl("matcher", "describe", "topic", "matched")
+    node.add_user(user)
+    for topic in (user, "matched"):
+        node.admin.create_topic(topic)
+    with node.log_in(user) as connection:
+        member = Member(connection, "consumer", user, user).join()
+        response = connection.call("ConsumerGroupHeartbeat", 1, **member.request(), subscribed_topic_regex="match.*")
+        assert len(values(response, "topic_id")) == 1
+        node.admin.create_acls([acl])
+        until(lambda: len(member.heartbeat()) == 2, "the topic is assigned")
+        node.admin.create_acls([acl._replace(permission="deny")])
+        until(lambda: len(member.heartbeat()) == 1, "the topic is revoked")
+    node.server.stop()
+    node.server.start()
+    assert node.admin.describe_group(user).members
+    node.admin.delete_scram_credentials(user)
+    until(lambda: not node.admin.describe_group(user).members, "the member is removed")
 
 
 def test_only_the_transaction_of_a_deleted_user_is_aborted(node: Node) -> None:

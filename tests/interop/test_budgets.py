@@ -35,9 +35,15 @@ def hundred_producers(number: int) -> Message:
     return {"acks": 1, "topic_data": [{"name": "mine", "partition_data": partitions}]}
 
 
+def large_member(number: int) -> Message:
+    ids = {"group_id": "mine", "member_id": str(number), "rebalance_timeout_ms": 1000, "topic_partitions": []}
+    return ids | {"subscribed_topic_names": [f"mine{number}-{topic:0100}" for topic in range(200)]}
+
+
 LONG_CONFIG = [{"name": "leader.replication.throttled.replicas", "value": "0:1," + " " * 30_000 + "1:1"}]
 GROWING = {
     "JoinGroup": (3, lambda n: join(f"mine{n}", bytes(100_000))),
+    "ConsumerGroupHeartbeat": (1, large_member),
     "InitProducerId": (4, lambda n: {"transactional_id": f"mine{n:030000}", "transaction_timeout_ms": 1000}),
     "CreateTopics": (7, lambda n: new_topic(f"mine{n}", configs=LONG_CONFIG)),
     "CreatePartitions": (3, lambda n: {"topics": [{"name": "mine", "count": 2 + 1000 * n, "assignments": None}]}),

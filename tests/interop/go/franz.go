@@ -20,8 +20,12 @@ func franzProduce(brokers []string, topic string) {
 	exitOn(client.Flush(context.Background()))
 }
 
-func franzConsume(brokers []string, topic, group string) {
-	client, err := newFranzClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group))
+func franzConsume(brokers []string, topic, group string, usesConsumerProtocol bool) {
+	options := []kgo.Opt{kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group)}
+	if usesConsumerProtocol {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	client, err := newFranzClient(options...)
 	exitOn(err)
 	for {
 		fetches := client.PollFetches(context.Background())

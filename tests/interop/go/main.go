@@ -1,4 +1,4 @@
-// Produces or consumes with a Go client: go-clients franz_go|sarama BOOTSTRAP TOPIC [GROUP]
+// Produces or consumes with a Go client: go-clients franz_go|sarama BOOTSTRAP TOPIC [GROUP [PROTOCOL]]
 // programs.py describes the input and the output.
 package main
 
@@ -16,7 +16,7 @@ func main() {
 	hasGroup := len(os.Args) > 4
 	switch {
 	case client == "franz_go" && hasGroup:
-		franzConsume(brokers, topic, os.Args[4])
+		franzConsume(brokers, topic, os.Args[4], len(os.Args) > 5 && os.Args[5] == "consumer")
 	case client == "franz_go":
 		franzProduce(brokers, topic)
 	case client == "sarama" && hasGroup:
