@@ -239,6 +239,12 @@ bench-acls: .venv/tools.stamp .venv/dev.stamp ## measure what 10,000 ACLs add to
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) benches/acls.py $(BENCH_ARGS)
 
+.PHONY: bench-groups
+bench-groups: .venv/tools.stamp .venv/dev.stamp ## time joins, and the coordinator of a group with 1,000 members
+	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
+	@$(PY) benches/groups.py $(BENCH_ARGS)
+	@cargo test --quiet --release --locked -p headwater-coordinator --test it steps_of_a_large_group -- --ignored --nocapture
+
 .PHONY: bench-http
 bench-http: .venv/release.stamp ## compare the REST API with the Kafka port, and time a scrape of the metrics
 	@scripts/need-packages wrk
