@@ -177,6 +177,7 @@ nav:
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
+      - The consumer protocol: reference/consumer-protocol.md
       - Budgets: reference/budgets.md
       - Exported tables: reference/export.md
       - Platforms: reference/platforms.md
