@@ -372,7 +372,7 @@ impl Shard for GroupShard {
             Continuation::NewGroup(group_id) => {
                 if outcome.is_err() {
                     self.forget_new_group(group_id);
-                    self.settle(group_id);
+                    self.follow_type(group_id);
                 }
                 return Decision::default();
             }
@@ -399,7 +399,7 @@ impl Shard for GroupShard {
     ) -> Result<(), ReplayError> {
         match self.durable.replay(position, key, value)? {
             ReplayedChange::Foreign(record) => match self.apply(&record.key, record.value.as_ref()) {
-                Ok(Some(group_id)) => self.settle(&group_id),
+                Ok(Some(group_id)) => self.follow_type(&group_id),
                 Ok(None) => {}
                 Err(error) => {
                     self.durable.revert(position.offset);
@@ -428,7 +428,7 @@ impl Shard for GroupShard {
         for record in restored {
             // Decoding cannot fail: the record was replayed before.
             if let Ok(Some(group_id)) = self.apply(&record.key, record.value.as_ref()) {
-                self.settle(&group_id);
+                self.follow_type(&group_id);
             }
         }
         for group_id in group_ids {
@@ -445,7 +445,7 @@ impl Shard for GroupShard {
         self.durable.loaded();
         let known = self.durable.group_ids().chain(self.durable.ids_with_offsets());
         let group_ids: BTreeSet<Name> = known.cloned().collect();
-        group_ids.iter().for_each(|group_id| self.settle(group_id));
+        group_ids.iter().for_each(|group_id| self.follow_type(group_id));
         self.consumer.loaded(Context { now_ms, config: &self.config });
         self.start_share_sessions();
         let first_check = now_ms.saturating_add(self.config.offsets_retention_check_interval_ms);

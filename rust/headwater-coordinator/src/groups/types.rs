@@ -70,7 +70,7 @@ impl GroupShard {
     }
 
     /// Removes or restores the live classic group of an id whose type may have changed.
-    pub(super) fn settle(&mut self, group_id: &Name) {
+    pub(super) fn follow_type(&mut self, group_id: &Name) {
         match self.group_type(group_id) {
             None if self.is_loaded => self.restore_classic(group_id),
             None | Some(GroupType::Classic) => {}

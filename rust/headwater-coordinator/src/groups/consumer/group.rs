@@ -76,7 +76,7 @@ pub(super) struct Current {
     /// The epoch that the member still has if it has missed a response.
     pub(super) previous_epoch: i32,
     pub(super) assigned: Held,
-    /// What the member was told to give up, and still owns.
+    /// What the member must give up, but still owns.
     pub(super) revoking: Held,
 }
 

@@ -39,7 +39,7 @@ use super::{
 use crate::shard::{Decision, Record, Rejection, ReplyToken};
 use crate::timers::TimerQueue;
 
-/// The pause before the coordinator repeats one of its own writes that has failed.
+/// The pause before the coordinator repeats a failed write that no client will repeat.
 const RETRY_MS: i32 = 1_000;
 
 /// The time and the settings of a step.

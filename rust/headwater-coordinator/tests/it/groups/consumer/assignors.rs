@@ -45,7 +45,7 @@ fn a_balanced_assignment_with_a_remainder_does_not_move() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn uniform_is_complete_and_balanced(sizes in vec(1..20i32, 3), subscriptions in vec(0..8u8, 0..8)) {

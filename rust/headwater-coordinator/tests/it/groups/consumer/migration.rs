@@ -150,7 +150,7 @@ fn a_member_that_has_not_synced_is_converted_and_gives_up_partitions_cooperative
 }
 
 #[test]
-fn waiting_classic_members_are_told_to_join_again_and_removed_if_they_do_not() {
+fn waiting_classic_members_must_join_again_in_time() {
     let d = &mut driver();
     let mut old = [1, 2].map(Classic::new);
     old[1].join.rebalance_timeout_ms = 500;

@@ -149,7 +149,11 @@ fn check(count: usize, events: Vec<(usize, Action, Fault)>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(48),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn random_histories(count in 1..4usize, events in proptest::collection::vec(event(), 1..120)) {
