@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 19] = [
+const LAYERS: [(&str, u8); 20] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),
@@ -26,6 +26,7 @@ const LAYERS: [(&str, u8); 19] = [
     ("headwater-coordinator", 2),
     ("headwater-registry", 3),
     ("headwater-broker", 4),
+    ("headwater-copier", 4),
     ("headwater-doctor", 4),
     ("headwater-arrow", 4),
     ("headwater-http", 5),

@@ -10,6 +10,7 @@ use arc_swap::ArcSwapOption;
 use headwater_env::Env;
 use headwater_env::net::first_success;
 use headwater_protocol::messages::api_versions::NodeStatus;
+use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use headwater_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use headwater_protocol::{ErrorCode, Request};
 use tokio::sync::watch;
@@ -115,6 +116,20 @@ impl Client {
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), ClientError> {
         let reply = self.call(to, Lane::General, newest, timeout, build).await?;
+        Ok((reply.version, reply.body))
+    }
+
+    /// Like `send_versioned`, for a fetch that a broker may hold for `wait`. It uses a separate connection, so it does
+    /// not delay other requests.
+    pub async fn fetch(
+        &self,
+        node: i32,
+        newest: i16,
+        wait: Duration,
+        build: &(dyn Fn(i16) -> FetchRequest + Sync),
+    ) -> Result<(i16, FetchResponse), ClientError> {
+        let timeout = self.config().request_timeout() + wait;
+        let reply = self.call(&Destination::Node(node), Lane::Fetch, newest, timeout, build).await?;
         Ok((reply.version, reply.body))
     }
 

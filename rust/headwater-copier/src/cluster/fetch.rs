@@ -1,0 +1,219 @@
+//! Fetches raw batches from one leader, and finds out what its errors and empty answers mean.
+//!
+//! Each fetch names the topic by its id (KIP-516) and has the epoch of the last copied batch (KIP-320), so the source
+//! itself reports that it was recreated or truncated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use headwater_client::admin::OffsetSpec;
+use headwater_client::{ClientError, ErrorCode, IsolationLevel};
+use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use headwater_record::{TopicPartition, batches};
+
+use super::{ClusterSource, METADATA_WAIT};
+use crate::error::{Cause, Error, Result};
+use crate::source::{Each, Fetched, Position, ReadRequest};
+
+const EPOCHS_SINCE: i16 = 12;
+const TOPIC_IDS_SINCE: i16 = 13;
+/// How often a fetch below the high watermark must be empty to prove that no batch is left.
+const EMPTY_FETCHES: usize = 3;
+const EMPTY_FETCH_WAIT: Duration = Duration::from_millis(100);
+
+impl ClusterSource {
+    pub(super) async fn fetch(&self, request: &ReadRequest) -> Result<Each<Fetched>> {
+        let mut outcomes = match self.fetch_once(request).await {
+            Ok(outcomes) => outcomes,
+            Err(error) => {
+                request.positions.iter().map(|(name, _)| (name.clone(), Err(error.clone()))).collect()
+            }
+        };
+        if outcomes.values().any(Result::is_err) {
+            self.check_topics(request, &mut outcomes).await?;
+            self.check_ranges(request, &mut outcomes).await?;
+        }
+        // The first partition that is behind always gets a batch (KIP-74), unless it has none.
+        let first_behind = request.positions.iter().find_map(|(name, position)| {
+            let fetched = outcomes.get(name)?.as_ref().ok()?;
+            (position.offset < fetched.log.end)
+                .then(|| (name, *position, batches(&fetched.bytes).next().is_none()))
+        });
+        if let Some((name, position, true)) = first_behind {
+            let alone =
+                ReadRequest { positions: vec![(name.clone(), position)], wait: EMPTY_FETCH_WAIT, ..*request };
+            if let Some(outcome) = self.fetch_alone(&alone, name, position.offset).await.transpose() {
+                outcomes.insert(name.clone(), outcome);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Compaction in some versions of Kafka removes the last batch (KAFKA-17076). A fetch is then empty, but so is one
+    /// from tiered storage that takes too long. Mistaking the second for the first would skip records.
+    async fn fetch_alone(
+        &self,
+        request: &ReadRequest,
+        name: &TopicPartition,
+        offset: i64,
+    ) -> Result<Option<Fetched>> {
+        let mut first = None;
+        for _ in 0..EMPTY_FETCHES {
+            match self.fetch_once(request).await?.remove(name) {
+                Some(Ok(fetched)) if fetched.bytes.is_empty() => first = first.or(Some(fetched)),
+                outcome => return Ok(outcome.and_then(Result::ok)),
+            }
+        }
+        let specs = BTreeMap::from([(name.clone(), OffsetSpec::EarliestLocal)]);
+        let found = self.admin.list_offsets(&specs, IsolationLevel::ReadUncommitted).await;
+        let is_exhausted = match found.map_err(Error::Source)?.remove(name) {
+            Some(Ok(Some(local))) => local.offset <= offset,
+            Some(Err(error)) if error.code() != Some(ErrorCode::UnsupportedVersion) => {
+                return Err(Error::Source(error));
+            }
+            _ => true,
+        };
+        Ok(first.map(|first| Fetched { is_exhausted, ..first }))
+    }
+
+    async fn fetch_once(&self, request: &ReadRequest) -> Result<Each<Fetched>> {
+        if request.queue < 0 {
+            let leaderless = |name: &TopicPartition| Err(rejected(ErrorCode::LeaderNotAvailable, name));
+            return Ok(request.positions.iter().map(|(name, _)| (name.clone(), leaderless(name))).collect());
+        }
+        let is_headwater = self.is_headwater.get_or_try_init(|| self.admin.has_mirrors()).await;
+        let is_headwater = *is_headwater.map_err(Error::Source)?;
+        let has_ids = request.positions.iter().all(|(_, position)| !position.topic_id.is_zero());
+        let newest = if has_ids { TOPIC_IDS_SINCE } else { EPOCHS_SINCE };
+        let build = |version| self.fetch_request(request, version);
+        let answer = self.admin.client().fetch(request.queue, newest, request.wait, &build).await;
+        let (version, response) = answer.map_err(Error::Source)?;
+        ClientError::check(response.error_code, || format!("broker {}", request.queue))
+            .map_err(Error::Source)?;
+
+        let positions =
+            BTreeMap::from_iter(request.positions.iter().map(|(name, position)| (name, position)));
+        let names =
+            BTreeMap::from_iter(positions.iter().map(|(name, position)| (position.topic_id, &name.topic)));
+        let mut outcomes = Each::new();
+        for topic in response.responses {
+            let by_id = names.get(&topic.topic_id).filter(|_| version >= TOPIC_IDS_SINCE);
+            let topic_name = by_id.map_or_else(|| (&*topic.topic).into(), |name| (*name).clone());
+            for data in topic.partitions {
+                let name = TopicPartition { topic: topic_name.clone(), partition: data.partition_index };
+                if let Some(position) = positions.get(&name) {
+                    let outcome = fetched(&name, position.offset, data, is_headwater);
+                    outcomes.insert(name, outcome);
+                }
+            }
+        }
+        if !has_ids {
+            self.job.warn(
+                "the source has no topic ids, so a recreated or truncated topic may go unnoticed; Kafka has them \
+                 since 2.8"
+                    .into(),
+            );
+        } else if version < TOPIC_IDS_SINCE {
+            self.check_topics(request, &mut outcomes).await?;
+        }
+        Ok(outcomes)
+    }
+
+    fn fetch_request(&self, request: &ReadRequest, version: i16) -> FetchRequest {
+        let (image, max_bytes) = (self.admin.client().metadata(), request.bytes_max as i32);
+        let mut topics: Vec<FetchTopic> = Vec::new();
+        for (name, position) in &request.positions {
+            let partition = FetchPartition {
+                partition: name.partition,
+                current_leader_epoch: image
+                    .partition(&name.topic, name.partition)
+                    .map_or(-1, |one| one.leader_epoch),
+                fetch_offset: position.offset,
+                last_fetched_epoch: position.epoch.filter(|_| version >= EPOCHS_SINCE).unwrap_or(-1),
+                partition_max_bytes: max_bytes,
+                ..Default::default()
+            };
+            match topics.last_mut().filter(|last| *last.topic == *name.topic) {
+                Some(last) => last.partitions.push(partition),
+                None => topics.push(FetchTopic {
+                    topic: (&*name.topic).into(),
+                    topic_id: position.topic_id,
+                    partitions: vec![partition],
+                }),
+            }
+        }
+        let max_wait_ms = request.wait.as_millis() as i32;
+        FetchRequest { max_wait_ms, min_bytes: 1, max_bytes, topics, ..Default::default() }
+    }
+
+    /// Refreshes the leaders, and replaces the outcomes of topics that were deleted or recreated.
+    async fn check_topics(&self, request: &ReadRequest, outcomes: &mut Each<Fetched>) -> Result<()> {
+        let topics =
+            Vec::from_iter(BTreeSet::from_iter(request.positions.iter().map(|(name, _)| &*name.topic)));
+        let image =
+            self.admin.client().refresh_metadata(&topics, METADATA_WAIT).await.map_err(Error::Source)?;
+        for (name, position) in &request.positions {
+            let has_id = !position.topic_id.is_zero();
+            let cause = match image.topics.get(&name.topic) {
+                Some(Ok(topic)) if has_id && topic.id != position.topic_id => Cause::Recreated,
+                Some(Err(error)) if error.is(ErrorCode::UnknownTopicOrPartition) => Cause::Deleted,
+                Some(Err(error)) => {
+                    outcomes.insert(name.clone(), Err(Error::Source(error.clone())));
+                    continue;
+                }
+                _ => continue,
+            };
+            outcomes.insert(name.clone(), Err(Error::stopped(name, position.offset..position.offset, cause)));
+        }
+        Ok(())
+    }
+
+    /// Replaces OFFSET_OUT_OF_RANGE by its cause.
+    async fn check_ranges(&self, request: &ReadRequest, outcomes: &mut Each<Fetched>) -> Result<()> {
+        let is_outside = |outcome: &Result<Fetched>| matches!(outcome, Err(Error::Source(error)) if error.is(ErrorCode::OffsetOutOfRange));
+        let outside =
+            Vec::from_iter(outcomes.iter().filter(|(_, one)| is_outside(one)).map(|(name, _)| name.clone()));
+        let mut ranges = self.admin.log_ranges(&outside).await.map_err(Error::Source)?;
+        let image = self.admin.client().metadata();
+        for (name, Position { offset, epoch, .. }) in &request.positions {
+            let leader = image.partition(&name.topic, name.partition);
+            let lacks_epoch =
+                leader.is_some_and(|leader| (0..epoch.unwrap_or(0)).contains(&leader.leader_epoch));
+            let error = match ranges.remove(name) {
+                None => continue,
+                Some(Err(error)) => Error::Source(error),
+                Some(Ok(log)) if *offset < log.start => {
+                    Error::stopped(name, *offset..log.start, Cause::Removed)
+                }
+                Some(Ok(log)) if *offset > log.end || lacks_epoch => {
+                    Error::stopped(name, log.end.min(*offset)..*offset, Cause::Truncated)
+                }
+                Some(Ok(_)) => rejected(ErrorCode::OffsetNotAvailable, name),
+            };
+            outcomes.insert(name.clone(), Err(error));
+        }
+        Ok(())
+    }
+}
+
+fn rejected(code: ErrorCode, name: &TopicPartition) -> Error {
+    Error::Source(ClientError::Rejected { code, subject: name.to_string(), message: None })
+}
+
+fn fetched(name: &TopicPartition, offset: i64, data: PartitionData, is_headwater: bool) -> Result<Fetched> {
+    match ErrorCode::from_wire(data.error_code) {
+        ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
+            Err(Error::stopped(name, data.diverging_epoch.end_offset.min(offset)..offset, Cause::Truncated))
+        }
+        ErrorCode::None => Ok(Fetched {
+            bytes: data.records.unwrap_or_default(),
+            log: data.log_start_offset.max(0)..data.high_watermark.max(0),
+            is_exhausted: false,
+            forgotten: is_headwater.then_some(data.forgotten_offset),
+        }),
+        ErrorCode::CorruptMessage => {
+            Err(Error::stopped(name, offset..offset, Cause::Unreadable("the source's log is damaged".into())))
+        }
+        code => Err(rejected(code, name)),
+    }
+}

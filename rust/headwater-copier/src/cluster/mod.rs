@@ -1,0 +1,208 @@
+//! A Kafka cluster as a source. It is only read, and only the records need a permission.
+
+mod fetch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use headwater_client::admin::{ConfigEntry, ConfigResource, OffsetSpec};
+use headwater_client::{Admin, ErrorCode, IsolationLevel};
+use headwater_record::TopicPartition;
+use headwater_registry::Registry;
+use tokio::sync::OnceCell;
+
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::selection::{Selection, matches};
+use crate::source::{Answer, Each, Fetched, GroupOffsets, ReadRequest, Settings, Source, SourceTopic};
+
+const METADATA_WAIT: Duration = Duration::from_secs(10);
+const GROUPS_IN_FLIGHT_MAX: usize = 32;
+/// The value of `ConfigEntry::source` for a setting of the topic itself.
+const SET_ON_TOPIC: i8 = 1;
+/// These decide which records remain, so the target's defaults must not replace those of the source.
+const ALWAYS_COPIED: [&str; 5] =
+    ["cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
+/// Producers rely on these, so they are also copied if the topic inherits them from its brokers.
+const INHERITED: [&str; 3] = ["message.timestamp.type", "max.message.bytes", "compression.type"];
+
+pub(crate) struct ClusterSource {
+    admin: Admin,
+    registry: Registry,
+    job: Job,
+    is_headwater: OnceCell<bool>,
+}
+
+impl ClusterSource {
+    /// Without a `registry`, the schemas come from the cluster's topic `_schemas`.
+    pub(crate) fn new(admin: Admin, registry: Option<Registry>, job: &Job) -> Self {
+        let registry = registry.unwrap_or_else(|| Registry::in_cluster(admin.clone()));
+        Self { admin, registry, job: job.clone(), is_headwater: OnceCell::new() }
+    }
+
+    async fn find_topics(&self, selection: &Selection) -> Result<Vec<SourceTopic>> {
+        let mut names = BTreeSet::from_iter(selection.names().map(str::to_owned));
+        if selection.has_patterns() {
+            let all = self.admin.list_topics(false).await.map_err(Error::Source)?;
+            names.extend(all.into_iter().map(|topic| topic.name).filter(|name| selection.matches(name)));
+        }
+        names.remove(headwater_registry::TOPIC);
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        let image =
+            self.admin.client().refresh_metadata(&names, METADATA_WAIT).await.map_err(Error::Source)?;
+        let resources = Vec::from_iter(names.iter().map(|name| ConfigResource::Topic((*name).to_owned())));
+        let mut configs = self.admin.describe_configs(&resources).await.map_err(Error::Source)?;
+        let mut topics = Vec::new();
+        for (name, resource) in names.into_iter().zip(&resources) {
+            let topic = match image.topics.get(name) {
+                Some(Ok(topic)) if !topic.internal => topic,
+                Some(Err(error)) if !error.is(ErrorCode::UnknownTopicOrPartition) => {
+                    return Err(Error::Source(error.clone()));
+                }
+                _ => continue,
+            };
+            let settings = match configs.remove(resource) {
+                Some(Ok(entries)) => copied_settings(entries),
+                Some(Err(error)) if !error.is_authorization() => return Err(Error::Source(error)),
+                _ => self.unknown_settings(name),
+            };
+            topics.push(SourceTopic {
+                name: name.to_owned(),
+                id: topic.id,
+                partitions: topic.partitions.len() as i32,
+                replication_factor: topic.partitions.first().map_or(1, |first| first.replicas.len() as i16),
+                settings,
+            });
+        }
+        Ok(topics)
+    }
+
+    fn unknown_settings(&self, topic: &str) -> Settings {
+        self.job.warn(format!(
+            "the source denies reading the settings of `{topic}`, so its copy keeps all records; allow \
+             DescribeConfigs on the topic"
+        ));
+        let unlimited = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+        unlimited.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+    }
+
+    async fn find_groups(&self, selection: &Selection) -> Result<BTreeMap<String, GroupOffsets>> {
+        let mut found = BTreeMap::new();
+        if selection.include.is_empty() {
+            return Ok(found);
+        }
+        let mut names = BTreeSet::from_iter(selection.names().map(str::to_owned));
+        let listed = match self.admin.list_groups().await {
+            Err(error) if error.is_authorization() => Vec::new(),
+            listed => listed.map_err(Error::Source)?,
+        };
+        for group in listed.into_iter().filter(|group| selection.matches(&group.group_id)) {
+            if group.is_share() {
+                names.remove(&group.group_id);
+                self.job.warn(format!(
+                    "`{}` is a share group, whose state is not copied; set its start with `headwater group reset`",
+                    group.group_id
+                ));
+            } else {
+                names.insert(group.group_id);
+            }
+        }
+        for names in Vec::from_iter(names).chunks(GROUPS_IN_FLIGHT_MAX) {
+            let calls = Vec::from_iter(names.iter().map(|name| self.admin.list_group_offsets(name, None)));
+            for (outcome, name) in join_all(calls).await.into_iter().zip(names) {
+                match outcome {
+                    Ok(offsets) => {
+                        let committed = offsets.into_iter().filter_map(|(partition, one)| Some((partition, one?)));
+                        found.insert(name.clone(), committed.collect());
+                    }
+                    Err(error) if error.is_authorization() => self.job.warn(format!(
+                        "the source denies reading the offsets of the group `{name}`; allow Describe on the group"
+                    )),
+                    Err(error) if error.is(ErrorCode::GroupIdNotFound) => {}
+                    Err(error) => return Err(Error::Source(error)),
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Source for ClusterSource {
+    fn cluster_id(&self) -> Answer<'_, String> {
+        Box::pin(async { cluster_id(&self.admin).await.map_err(Error::Source) })
+    }
+
+    fn topics<'a>(&'a self, selection: &'a Selection) -> Answer<'a, Vec<SourceTopic>> {
+        Box::pin(self.find_topics(selection))
+    }
+
+    fn ranges<'a>(&'a self, partitions: &'a [TopicPartition]) -> Answer<'a, Each<Range<i64>>> {
+        Box::pin(async move {
+            let ranges = self.admin.log_ranges(partitions).await.map_err(Error::Source)?;
+            Ok(ranges.into_iter().map(|(name, range)| (name, range.map_err(Error::Source))).collect())
+        })
+    }
+
+    fn offsets_at<'a>(
+        &'a self,
+        partitions: &'a [TopicPartition],
+        time_ms: i64,
+    ) -> Answer<'a, Each<Option<i64>>> {
+        Box::pin(async move {
+            let specs = partitions.iter().map(|name| (name.clone(), OffsetSpec::AtTime(time_ms))).collect();
+            let found = self.admin.list_offsets(&specs, IsolationLevel::ReadUncommitted).await;
+            let found = found.map_err(Error::Source)?.into_iter();
+            Ok(found.map(|(name, at)| (name, at.map(|at| Some(at?.offset)).map_err(Error::Source))).collect())
+        })
+    }
+
+    fn queue(&self, partition: &TopicPartition) -> i32 {
+        self.admin.client().metadata().leader(&partition.topic, partition.partition).unwrap_or(-1)
+    }
+
+    fn read<'a>(&'a self, request: &'a ReadRequest) -> Answer<'a, Each<Fetched>> {
+        Box::pin(self.fetch(request))
+    }
+
+    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, GroupOffsets>> {
+        Box::pin(self.find_groups(selection))
+    }
+
+    fn registry(&self) -> Registry {
+        self.registry.clone()
+    }
+
+    fn admin(&self) -> Option<&Admin> {
+        Some(&self.admin)
+    }
+}
+
+pub(crate) async fn cluster_id(admin: &Admin) -> std::result::Result<String, headwater_client::ClientError> {
+    Ok(admin.client().refresh_metadata(&[], METADATA_WAIT).await?.cluster_id.clone().unwrap_or_default())
+}
+
+fn copied_settings(entries: Vec<ConfigEntry>) -> Settings {
+    let is_copied = |entry: &ConfigEntry| match entry.name.as_str() {
+        // These name brokers of the source.
+        name if name.ends_with(".throttled.replicas") => false,
+        name if INHERITED.contains(&name) => !entry.is_default(),
+        name => entry.source == SET_ON_TOPIC || ALWAYS_COPIED.contains(&name),
+    };
+    entries.into_iter().filter(is_copied).filter_map(|entry| Some((entry.name, entry.value?))).collect()
+}
+
+/// Fails if a topic that is selected by name was not found, and warns of patterns without a match.
+pub(crate) fn check_found(selection: &Selection, found: &[SourceTopic], job: &Job) -> Result<()> {
+    if let Some(name) = selection.names().find(|name| found.iter().all(|topic| topic.name != *name)) {
+        let hint = if name.starts_with('_') { "internal topics are never copied" } else { "check its name" };
+        return Err(Error::Invalid(format!("the source has no topic `{name}` to copy; {hint}")));
+    }
+    for pattern in selection.include.iter().filter(|pattern| pattern.contains('*')) {
+        if !found.iter().any(|topic| matches(pattern, &topic.name)) {
+            job.warn(format!("no topic matches `{pattern}`; only `*` is special, and stands for any text"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Copies the committed offsets of groups.
+//!
+//! An offset beyond the end of the log would make a consumer reset its position. So offsets are limited to what the
+//! target has committed, and are written again as that grows. They get no leader epoch, because the target has other
+//! epochs and a consumer would assume a truncation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
+
+use super::Context;
+use crate::error::{Error, Result};
+use crate::selection::matches;
+use crate::source::GroupOffsets;
+
+#[derive(Default)]
+pub(super) struct Groups(BTreeMap<String, Group>);
+
+#[derive(Default)]
+struct Group {
+    /// What this run has written. Any other offset in these partitions comes from a consumer.
+    written: GroupOffsets,
+    /// Whether a commit has failed, which may still have been applied.
+    is_uncertain: bool,
+    is_in_use: bool,
+}
+
+impl Groups {
+    pub(super) fn copied(&self) -> Vec<String> {
+        let copied = self.0.iter().filter(|(_, group)| !group.written.is_empty() && !group.is_in_use);
+        copied.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// `reversed` are the target topics that were the source before. Their groups have had members, but have moved.
+    pub(super) async fn copy(&mut self, context: &Context<'_>, reversed: &BTreeSet<String>) -> Result<()> {
+        let Context { source, options, job, .. } = context;
+        let mut found = source.groups(&options.groups).await?;
+        found.retain(|_, offsets| offsets.keys().any(|name| context.partitions.lock().contains_key(name)));
+        for pattern in &options.groups.include {
+            if !found.keys().any(|name| matches(pattern, name))
+                && (pattern != "*" || source.admin().is_some())
+            {
+                job.warn(format!("found no offsets of a group `{pattern}` in the copied topics"));
+            }
+        }
+        self.0.retain(|name, _| found.contains_key(name));
+        let mut outcome = Ok(());
+        for (name, offsets) in found {
+            let (wanted, group) = (limited(context, &name, offsets), self.0.entry(name.clone()).or_default());
+            let is_current =
+                wanted.iter().all(|(partition, offset)| group.written.get(partition) == Some(offset));
+            if is_current || (group.is_in_use && reversed.is_empty()) {
+                continue;
+            }
+            match group.commit(context, &name, wanted, reversed).await {
+                Err(error) if error.retriable() => outcome = Err(Error::Target(error)),
+                Err(error) => job.warn(format!("the offsets of the group `{name}` are not copied: {error}")),
+                Ok(()) if group.is_in_use => job.warn(format!(
+                    "the group `{name}` has been used in the target, so its offsets are not copied; to copy them, \
+                     delete it there and start again"
+                )),
+                Ok(()) => {}
+            }
+        }
+        outcome
+    }
+}
+
+impl Group {
+    async fn commit(
+        &mut self,
+        context: &Context<'_>,
+        name: &str,
+        wanted: GroupOffsets,
+        reversed: &BTreeSet<String>,
+    ) -> std::result::Result<(), ClientError> {
+        let target = context.target;
+        let (has_members, had_members) = match target.describe_groups(&[name]).await?.remove(name) {
+            // Only a member gives a group its protocol type.
+            Some(Ok(group)) => (!group.members.is_empty(), !group.protocol_type.is_empty()),
+            Some(Err(error)) if !error.is(ErrorCode::GroupIdNotFound) => return Err(error),
+            _ => (false, false),
+        };
+        let stored = target.list_group_offsets(name, None).await?;
+        self.is_in_use = has_members;
+        for (partition, offset) in &wanted {
+            let Some(Some(stored)) = stored.get(partition) else { continue };
+            if reversed.contains(&*partition.topic) || stored.offset == offset.offset {
+                continue;
+            }
+            self.is_in_use |= match self.written.get(partition) {
+                Some(written) if !self.is_uncertain => written.offset != stored.offset,
+                _ => had_members,
+            };
+        }
+        if !self.is_in_use {
+            self.is_uncertain = true;
+            target.alter_group_offsets(name, &wanted).await?.into_values().try_for_each(|outcome| outcome)?;
+            (self.written, self.is_uncertain) = (wanted, false);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the offsets for the target's partitions.
+fn limited(context: &Context<'_>, group: &str, offsets: GroupOffsets) -> GroupOffsets {
+    let (partitions, mut limited) = (context.partitions.lock(), GroupOffsets::new());
+    let has_start = context.options.start.offset.is_some() || context.options.start.time_ms.is_some();
+    for (name, OffsetAndMetadata { mut offset, metadata, .. }) in offsets {
+        let Some(partition) = partitions.get(&name) else { continue };
+        let Some(log) = partition.log else { continue };
+        if has_start && offset < log.start {
+            offset = log.start;
+            context.job.warn(format!(
+                "the group `{group}` has not read all records of `{}` before the start of the copy, and skips them",
+                name.topic
+            ));
+        }
+        let offset = offset.min(log.high_watermark);
+        limited.insert(partition.target.clone(), OffsetAndMetadata { offset, leader_epoch: None, metadata });
+    }
+    limited
+}

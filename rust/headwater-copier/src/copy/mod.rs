@@ -1,0 +1,453 @@
+//! Copies topics from a source into a Headwater cluster. A clone, a mirror and a restore are the same two loops:
+//!
+//! - The pump moves batches.
+//! - Rounds do everything else: they find topics, copy schemas, settings and group offsets, and give the pump its
+//!   partitions. Each step can be repeated, so the next round makes up for one that has failed.
+
+mod groups;
+mod partition;
+mod pump;
+pub(crate) mod subjects;
+pub(crate) mod topic;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use groups::Groups;
+use headwater_client::mirror::{MirrorDescription, MirrorState};
+use headwater_client::{Admin, ErrorCode};
+use headwater_env::sync::Mutex;
+use headwater_record::TopicPartition;
+use headwater_registry::Registry;
+use partition::{Goal, Partition, Phase};
+use subjects::Subjects;
+use tokio::sync::Notify;
+use topic::{ClusterIds, Topic};
+
+use crate::cluster::{ClusterSource, check_found, cluster_id};
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::options::Options;
+use crate::promotion::make_writable;
+use crate::source::{Answer, Source, SourceTopic};
+use crate::status::{Report, describe};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL_MS_MAX: i64 = 60_000;
+/// How long a stopped job tries to store its progress and to describe its topics.
+const STOP_WAIT: Duration = Duration::from_secs(3);
+
+/// Copies topics from one cluster to another. `registry` replaces the source's topic `_schemas`.
+///
+/// A job that follows its source ends when it is stopped, or when all its topics are promoted. Any other job copies
+/// what exists when it begins, and then makes the topics writable.
+pub async fn copy(
+    source: &Admin,
+    registry: Option<Registry>,
+    target: &Admin,
+    options: &Options,
+    job: &Job,
+) -> Result<Report> {
+    let role = Role::Copier { has_external_registry: registry.is_some() };
+    copy_as(role, Arc::new(ClusterSource::new(source.clone(), registry, job)), target, options, job).await
+}
+
+/// Like [`copy`], from any source.
+pub(crate) async fn copy_from(
+    source: Arc<dyn Source>,
+    target: &Admin,
+    options: &Options,
+    job: &Job,
+) -> Result<Report> {
+    copy_as(Role::Copier { has_external_registry: false }, source, target, options, job).await
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Role {
+    /// Replaces any other copier of its topics.
+    Copier { has_external_registry: bool },
+    /// Copies the rest for a planned promotion. It uses the generation of the mirror's copier, which therefore continues
+    /// if the promotion fails. Both may append, because each request names the end that it expects.
+    Promoter,
+}
+
+pub(crate) fn copy_as<'a>(
+    role: Role,
+    source: Arc<dyn Source>,
+    target: &'a Admin,
+    options: &'a Options,
+    job: &'a Job,
+) -> Answer<'a, Report> {
+    Box::pin(async move {
+        let context = Context {
+            role,
+            source,
+            target,
+            options,
+            job,
+            partitions: Mutex::default(),
+            attached: Notify::new(),
+        };
+        let mut rounds = Rounds::new(&context);
+        tokio::select! {
+            biased;
+            () = job.stopping().cancelled() => {}
+            outcome = Box::pin(rounds.run()) => return outcome,
+            Err(error) = Box::pin(pump::run(&context)) => return Err(error),
+        }
+        let last_steps = Box::pin(async {
+            rounds.store_progress(true).await?;
+            rounds.report().await
+        });
+        let report = tokio::time::timeout(STOP_WAIT, last_steps).await.ok().and_then(Result::ok);
+        if job.follows() { Ok(report.unwrap_or_default()) } else { Err(Error::Interrupted) }
+    })
+}
+
+/// What the rounds and the pump share.
+struct Context<'a> {
+    role: Role,
+    source: Arc<dyn Source>,
+    target: &'a Admin,
+    options: &'a Options,
+    job: &'a Job,
+    /// By their names in the source.
+    partitions: Mutex<BTreeMap<TopicPartition, Partition>>,
+    /// Tells the pump that partitions are ready.
+    attached: Notify,
+}
+
+impl Context<'_> {
+    fn promotes(&self) -> bool {
+        !self.job.follows() && !self.options.read_only
+    }
+
+    fn partition(&self, name: &TopicPartition) -> Option<Partition> {
+        self.partitions.lock().get(name).cloned()
+    }
+
+    fn partitions_where(
+        &self,
+        topic: Option<&str>,
+        is_wanted: &dyn Fn(&Partition) -> bool,
+    ) -> BTreeMap<TopicPartition, Partition> {
+        let all = self.partitions.lock();
+        let rest = all.range(TopicPartition::new(topic.unwrap_or_default(), 0)..);
+        let of_topic = rest.take_while(|(name, _)| topic.is_none_or(|topic| *topic == *name.topic));
+        of_topic.filter(|(_, one)| is_wanted(one)).map(|(name, one)| (name.clone(), one.clone())).collect()
+    }
+
+    fn change(&self, name: &TopicPartition, change: &mut dyn FnMut(&mut Partition)) {
+        if let Some(partition) = self.partitions.lock().get_mut(name) {
+            change(partition);
+        }
+    }
+
+    fn is_settled(&self) -> bool {
+        self.partitions.lock().values().all(Partition::is_settled)
+    }
+
+    fn publish_lag(&self) {
+        let lag = self
+            .partitions
+            .lock()
+            .values()
+            .filter_map(|one| one.lag(self.job.follows()))
+            .reduce(u64::saturating_add);
+        self.job.update(|progress| progress.lag = lag);
+    }
+
+    /// Like `Job::blocked`. If the target has fenced this copier, the next round finds out why.
+    fn blocked(&self, activity: &str, error: Error) -> Result<()> {
+        match error {
+            Error::Target(error) if error.is(ErrorCode::ProducerFenced) => Ok(()),
+            error => self.job.blocked(activity, error),
+        }
+    }
+
+    fn succeeded(&self, activity: &str, outcome: Result<()>) -> Result<bool> {
+        match outcome {
+            Ok(()) => self.job.unblocked(activity),
+            Err(error) => return self.blocked(activity, error).map(|()| false),
+        }
+        Ok(true)
+    }
+}
+
+/// The keys of all maps are names in the source.
+struct Rounds<'a> {
+    context: &'a Context<'a>,
+    /// Known after the first complete search for topics.
+    ids: Option<ClusterIds>,
+    topics: BTreeMap<String, Topic>,
+    promoted: BTreeSet<String>,
+    /// Topics that appeared later and cannot be copied, with the reason. They must not end the copy of the others.
+    refused: BTreeMap<String, String>,
+    subjects: Subjects,
+    groups: Groups,
+    registry: Registry,
+}
+
+impl<'a> Rounds<'a> {
+    fn new(context: &'a Context<'a>) -> Self {
+        let registry = Registry::in_cluster(context.target.clone());
+        Self {
+            context,
+            ids: None,
+            topics: BTreeMap::new(),
+            promoted: BTreeSet::new(),
+            refused: BTreeMap::new(),
+            subjects: Subjects::new(context.source.registry(), registry.clone()),
+            groups: Groups::default(),
+            registry,
+        }
+    }
+
+    async fn run(&mut self) -> Result<Report> {
+        let (context, job, mut pursued) = (self.context, self.context.job, None);
+        loop {
+            let began = job.env().now();
+            if let Some(goal) = job.open_goal().filter(|goal| job.follows() && pursued != Some(*goal)) {
+                pursued = Some(goal);
+                context.partitions.lock().values_mut().for_each(|partition| partition.goal = Goal::Unknown);
+            }
+            let mut is_complete = Box::pin(self.prepare()).await?;
+            // Read before the schemas and the groups, so that these are at least as new as the records.
+            let is_settled = is_complete && context.is_settled();
+            if !self.topics.is_empty() && (is_settled || job.follows()) {
+                is_complete &= context.succeeded("schemas", Box::pin(self.copy_schemas()).await)?;
+                is_complete &= context.succeeded("groups", Box::pin(self.copy_groups()).await)?;
+            }
+            let is_over = !job.follows() || (self.topics.is_empty() && !self.promoted.is_empty());
+            is_complete &= context.succeeded("progress", self.store_progress(is_settled && is_over).await)?;
+            self.publish_stops(is_settled && is_over)?;
+            if is_settled && is_complete {
+                pursued.take().into_iter().for_each(|goal| job.reach(goal));
+                if is_over && let Some(report) = job.attempted("finish", Box::pin(self.finish()).await)? {
+                    return Ok(report);
+                }
+            }
+            let is_waiting = |one: &Partition| one.phase == Phase::Detached || one.goal == Goal::Unknown;
+            is_complete &=
+                !context.partitions.lock().values().any(|one| is_waiting(one) && !one.is_stopped());
+            job.pause(if is_complete { ROUND_INTERVAL } else { RETRY_INTERVAL }).await;
+            tokio::time::sleep_until(began + ROUND_INTERVAL_MIN).await;
+        }
+    }
+
+    /// Gives the pump all partitions that it should have. Returns whether every step has succeeded.
+    async fn prepare(&mut self) -> Result<bool> {
+        let context = self.context;
+        let mut is_complete = context.succeeded("mirrors", self.check_mirrors().await)?;
+        if self.ids.is_none() || context.job.follows() {
+            is_complete &= context.succeeded("topics", Box::pin(self.find_topics()).await)?;
+        }
+        let updated = async {
+            for topic in self.topics.values_mut() {
+                topic.update(context).await?;
+                topic.add_partitions(context).await?;
+            }
+            partition::set_goals(context, &self.topics).await
+        };
+        is_complete &= context.succeeded("partitions", Box::pin(updated).await)?;
+        let attached = async {
+            for topic in self.topics.values_mut() {
+                topic.attach(context).await?;
+            }
+            Ok(())
+        };
+        is_complete &= context.succeeded("positions", Box::pin(attached).await)?;
+        context.publish_lag();
+        Ok(is_complete)
+    }
+
+    async fn mirrors_of(&self, topics: Vec<&String>) -> Result<BTreeMap<String, MirrorDescription>> {
+        let names = Vec::from_iter(topics.into_iter().map(|name| self.context.options.target_name(name)));
+        describe(self.context.target, &names).await
+    }
+
+    /// Gives up the topics that were promoted, and fails if another copier has taken over.
+    async fn check_mirrors(&mut self) -> Result<()> {
+        let (context, mut promoted) = (self.context, Vec::new());
+        let described = self.mirrors_of(self.topics.keys().collect()).await?;
+        for (name, Topic { mirror: own, .. }) in &self.topics {
+            match described.get(&own.topic).map(|one| &one.mirror).filter(|one| one.topic_id == own.topic_id)
+            {
+                None => {
+                    return Err(Error::Conflict(format!(
+                        "`{}` was deleted in the target; run again for a new copy",
+                        own.topic
+                    )));
+                }
+                Some(found) if found.state != MirrorState::Mirroring && context.job.follows() => {
+                    promoted.push(name.clone())
+                }
+                Some(found) => {
+                    found.check_copier(own.generation.min(found.generation)).map_err(Error::Conflict)?
+                }
+            }
+        }
+        for name in promoted {
+            // An import may have overlapped with the promotion.
+            if self.subjects.count() > 0 {
+                subjects::release(&self.registry, &context.options.target_name(&name), context.job).await?;
+            }
+            for partition in context.partitions_where(Some(&name), &|_| true).keys() {
+                context.partitions.lock().remove(partition);
+                context.job.unblocked(&partition.to_string());
+            }
+            self.topics.remove(&name);
+            self.promoted.insert(name);
+        }
+        Ok(())
+    }
+
+    async fn find_topics(&mut self) -> Result<()> {
+        let (context, is_first) = (self.context, self.ids.is_none());
+        let Context { source, options, job, .. } = context;
+        let mut found = source.topics(&options.topics).await?;
+        let ids = match self.ids.clone() {
+            Some(ids) => ids,
+            None => check_start(context, &found).await?,
+        };
+        if ids.source == ids.target && source.admin().is_some() {
+            // Within one cluster, a pattern can match the copies themselves.
+            let renamed = found.iter().map(|topic| (options.target_name(&topic.name), &topic.name));
+            let copies = BTreeSet::from_iter(renamed.filter(|(new, old)| new != *old).map(|(new, _)| new));
+            found.retain(|topic| !copies.contains(&topic.name));
+        }
+        found.retain(|topic| match self.topics.get_mut(&topic.name) {
+            // The reader reports a recreated topic.
+            Some(known) if known.source.id != topic.id => false,
+            Some(known) => {
+                known.source = topic.clone();
+                false
+            }
+            None => !self.promoted.contains(&topic.name),
+        });
+        let existing = self.mirrors_of(found.iter().map(|topic| &topic.name).collect()).await?;
+        self.refused.clear();
+        for topic in found {
+            let (name, existing) = (topic.name.clone(), existing.get(&options.target_name(&topic.name)));
+            if let Some(MirrorDescription { mirror, .. }) = existing
+                && matches!(mirror.state, MirrorState::Promoting | MirrorState::Promoted)
+                && mirror.source == ids.origin(&topic)
+            {
+                job.warn(format!(
+                    "`{}` is already a writable copy, and gets no more records; for a new copy, delete it or choose \
+                     another name",
+                    mirror.topic
+                ));
+                self.promoted.insert(name);
+                continue;
+            }
+            match Box::pin(Topic::claim(context, &ids, topic, existing, is_first)).await {
+                Ok(topic) => drop(self.topics.insert(name, topic)),
+                Err(error) if is_first || error.is_temporary() => return Err(error),
+                Err(error) => drop(self.refused.insert(name, error.to_string())),
+            }
+        }
+        if is_first {
+            // A schema id that is taken should stop the copy before its first record.
+            Box::pin(self.copy_schemas()).await?;
+            if source.admin().is_some() {
+                self.subjects.compare_levels(job).await;
+            }
+            job.update(|progress| progress.state = "running");
+        }
+        self.ids = Some(ids);
+        Ok(())
+    }
+
+    async fn copy_schemas(&mut self) -> Result<()> {
+        let Context { options, job, .. } = self.context;
+        if options.skips_schemas {
+            return Ok(());
+        }
+        let copied = self.topics.iter().filter(|(_, topic)| !topic.memo.skips_schemas);
+        let names = Vec::from_iter(copied.map(|(name, topic)| (name.clone(), topic.mirror.topic.clone())));
+        self.subjects.copy(&names, &options.subjects, job).await
+    }
+
+    async fn copy_groups(&mut self) -> Result<()> {
+        let reversed = self
+            .topics
+            .values()
+            .filter(|topic| topic.memo.is_reversed)
+            .map(|topic| topic.mirror.topic.clone())
+            .collect();
+        self.groups.copy(self.context, &reversed).await
+    }
+
+    async fn store_progress(&mut self, is_last: bool) -> Result<()> {
+        for topic in self.topics.values_mut() {
+            let interval_ms = (topic.source.delete_retention_ms() / 4).clamp(0, PROGRESS_INTERVAL_MS_MAX);
+            let age = self.context.job.env().now() - topic.progress_stored;
+            if is_last || age >= Duration::from_millis(interval_ms as u64) {
+                topic.store_progress(self.context).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the stopped partitions. They fail the job when it has nothing else to do.
+    fn publish_stops(&self, is_last: bool) -> Result<()> {
+        let (job, partitions) = (self.context.job, self.context.partitions.lock());
+        let mut reasons = Vec::from_iter(self.refused.values().cloned());
+        for partition in partitions.values() {
+            if let Phase::Stopped(reason) = &partition.phase {
+                reasons.push(reason.clone());
+            }
+        }
+        job.update(|progress| progress.stopped.clone_from(&reasons));
+        let fails = !reasons.is_empty() && (is_last || partitions.values().all(Partition::is_stopped));
+        let failure = fails.then(|| Error::Incomplete(reasons.remove(0)));
+        if fails || job.follows() {
+            reasons.into_iter().for_each(|reason| job.warn(reason));
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn finish(&mut self) -> Result<Report> {
+        let Context { target, options, job, .. } = self.context;
+        if self.context.promotes() {
+            self.promoted.extend(std::mem::take(&mut self.topics).into_keys());
+            let mirrors = self.mirrors_of(self.promoted.iter().collect()).await?;
+            make_writable(target, &mirrors, options, job).await?;
+        }
+        self.report().await
+    }
+
+    async fn report(&self) -> Result<Report> {
+        let mirrors = self.mirrors_of(self.topics.keys().chain(&self.promoted).collect()).await?;
+        Ok(Report { groups: self.groups.copied(), schemas: self.subjects.count(), ..Report::of(&mirrors) })
+    }
+}
+
+/// Checks the options and the target before anything is changed.
+async fn check_start(context: &Context<'_>, found: &[SourceTopic]) -> Result<ClusterIds> {
+    let Context { source, target, options, job, .. } = context;
+    check_found(&options.topics, found, job)?;
+    if found.is_empty() && source.admin().is_some() && !(job.follows() && options.topics.has_patterns()) {
+        return Err(Error::Invalid("no topic is selected; give names, or patterns such as `orders*`".into()));
+    }
+    if let Some(name) = options.rename.keys().find(|name| !options.topics.matches(name)) {
+        return Err(Error::Invalid(format!("cannot rename `{name}`, because it is not selected")));
+    }
+    let mut names = BTreeSet::new();
+    if let Some(name) = found.iter().find_map(|topic| names.replace(options.target_name(&topic.name))) {
+        return Err(Error::Invalid(format!("two topics would get the name `{name}`")));
+    }
+    if !target.has_mirrors().await.map_err(Error::Target)? {
+        return Err(Error::Invalid(
+            "the target cannot keep offsets, which only Headwater can; check that source and target are not swapped".into(),
+        ));
+    }
+    Ok(ClusterIds {
+        source: source.cluster_id().await?,
+        target: cluster_id(target).await.map_err(Error::Target)?,
+    })
+}

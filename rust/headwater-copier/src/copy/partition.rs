@@ -1,0 +1,268 @@
+//! The state of a partition's copy, and how it finds its position.
+//!
+//! ```text
+//!  Detached ── a round reads the target's end ─► Ready ── the pump assigns it ─► Copying ─► Stopped
+//!      ▲                                                                            │
+//!      └──────────────────── an append fails, or its answer is lost ────────────────┘
+//! ```
+//!
+//! So recovering from an error is the same as starting a new process.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_client::mirror::{Append, Appended, Change, Mirror, PartitionChange};
+use headwater_record::TopicPartition;
+use tokio::time::Instant;
+
+use super::Context;
+use super::topic::Topic;
+use crate::error::{Cause, Error, Result, Stop, TRUNCATED};
+use crate::options::Bound;
+use crate::source::{Each, Position};
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Phase {
+    /// An earlier run has stopped the partition, and the user wants a new copy.
+    ToClear,
+    Detached,
+    Ready(Position),
+    Copying,
+    Stopped(String),
+}
+
+/// What a partition must reach for the job to have caught up.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Goal {
+    Unknown,
+    Offset(i64),
+    Reached,
+}
+
+#[derive(Clone)]
+pub(super) struct Partition {
+    pub(super) target: TopicPartition,
+    /// The target's metadata when the partition was attached.
+    pub(super) mirror: Arc<Mirror>,
+    pub(super) phase: Phase,
+    pub(super) goal: Goal,
+    /// Where a new copy begins.
+    start: Option<i64>,
+    /// The target's log.
+    pub(super) log: Option<Appended>,
+    /// The position after what the target has committed.
+    pub(super) copied: Option<Position>,
+    pub(super) source_end: Option<i64>,
+    /// When the target was last told the source's end.
+    pub(super) reported: Option<Instant>,
+}
+
+impl Partition {
+    pub(super) fn new(context: &Context<'_>, mirror: &Arc<Mirror>, index: i32) -> Self {
+        let phase = match mirror.partition(index).and_then(|stored| stored.stopped.as_ref()) {
+            Some(_) if context.options.recopies => Phase::ToClear,
+            // Other causes are found again if they still apply. New records in the source can hide this one.
+            Some(reason) if reason.contains(TRUNCATED) => Phase::Stopped(reason.clone()),
+            _ => Phase::Detached,
+        };
+        Self {
+            target: TopicPartition::new(mirror.topic.as_str(), index),
+            mirror: Arc::clone(mirror),
+            phase,
+            goal: Goal::Unknown,
+            start: None,
+            log: None,
+            copied: None,
+            source_end: None,
+            reported: None,
+        }
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        matches!(self.phase, Phase::Stopped(_))
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.goal == Goal::Reached || self.is_stopped()
+    }
+
+    pub(super) fn lag(&self, follows: bool) -> Option<u64> {
+        let end = match self.goal {
+            Goal::Offset(end) if !follows => end,
+            Goal::Reached if !follows => 0,
+            _ => self.source_end?,
+        };
+        let copied = self.log.map(|log| log.end).filter(|end| *end > 0).or(self.start)?;
+        Some(end.saturating_sub(copied).max(0) as u64)
+    }
+
+    /// Returns a request that only asks for the end of the target's log.
+    pub(super) fn probe(&self) -> Append {
+        let Mirror { topic_id, generation, .. } = *self.mirror;
+        Append {
+            topic_id,
+            generation,
+            expected_end: -1,
+            next_offset: -1,
+            source_end: -1,
+            ..Append::default()
+        }
+    }
+}
+
+pub(super) fn progress(position: &Position, source_end: Option<i64>) -> PartitionChange {
+    let (caught_up_ms, forgotten) = (Some(position.caught_up_ms), position.forgotten);
+    PartitionChange::Progress { source_end: source_end.unwrap_or(-1), caught_up_ms, forgotten }
+}
+
+/// Looks up the start and the end of the partitions whose goal is unknown.
+pub(super) async fn set_goals(context: &Context<'_>, topics: &BTreeMap<String, Topic>) -> Result<()> {
+    let Context { source, options, job, .. } = context;
+    let unknown = context.partitions_where(None, &|one| one.goal == Goal::Unknown && !one.is_stopped());
+    let names = Vec::from_iter(unknown.into_keys());
+    if names.is_empty() {
+        return Ok(());
+    }
+    let ranges = source.ranges(&names).await?;
+    let mut at_times = [Each::new(), Each::new()];
+    for (found, time_ms) in at_times.iter_mut().zip([options.start.time_ms, options.end.time_ms]) {
+        if let Some(time_ms) = time_ms {
+            *found = source.offsets_at(&names, time_ms).await?;
+        }
+    }
+    for (name, log) in ranges {
+        let bounds = log.and_then(|log| {
+            let start = offsets(&options.start, &name, &log, &mut at_times[0])?.into_iter().flatten().max();
+            let end = offsets(&options.end, &name, &log, &mut at_times[1])?.into_iter().flatten().min();
+            Ok((start, end, log))
+        });
+        let Some((start, end, log)) = job.attempted(&name.to_string(), bounds)? else { continue };
+        let Some(topic) = topics.get(&*name.topic) else { continue };
+        let has_begun = topic.mirror.partition(name.partition).is_some_and(|stored| stored.start.is_some());
+        let start = match start
+            .filter(|_| topic.is_initial && name.partition < topic.memo.partitions && !has_begun)
+        {
+            Some(start) if context.partition(&name).is_some_and(|one| one.start.is_none()) => {
+                checked_start(context, &name, start, &log)?
+            }
+            _ => log.start,
+        };
+        context.change(&name, &mut |partition| {
+            partition.goal = Goal::Offset(end.unwrap_or(log.end).min(log.end));
+            (partition.start, partition.source_end) = (partition.start.or(Some(start)), Some(log.end));
+        });
+    }
+    Ok(())
+}
+
+/// Returns the offsets that the two parts of a bound stand for.
+fn offsets(
+    bound: &Bound,
+    name: &TopicPartition,
+    log: &Range<i64>,
+    at_time: &mut Each<Option<i64>>,
+) -> Result<[Option<i64>; 2]> {
+    let at_time =
+        at_time.remove(name).transpose()?.map(|offset| offset.unwrap_or(log.end).min(log.end).max(log.start));
+    Ok([bound.offset.as_ref().and_then(|offset_in| offset_in(name.partition, log)), at_time])
+}
+
+fn checked_start(context: &Context<'_>, name: &TopicPartition, start: i64, log: &Range<i64>) -> Result<i64> {
+    if start > log.end {
+        return Err(Error::Invalid(format!("{name} ends at offset {}, before the start {start}", log.end)));
+    }
+    if start < log.start {
+        let stop = Stop { partition: name.clone(), offsets: start..log.start, cause: Cause::Removed };
+        if !context.options.accepts_loss {
+            return Err(Error::Incomplete(format!("{stop}; choose a later start")));
+        }
+        context.job.warn(stop.to_string());
+    }
+    Ok(start.max(log.start))
+}
+
+impl Topic {
+    /// Adds the partitions that the run does not have yet, and empties those that are to be copied again.
+    pub(super) async fn add_partitions(&mut self, context: &Context<'_>) -> Result<()> {
+        let mirror = Arc::new(self.mirror.clone());
+        for name in self.source.partition_names() {
+            let index = name.partition;
+            context.partitions.lock().entry(name).or_insert_with(|| Partition::new(context, &mirror, index));
+        }
+        let cleared = context.partitions_where(Some(&self.source.name), &|one| one.phase == Phase::ToClear);
+        for name in cleared.keys() {
+            self.alter(context, Change::Partitions(vec![(name.partition, PartitionChange::Clear)])).await?;
+            context.change(name, &mut |partition| partition.phase = Phase::Detached);
+        }
+        Ok(())
+    }
+
+    /// Finds the positions of the detached partitions, and hands them to the pump.
+    pub(super) async fn attach(&mut self, context: &Context<'_>) -> Result<()> {
+        let is_waiting = |one: &Partition| one.phase == Phase::Detached && one.start.is_some();
+        let detached = context.partitions_where(Some(&self.source.name), &is_waiting);
+        if detached.is_empty() {
+            return Ok(());
+        }
+        let resumed = detached.keys().map(|name| (name.partition, PartitionChange::Resume)).collect();
+        self.alter(context, Change::Partitions(resumed)).await?;
+        let probes =
+            detached.values().map(|partition| (partition.target.clone(), partition.probe())).collect();
+        let mut logs = context.target.append_to_mirrors(&probes).await.map_err(Error::Target)?;
+        let mirror = Arc::new(self.mirror.clone());
+        for (name, partition) in detached {
+            match logs.remove(&partition.target) {
+                Some(Ok(log)) => {
+                    let position = self.position(context, &partition, log.end);
+                    context.change(&name, &mut |partition| {
+                        (partition.phase, partition.mirror) = (Phase::Ready(position), Arc::clone(&mirror));
+                        (partition.log, partition.reported) = (Some(log), None);
+                    });
+                }
+                Some(Err(error)) => context.blocked(&name.to_string(), Error::Target(error))?,
+                None => {}
+            }
+        }
+        context.attached.notify_one();
+        Ok(())
+    }
+
+    fn position(&self, context: &Context<'_>, partition: &Partition, target_end: i64) -> Position {
+        let index = partition.target.partition;
+        let stored = self.mirror.partition(index).cloned().unwrap_or_default();
+        let mut position = Position::new(&self.source, partition.start.unwrap_or(0));
+        if let (Goal::Offset(end), false) = (partition.goal, context.job.follows()) {
+            position.end = end;
+        }
+        // All records of a partition that was added during the copy belong to it.
+        let is_added = index >= self.memo.partitions && !context.options.recopies;
+        if target_end == 0 && stored.start.is_none() && !is_added {
+            return position;
+        }
+        let caught_up_ms = stored.caught_up_ms.max(partition.copied.map(|copied| copied.caught_up_ms));
+        Position {
+            offset: target_end.max(stored.start.unwrap_or(0)),
+            epoch: stored.epoch_before(target_end).filter(|epoch| *epoch >= 0),
+            is_new: false,
+            caught_up_ms: caught_up_ms.unwrap_or_else(|| context.job.env().wall_ms()),
+            forgotten: stored.forgotten,
+            ..position
+        }
+    }
+
+    /// Stores when the partitions last caught up, which a later run compares with `delete.retention.ms`.
+    pub(super) async fn store_progress(&mut self, context: &Context<'_>) -> Result<()> {
+        let copying = context.partitions_where(Some(&self.source.name), &|one| one.phase == Phase::Copying);
+        let changes = Vec::from_iter(
+            copying
+                .into_iter()
+                .filter_map(|(name, one)| Some((name.partition, progress(&one.copied?, one.source_end)))),
+        );
+        if !changes.is_empty() {
+            self.alter(context, Change::Partitions(changes)).await?;
+        }
+        self.progress_stored = context.job.env().now();
+        Ok(())
+    }
+}

@@ -1,0 +1,232 @@
+//! Moves batches from the reader to the target.
+//!
+//! What a later run needs to check a batch, such as its epoch in the source, is stored before the batch is appended.
+//! A partition whose append fails is detached, so it does not hold up the others.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_client::ClientError;
+use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange};
+use headwater_record::{BatchHeader, TopicPartition};
+
+use super::Context;
+use super::partition::{Goal, Partition, Phase, progress};
+use crate::error::{Cause, Error, Result, Stop};
+use crate::reader::{Event, Read, Reader};
+
+/// How often an idle partition reports the start and the end of its source.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// An event with the state of its partition.
+struct Step {
+    name: TopicPartition,
+    partition: Partition,
+    event: Event,
+}
+
+struct Pump<'a> {
+    context: &'a Context<'a>,
+    reader: Reader,
+}
+
+pub(super) async fn run(context: &Context<'_>) -> Result<Infallible> {
+    let reader = Reader::new(Arc::clone(&context.source), context.job, context.options.rate);
+    let mut pump = Pump { context, reader };
+    loop {
+        tokio::select! {
+            biased;
+            () = context.attached.notified() => pump.assign(),
+            events = pump.reader.next() => pump.write(events?).await?,
+        }
+    }
+}
+
+impl Pump<'_> {
+    fn assign(&mut self) {
+        for (name, partition) in self.context.partitions.lock().iter_mut() {
+            if let Phase::Ready(position) = partition.phase {
+                self.reader.assign(name.clone(), position);
+                partition.phase = Phase::Copying;
+            }
+        }
+    }
+
+    async fn write(&mut self, events: Vec<(TopicPartition, Event)>) -> Result<()> {
+        let context = self.context;
+        let was_settled = context.is_settled();
+        let mut by_topic = BTreeMap::<Arc<str>, Vec<Step>>::new();
+        for (name, event) in events {
+            match context.partition(&name) {
+                Some(partition) => {
+                    let event = self.checked(&name, &partition, event);
+                    by_topic.entry(Arc::clone(&name.topic)).or_default().push(Step {
+                        name,
+                        partition,
+                        event,
+                    });
+                }
+                None => self.reader.remove(&name),
+            }
+        }
+        let (mut appends, mut reads) = (BTreeMap::new(), Vec::new());
+        for steps in by_topic.into_values() {
+            let stored = store(context, &steps).await;
+            for Step { name, partition, event } in steps {
+                match (&stored, event) {
+                    (Err(error), _) => self.detach(&name, Some(error.clone()))?,
+                    (_, Event::Stopped { stop, resume: Some(position) }) => {
+                        context.job.warn(format!("{stop}; the gap is recorded, and the copy continues"));
+                        self.reader.assign(name, position);
+                    }
+                    (_, Event::Stopped { stop, resume: None }) => self.stop(&stop),
+                    (_, Event::Read(read)) if self.is_idle(&partition, &read) => {
+                        context.change(&name, &mut |partition| partition.copied = Some(read.next));
+                    }
+                    (_, Event::Read(read)) => {
+                        appends.insert(partition.target.clone(), append(&partition, &read));
+                        reads.push((name, partition.target, read));
+                    }
+                }
+            }
+        }
+        let mut outcomes = context.target.append_to_mirrors(&appends).await.map_err(Error::Target)?;
+        for (name, target, read) in reads {
+            match outcomes.remove(&target) {
+                Some(Ok(log)) if log.is_accepted && log.high_watermark >= read.next.offset => {
+                    self.appended(&name, &read, log)
+                }
+                outcome => self.detach(&name, outcome.and_then(|outcome| outcome.err()))?,
+            }
+        }
+        context.publish_lag();
+        if !was_settled && context.is_settled() {
+            context.job.wake();
+        }
+        Ok(())
+    }
+
+    /// Applies the user's choice to a gap, and stops at a batch that overlaps the copy.
+    fn checked(&self, name: &TopicPartition, partition: &Partition, event: Event) -> Event {
+        let end = partition.log.map_or(0, |log| log.end);
+        match event {
+            Event::Stopped { stop, resume } => {
+                Event::Stopped { stop, resume: resume.filter(|_| self.context.options.accepts_loss) }
+            }
+            Event::Read(read) => match BatchHeader::parse(&read.batches) {
+                Ok(first) if first.base_offset < end => {
+                    let stop = Stop {
+                        partition: name.clone(),
+                        offsets: first.base_offset..end,
+                        cause: Cause::Truncated,
+                    };
+                    Event::Stopped { stop, resume: None }
+                }
+                _ => Event::Read(read),
+            },
+        }
+    }
+
+    fn is_idle(&self, partition: &Partition, read: &Read) -> bool {
+        partition.goal == Goal::Reached
+            && partition.log.is_some_and(|log| log.end == read.next.offset)
+            && partition
+                .reported
+                .is_some_and(|reported| self.context.job.env().now() - reported < REPORT_INTERVAL)
+    }
+
+    fn appended(&self, name: &TopicPartition, read: &Read, log: Appended) {
+        let job = self.context.job;
+        self.context.change(name, &mut |partition| {
+            (partition.log, partition.copied) = (Some(log), Some(read.next));
+            (partition.source_end, partition.reported) = (Some(read.log.end), Some(job.env().now()));
+            if matches!(partition.goal, Goal::Offset(goal) if goal <= read.next.offset) {
+                partition.goal = Goal::Reached;
+            }
+        });
+        job.unblocked(&name.to_string());
+        job.update(|progress| {
+            progress.records += read.records;
+            progress.bytes += read.batches.len() as u64;
+        });
+    }
+
+    fn detach(&mut self, name: &TopicPartition, error: Option<ClientError>) -> Result<()> {
+        self.reader.remove(name);
+        self.context.change(name, &mut |partition| partition.phase = Phase::Detached);
+        self.context.job.wake();
+        match error.filter(|_| self.context.partition(name).is_some()) {
+            Some(error) => self.context.blocked(&name.to_string(), Error::Target(error)),
+            None => Ok(()),
+        }
+    }
+
+    fn stop(&mut self, stop: &Stop) {
+        self.reader.remove(&stop.partition);
+        self.context
+            .change(&stop.partition, &mut |partition| partition.phase = Phase::Stopped(with_remedy(stop)));
+        self.context.job.unblocked(&stop.partition.to_string());
+        self.context.job.wake();
+    }
+}
+
+/// Stores the changes of one topic in the target's metadata.
+async fn store(context: &Context<'_>, steps: &[Step]) -> std::result::Result<(), ClientError> {
+    let mut all = Vec::new();
+    for step in steps {
+        all.extend(changes(step).into_iter().map(|change| (step.name.partition, change)));
+    }
+    if !all.is_empty() {
+        context.target.alter_mirror(&steps[0].partition.mirror, Change::Partitions(all)).await?;
+    }
+    Ok(())
+}
+
+fn changes(Step { name, partition, event }: &Step) -> Vec<PartitionChange> {
+    let read = match event {
+        Event::Read(read) => read,
+        Event::Stopped { stop, resume: None } => {
+            return vec![PartitionChange::Stop { reason: with_remedy(stop) }];
+        }
+        Event::Stopped { stop, resume: Some(position) } => {
+            let gap = Gap { offsets: stop.offsets.clone(), reason: stop.to_string() };
+            return vec![PartitionChange::AcceptGap(gap), progress(position, None)];
+        }
+    };
+    let mut changes =
+        Vec::from_iter(read.from.is_new.then_some(PartitionChange::Begin { start: read.from.offset }));
+    changes.extend(
+        (read.from.is_new || partition.copied.is_none()).then(|| progress(&read.from, Some(read.log.end))),
+    );
+    // Storing an epoch again would remove the later ones, which a delayed append may still need.
+    let stored = partition.mirror.partition(name.partition).map_or(&[][..], |stored| &stored.epochs);
+    let epochs = read.epochs.iter().skip_while(|epoch| stored.contains(epoch));
+    changes.extend(epochs.map(|&(epoch, offset)| PartitionChange::Epoch { epoch, offset }));
+    changes
+}
+
+fn append(partition: &Partition, read: &Read) -> Append {
+    Append {
+        expected_end: partition.log.map_or(0, |log| log.end),
+        batches: read.batches.clone(),
+        next_offset: read.next.offset,
+        source_start: read.log.start,
+        source_end: read.log.end,
+        ..partition.probe()
+    }
+}
+
+fn with_remedy(stop: &Stop) -> String {
+    let remedy = match stop.cause {
+        Cause::Recreated | Cause::Deleted => "delete the copy, or keep it with a forced promotion",
+        Cause::Unreadable(_) if stop.is_gap() => "run again with `--on-data-loss warn` to accept the gap",
+        Cause::Unreadable(_) => "repair the source, or run again with `--recopy` and a later start",
+        Cause::Truncated => "run again with `--recopy` to replace the partition",
+        Cause::Removed | Cause::Tombstones => {
+            "run again with `--on-data-loss warn` to accept the gap, or with `--recopy` to replace the partition"
+        }
+    };
+    format!("{stop}; {remedy}")
+}

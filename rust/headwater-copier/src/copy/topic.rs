@@ -1,0 +1,282 @@
+//! Creates or takes over a mirror in the target, and keeps its partitions and settings up to date.
+
+use std::collections::BTreeMap;
+
+use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic};
+use headwater_client::mirror::{Change, Mirror, MirrorDescription, MirrorState, Source, Start};
+use headwater_client::{Admin, ClientError, ErrorCode};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::{Context, Role};
+use crate::error::{Error, Result};
+use crate::source::{Settings, SourceTopic};
+
+const NOTE: &str = "copier";
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// What later runs and the promotion need to know. The target stores it as JSON. It has no addresses or credentials.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Memo {
+    pub(crate) groups: Vec<String>,
+    pub(crate) subjects: Vec<String>,
+    pub(crate) skips_schemas: bool,
+    pub(crate) has_external_registry: bool,
+    /// The settings that the user has chosen.
+    pub(crate) overrides: Settings,
+    /// The settings that were last copied. Only changes are applied, so an operator's own changes last.
+    pub(crate) settings: Settings,
+    /// The number of partitions when the copy began.
+    pub(crate) partitions: i32,
+    /// Whether the topic was the source before a planned promotion.
+    pub(crate) is_reversed: bool,
+}
+
+impl Memo {
+    pub(crate) fn of(mirror: &Mirror) -> Option<Self> {
+        serde_json::from_str(mirror.notes.get(NOTE)?).ok()
+    }
+}
+
+pub(super) struct Topic {
+    pub(super) source: SourceTopic,
+    pub(super) mirror: Mirror,
+    pub(super) memo: Memo,
+    /// Whether the topic existed when the run began. Later ones are copied from their start.
+    pub(super) is_initial: bool,
+    pub(super) progress_stored: Instant,
+}
+
+/// The ids of the source and the target cluster.
+#[derive(Clone)]
+pub(super) struct ClusterIds {
+    pub(super) source: String,
+    pub(super) target: String,
+}
+
+impl ClusterIds {
+    pub(super) fn origin(&self, topic: &SourceTopic) -> Source {
+        Source { cluster_id: self.source.clone(), topic: topic.name.clone(), topic_id: topic.id }
+    }
+}
+
+impl Topic {
+    /// Makes this run the copier of a topic. `existing` is what the target has under its name.
+    pub(super) async fn claim(
+        context: &Context<'_>,
+        ids: &ClusterIds,
+        source: SourceTopic,
+        existing: Option<&MirrorDescription>,
+        is_initial: bool,
+    ) -> Result<Self> {
+        let Context { options, job, .. } = context;
+        let (name, origin) = (options.target_name(&source.name), ids.origin(&source));
+        if let Some(existing) = existing {
+            check_existing(context, &origin, existing)?;
+        }
+        let is_reversed = is_reversal(context, ids, &source, existing).await?;
+        let mirror = match existing {
+            Some(existing) if context.role == Role::Promoter => existing.mirror.clone(),
+            _ => {
+                let new = NewTopic {
+                    name,
+                    partitions: Some(source.partitions),
+                    replication_factor: options.replication_factor,
+                    // The remaining settings follow in `update`, which knows the number of replicas.
+                    configs: source
+                        .settings
+                        .clone()
+                        .into_iter()
+                        .filter(|(key, _)| key != MIN_ISR)
+                        .chain(options.topic_config.clone())
+                        .collect(),
+                    ..NewTopic::default()
+                };
+                let start = Start { source: origin, is_continuous: job.follows(), reverses: is_reversed };
+                start_mirror(context, new, start).await?
+            }
+        };
+        let mut memo = Memo::of(&mirror).unwrap_or(Memo { partitions: source.partitions, ..Memo::default() });
+        memo.overrides.extend(options.topic_config.clone());
+        if let Role::Copier { has_external_registry } = context.role {
+            let (groups, subjects) = (options.groups.include.clone(), options.subjects.include.clone());
+            let skips_schemas = options.skips_schemas;
+            memo = Memo { groups, subjects, skips_schemas, has_external_registry, is_reversed, ..memo };
+        }
+        Ok(Self { source, mirror, memo, is_initial, progress_stored: job.env().now() })
+    }
+
+    /// Copies new partitions and changed settings.
+    pub(super) async fn update(&mut self, context: &Context<'_>) -> Result<()> {
+        if self.source.partitions as usize > self.mirror.partitions.len() {
+            self.alter(context, Change::Grow { count: self.source.partitions }).await?;
+        }
+        let mut wanted = self.source.settings.clone();
+        wanted.extend(self.memo.overrides.clone());
+        if wanted != self.memo.settings {
+            self.copy_settings(context, &wanted).await.map_err(Error::Target)?;
+            self.memo.settings = wanted;
+        }
+        if Memo::of(&self.mirror).as_ref() != Some(&self.memo) {
+            self.alter(context, Change::Note { key: NOTE.into(), value: Some(json!(self.memo).to_string()) })
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn alter(&mut self, context: &Context<'_>, change: Change) -> Result<()> {
+        self.mirror = context.target.alter_mirror(&self.mirror, change).await.map_err(Error::Target)?;
+        Ok(())
+    }
+
+    async fn copy_settings(
+        &self,
+        context: &Context<'_>,
+        wanted: &Settings,
+    ) -> std::result::Result<(), ClientError> {
+        let (target, name) = (context.target, self.mirror.topic.as_str());
+        let current = match settings_of(target, name).await {
+            Err(error) if error.is_authorization() => Settings::new(),
+            current => current?,
+        };
+        let mut changes = Vec::new();
+        for (key, value) in wanted {
+            if [&current, &self.memo.settings].iter().any(|known| known.get(key) == Some(value)) {
+                continue;
+            }
+            if key == MIN_ISR
+                && !self.memo.overrides.contains_key(key)
+                && value.parse().unwrap_or(0) > replicas_of(target, name).await?
+            {
+                context.job.warn(format!(
+                    "`{key}={value}` of `{name}` is not copied, because it has fewer replicas"
+                ));
+            } else {
+                changes.push((key, ConfigChange::Set(key.clone(), value.clone())));
+            }
+        }
+        for key in
+            self.memo.settings.keys().filter(|key| !wanted.contains_key(*key) && current.contains_key(*key))
+        {
+            changes.push((key, ConfigChange::Delete(key.clone())));
+        }
+        for (key, change) in changes {
+            match change_settings(target, name, vec![change]).await {
+                Err(error) if error.retriable() || context.options.topic_config.contains_key(key) => {
+                    return Err(error);
+                }
+                Err(error) => context.job.warn(format!("the setting `{key}` is not copied: {error}")),
+                Ok(()) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_existing(context: &Context<'_>, origin: &Source, existing: &MirrorDescription) -> Result<()> {
+    let Mirror { topic, source, state, is_continuous, .. } = &existing.mirror;
+    if !state.is_copy() {
+        return Ok(());
+    }
+    let ends = existing
+        .logs
+        .iter()
+        .enumerate()
+        .filter_map(|(index, log)| Some(format!("{index}:{}", log.as_ref()?.end)));
+    Err(Error::Conflict(if (&source.cluster_id, &source.topic) != (&origin.cluster_id, &origin.topic) {
+        format!(
+            "`{topic}` is a copy of `{}` in the cluster {}, not of `{}` in {}; check the source, or choose another name",
+            source.topic, source.cluster_id, origin.topic, origin.cluster_id
+        )
+    } else if source.topic_id != origin.topic_id {
+        format!(
+            "the source of `{topic}` was recreated when the copy was at the offsets {}; delete the copy, or choose \
+             another name",
+            Vec::from_iter(ends).join(",")
+        )
+    } else if *is_continuous && context.promotes() {
+        format!("`{topic}` is a mirror, which a clone would end; promote it, or choose another name")
+    } else {
+        return Ok(());
+    }))
+}
+
+/// Returns whether the source is a promoted copy of the existing topic, and began with exactly its records.
+async fn is_reversal(
+    context: &Context<'_>,
+    ids: &ClusterIds,
+    topic: &SourceTopic,
+    existing: Option<&MirrorDescription>,
+) -> Result<bool> {
+    let (Some(source), Some(MirrorDescription { mirror, .. })) = (context.source.admin(), existing) else {
+        return Ok(false);
+    };
+    let described = source.describe_mirrors(Some(&[topic.name.as_str()])).await.map_err(Error::Source)?;
+    let ours =
+        Source { cluster_id: ids.target.clone(), topic: mirror.topic.clone(), topic_id: mirror.topic_id };
+    let Some(promoted) = described.get(&topic.name).map(|one| &one.mirror).filter(|one| one.source == ours)
+    else {
+        return Ok(false);
+    };
+    if mirror.state != MirrorState::ReadOnly {
+        return Ok(mirror.state == MirrorState::Mirroring);
+    }
+    let ends = context.target.make_read_only(&mirror.topic).await.map_err(Error::Target)?;
+    for (index, end) in (0..).zip(ends) {
+        if promoted.partition(index).and_then(|one| Some(one.promotion.as_ref()?.end)) != Some(end) {
+            return Err(Error::Conflict(format!(
+                "{}-{index} ends at offset {end}, and its copy was not promoted there; complete a planned promotion, \
+                 or delete the topic and copy it again",
+                mirror.topic
+            )));
+        }
+    }
+    Ok(true)
+}
+
+/// Leaves out the source's settings that the target rejects. `update` tries them again, and reports them.
+async fn start_mirror(context: &Context<'_>, mut topic: NewTopic, start: Start) -> Result<Mirror> {
+    let target = context.target;
+    let mut outcome = target.start_mirror(&topic, start.clone()).await;
+    if outcome.as_ref().is_err_and(|error| error.is(ErrorCode::InvalidConfig)) {
+        for (key, value) in std::mem::take(&mut topic.configs) {
+            let trial = [NewTopic { configs: [(key.clone(), value.clone())].into(), ..topic.clone() }];
+            let results = target.create_topics(&trial, true).await.map_err(Error::Target)?;
+            if results.values().all(|result| result.is_ok())
+                || context.options.topic_config.contains_key(&key)
+            {
+                topic.configs.insert(key, value);
+            }
+        }
+        outcome = target.start_mirror(&topic, start).await;
+    }
+    outcome.map_err(|error| match error {
+        ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, message: Some(reason), .. } => {
+            Error::Conflict(reason)
+        }
+        error => Error::Target(error),
+    })
+}
+
+async fn replicas_of(admin: &Admin, topic: &str) -> std::result::Result<usize, ClientError> {
+    let described = admin.describe_topics(&[topic]).await?.remove(topic).transpose()?;
+    Ok(described.and_then(|topic| Some(topic.partitions.first()?.replicas.len())).unwrap_or(1))
+}
+
+/// Returns all settings that apply to a topic.
+pub(crate) async fn settings_of(admin: &Admin, topic: &str) -> std::result::Result<Settings, ClientError> {
+    let described = admin.describe_configs(&[ConfigResource::Topic(topic.to_owned())]).await?;
+    let entries = described.into_values().next().transpose()?.unwrap_or_default();
+    Ok(entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?))).collect())
+}
+
+pub(crate) async fn change_settings(
+    admin: &Admin,
+    topic: &str,
+    changes: Vec<ConfigChange>,
+) -> std::result::Result<(), ClientError> {
+    let changes = BTreeMap::from([(ConfigResource::Topic(topic.to_owned()), changes)]);
+    admin.alter_configs(&changes, false).await?.into_values().collect()
+}

@@ -1,0 +1,121 @@
+//! Why a copy fails, or stops in one partition.
+
+use std::fmt;
+use std::ops::Range;
+
+use headwater_client::ClientError;
+use headwater_record::TopicPartition;
+
+/// The result of a call of this crate.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why a job has failed. The documentation of each variant starts with what the caller can do.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// Check the inner error: a request to the source cluster has failed.
+    #[error("source: {0}")]
+    Source(ClientError),
+    /// Check the inner error: a request to the target cluster has failed.
+    #[error("target: {0}")]
+    Target(ClientError),
+    /// Check the inner error: a schema registry has failed, or has rejected a schema.
+    #[error(transparent)]
+    Registry(#[from] headwater_registry::Error),
+    /// Accept the gap or copy again: a partition cannot be copied exactly.
+    #[error("{0}")]
+    Stopped(Stop),
+    /// The same for a whole job, which has copied all other partitions.
+    #[error("{0}")]
+    Incomplete(String),
+    /// Do not restart automatically: the state of the source or the target does not allow the job.
+    #[error("{0}")]
+    Conflict(String),
+    /// Fix the options.
+    #[error("{0}")]
+    Invalid(String),
+    /// Run the job again to continue: it was asked to stop before its end.
+    #[error("stopped before the end; run it again to continue")]
+    Interrupted,
+}
+
+impl Error {
+    /// Returns whether waiting may fix the error.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Source(error) | Self::Target(error) => error.retriable(),
+            Self::Registry(error) => error.status() >= 500 || error.status() == 429,
+            _ => false,
+        }
+    }
+
+    pub(crate) fn stopped(partition: &TopicPartition, offsets: Range<i64>, cause: Cause) -> Self {
+        Self::Stopped(Stop { partition: partition.clone(), offsets, cause })
+    }
+}
+
+/// Offsets of a source partition that cannot be copied exactly.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stop {
+    /// The partition, with its name in the source.
+    pub partition: TopicPartition,
+    /// The affected offsets. The range is empty if only their start is known.
+    pub offsets: Range<i64>,
+    /// What has happened to them.
+    pub cause: Cause,
+}
+
+/// What has happened to the offsets of a [`Stop`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The source deleted them before they were copied.
+    Removed,
+    /// Compaction may have removed tombstones or transaction markers before they were copied.
+    Tombstones,
+    /// They are damaged or in an old format; the text says which.
+    Unreadable(String),
+    /// They were copied, but the source no longer has them or has other records there.
+    Truncated,
+    /// Another topic now has the name.
+    Recreated,
+    /// The topic no longer exists.
+    Deleted,
+}
+
+/// Identifies a truncation in the reason that the target stores.
+pub(crate) const TRUNCATED: &str = "the source was truncated";
+
+impl Stop {
+    /// Returns whether a copy can continue if the user accepts the loss.
+    pub fn is_gap(&self) -> bool {
+        matches!(self.cause, Cause::Removed | Cause::Tombstones | Cause::Unreadable(_))
+            && !self.offsets.is_empty()
+    }
+}
+
+/// Says what has happened. The remedy depends on the job.
+impl fmt::Display for Stop {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let offsets = offsets_text(&self.offsets);
+        write!(to, "{}: ", self.partition)?;
+        match &self.cause {
+            Cause::Removed => write!(to, "the source removed {offsets} before the copy got there"),
+            Cause::Tombstones => write!(
+                to,
+                "the source may have removed tombstones or transaction markers in {offsets}, because the copy was \
+                 behind for longer than `delete.retention.ms`"
+            ),
+            Cause::Unreadable(reason) => write!(to, "cannot read {offsets}: {reason}"),
+            Cause::Truncated => write!(to, "{TRUNCATED}, and differs from the copy at {offsets}"),
+            Cause::Recreated => write!(to, "the source topic was recreated when the copy was at {offsets}"),
+            Cause::Deleted => write!(to, "the source topic was deleted when the copy was at {offsets}"),
+        }
+    }
+}
+
+/// Returns `offset 5` or `offsets 5 to 9`.
+pub(crate) fn offsets_text(offsets: &Range<i64>) -> String {
+    match offsets.end.saturating_sub(1) {
+        last if last > offsets.start => format!("offsets {} to {last}", offsets.start),
+        _ => format!("offset {}", offsets.start),
+    }
+}

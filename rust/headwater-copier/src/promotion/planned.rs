@@ -1,0 +1,210 @@
+//! Prepares a planned promotion: makes sure that the source has stopped, and copies all that remains.
+//!
+//! A Headwater source is made read-only, which is a guarantee. Any other source can only be observed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_client::admin::OffsetSpec;
+use headwater_client::mirror::MirrorState;
+use headwater_client::{Admin, IsolationLevel};
+use headwater_record::TopicPartition;
+
+use super::Plan;
+use crate::cluster::{ClusterSource, cluster_id};
+use crate::copy::topic::Memo;
+use crate::copy::{Role, copy_as};
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::options::Options;
+use crate::selection::Selection;
+use crate::status::{Mirrors, Report, describe};
+
+/// A running copier that has not advanced for this long is assumed to be gone.
+const COPIER_WAIT: Duration = Duration::from_secs(1);
+
+/// Returns when the mirrors have all that their source has. After a failure, the source is as writable as before.
+pub(super) async fn drain(
+    plan: &Plan,
+    target: &Admin,
+    mirrors: &Mirrors,
+    options: &Options,
+    job: &Job,
+) -> Result<Report> {
+    let options = options_of(plan, mirrors, options)?;
+    let mut locked = Vec::new();
+    let work = Box::pin(async {
+        let topics = Vec::from_iter(options.rename.keys().map(String::as_str));
+        check_source(&plan.source, &topics, mirrors).await?;
+        let is_locked = lock(&plan.source, &topics, &mut locked, job).await?;
+        let ends = stable_ends(&plan.source, &topics).await?;
+        if !is_locked {
+            tokio::time::sleep(plan.observe).await;
+            check_unmoved(&ends, &stable_ends(&plan.source, &topics).await?)?;
+        }
+        wait_for_copier(target, mirrors, job).await?;
+        let source = Arc::new(ClusterSource::new(plan.source.clone(), plan.registry.clone(), job));
+        let report = copy_as(Role::Promoter, source, target, &options, job).await?;
+        warn_of_members(&plan.source, &report.groups, job).await?;
+        check_unmoved(&ends, &stable_ends(&plan.source, &topics).await?)?;
+        Ok(report)
+    });
+    let outcome = job.stopping().run_until_cancelled(work).await.unwrap_or(Err(Error::Interrupted));
+    if outcome.is_err() {
+        // Someone else may have promoted a mirror meanwhile, and then only that side may be writable.
+        let current = describe(target, &Vec::from_iter(mirrors.keys().cloned())).await.unwrap_or_default();
+        for topic in locked {
+            let mirror = current.get(&options.target_name(&topic));
+            let is_promoted = mirror.is_some_and(|one| one.mirror.state != MirrorState::Mirroring);
+            if !is_promoted && plan.source.make_writable(&topic).await.is_err() {
+                job.warn(format!(
+                    "`{topic}` may still be read-only in the source; `headwater mirror unlock` undoes that"
+                ));
+            }
+        }
+    }
+    outcome
+}
+
+/// Returns the options with which the mirrors were last copied.
+fn options_of(plan: &Plan, mirrors: &Mirrors, given: &Options) -> Result<Options> {
+    let mut options = Options { read_only: true, skips_schemas: true, ..given.clone() };
+    let (mut groups, mut subjects) = (BTreeSet::new(), BTreeSet::new());
+    for (name, description) in mirrors {
+        let (memo, source) = (Memo::of(&description.mirror).unwrap_or_default(), &description.mirror.source);
+        if memo.has_external_registry && !memo.skips_schemas && plan.registry.is_none() {
+            return Err(Error::Invalid(format!(
+                "the schemas of `{name}` come from a separate registry; name it with `--schema-registry`"
+            )));
+        }
+        if let Some(other) = options.rename.insert(source.topic.clone(), name.clone()) {
+            return Err(Error::Invalid(format!(
+                "`{other}` and `{name}` both copy `{}`; promote one at a time",
+                source.topic
+            )));
+        }
+        options.topics.include.push(source.topic.clone());
+        options.skips_schemas &= memo.skips_schemas;
+        groups.extend(memo.groups);
+        subjects.extend(memo.subjects);
+    }
+    let [groups, subjects] = [groups, subjects].map(|names| Selection::of(&Vec::from_iter(names)));
+    Ok(Options { groups, subjects, ..options })
+}
+
+/// Makes sure that a wrong address does not lock the topics of another cluster.
+async fn check_source(source: &Admin, topics: &[&str], mirrors: &Mirrors) -> Result<()> {
+    let id = cluster_id(source).await.map_err(Error::Source)?;
+    let mut described = source.describe_topics(topics).await.map_err(Error::Source)?;
+    for (name, description) in mirrors {
+        let origin = &description.mirror.source;
+        if origin.cluster_id != id {
+            return Err(Error::Conflict(format!(
+                "`{name}` is a mirror of the cluster {}, not of {id}; check the address of the source",
+                origin.cluster_id
+            )));
+        }
+        let topic = described.remove(&origin.topic).transpose().map_err(Error::Source)?;
+        if topic.is_none_or(|topic| topic.topic_id != origin.topic_id) {
+            return Err(Error::Conflict(format!(
+                "the source of `{name}` was recreated; only a forced promotion is possible"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether all topics are read-only, and adds those that were not before to `locked`.
+async fn lock(source: &Admin, topics: &[&str], locked: &mut Vec<String>, job: &Job) -> Result<bool> {
+    if !source.has_mirrors().await.map_err(Error::Source)? {
+        return Ok(false);
+    }
+    let (described, mut is_complete) =
+        (source.describe_mirrors(Some(topics)).await.map_err(Error::Source)?, true);
+    for &topic in topics {
+        match described.get(topic).map(|one| one.mirror.state) {
+            Some(MirrorState::Mirroring | MirrorState::Promoting) => {
+                is_complete = false;
+                continue;
+            }
+            Some(MirrorState::ReadOnly) => {}
+            _ => locked.push(topic.to_owned()),
+        }
+        match source.make_read_only(topic).await {
+            Ok(_) => {}
+            Err(error) if error.retriable() => return Err(Error::Source(error)),
+            Err(error) => {
+                job.warn(format!(
+                    "`{topic}` stays writable in the source, and the mirror cannot be reversed: {error}"
+                ));
+                locked.retain(|other| other != topic);
+                is_complete = false;
+            }
+        }
+    }
+    Ok(is_complete)
+}
+
+type Ends = BTreeMap<TopicPartition, i64>;
+
+/// Returns the ends of all partitions. Fails if one has an open transaction.
+async fn stable_ends(source: &Admin, topics: &[&str]) -> Result<Ends> {
+    let mut specs = BTreeMap::new();
+    for (name, topic) in source.describe_topics(topics).await.map_err(Error::Source)? {
+        for partition in topic.map_err(Error::Source)?.partitions {
+            specs.insert(TopicPartition::new(name.as_str(), partition.partition), OffsetSpec::Latest);
+        }
+    }
+    let mut ends = Ends::new();
+    for isolation in [IsolationLevel::ReadUncommitted, IsolationLevel::ReadCommitted] {
+        for (name, found) in source.list_offsets(&specs, isolation).await.map_err(Error::Source)? {
+            let offset = found.map_err(Error::Source)?.map_or(0, |found| found.offset);
+            if offset < *ends.entry(name.clone()).or_insert(offset) {
+                return Err(Error::Conflict(format!(
+                    "{name} has an open transaction at offset {offset} in the source; stop its producer, and wait \
+                     until the transaction has ended"
+                )));
+            }
+        }
+    }
+    Ok(ends)
+}
+
+fn check_unmoved(before: &Ends, after: &Ends) -> Result<()> {
+    match after.iter().find(|(name, end)| before.get(name) != Some(end)) {
+        Some((name, end)) => Err(Error::Conflict(format!(
+            "the source still receives records: {name} has moved from offset {} to {end}; stop its producers first",
+            before.get(name).unwrap_or(&0)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Leaves a backlog to the running copier, so that it is not transferred twice.
+async fn wait_for_copier(target: &Admin, mirrors: &Mirrors, job: &Job) -> Result<()> {
+    let (names, mut before) = (Vec::from_iter(mirrors.keys().cloned()), u64::MAX);
+    loop {
+        let lag =
+            describe(target, &names).await?.values().filter_map(|one| one.lag()).fold(0, i64::saturating_add)
+                as u64;
+        job.update(|progress| progress.lag = Some(lag));
+        if lag == 0 || lag == std::mem::replace(&mut before, lag) {
+            return Ok(());
+        }
+        tokio::time::sleep(COPIER_WAIT).await;
+    }
+}
+
+async fn warn_of_members(source: &Admin, groups: &[String], job: &Job) -> Result<()> {
+    let names = Vec::from_iter(groups.iter().map(String::as_str));
+    for group in source.describe_groups(&names).await.map_err(Error::Source)?.into_values().flatten() {
+        if !group.members.is_empty() {
+            job.warn(format!(
+                "the group `{}` still has members in the source, and their later commits are not copied",
+                group.group_id
+            ));
+        }
+    }
+    Ok(())
+}

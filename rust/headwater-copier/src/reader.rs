@@ -1,0 +1,321 @@
+//! Reads verified batches from many partitions of a source, and notices what the source has lost.
+//!
+//! Each queue of the source has one request in flight, in a task. The next one starts before the caller gets the
+//! batches of the last, so reading overlaps with writing, and memory is limited to two answers per queue.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_client::{ClientError, ErrorCode};
+use headwater_env::TaskHandle;
+use headwater_record::{BatchError, LOG_OVERHEAD, TopicPartition, batches};
+use tokio::time::Instant;
+
+use crate::error::{Cause, Error, Result, Stop};
+use crate::job::Job;
+use crate::source::{Each, Fetched, Position, ReadRequest, Source};
+
+const READ_BYTES_MAX: usize = 4 << 20;
+const READ_WAIT: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// A broker with outdated metadata can make a topic look deleted, recreated or truncated for a moment.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(2);
+
+pub(crate) enum Event {
+    Read(Read),
+    /// The partition has left the reader. Assigning `resume` accepts the loss.
+    Stopped {
+        stop: Stop,
+        resume: Option<Position>,
+    },
+}
+
+pub(crate) struct Read {
+    pub(crate) from: Position,
+    /// Its offset is above the end of `batches` if compaction has left a gap at the end.
+    pub(crate) next: Position,
+    /// Whole batches; none if the partition is at its end.
+    pub(crate) batches: Bytes,
+    pub(crate) records: u64,
+    /// The leader epochs that begin here, with their first offsets; -1 is unknown.
+    pub(crate) epochs: Vec<(i32, i64)>,
+    /// The source's log start and high watermark.
+    pub(crate) log: Range<i64>,
+}
+
+pub(crate) struct Reader {
+    source: Arc<dyn Source>,
+    job: Job,
+    rate: Option<u64>,
+    /// When the rate allows the next request.
+    allowed: Instant,
+    slots: BTreeMap<TopicPartition, Slot>,
+    /// The requests with their queues, oldest first.
+    in_flight: Vec<(i32, TaskHandle<Response>)>,
+    turn: u64,
+}
+
+struct Slot {
+    position: Position,
+    /// The turn in which the partition was last served; 0 for never.
+    served: u64,
+    retry_at: Instant,
+    suspected_since: Option<Instant>,
+    /// An end of the source and its time. Reaching it counts as catching up, because a busy source always has more.
+    milestone: Option<(i64, i64)>,
+}
+
+struct Response {
+    request: ReadRequest,
+    /// The times before the request and after the answer.
+    during_ms: Range<i64>,
+    outcomes: Result<Each<Fetched>>,
+}
+
+impl Reader {
+    pub(crate) fn new(source: Arc<dyn Source>, job: &Job, rate: Option<u64>) -> Self {
+        let (job, allowed) = (job.clone(), job.env().now());
+        Self { source, job, rate, allowed, slots: BTreeMap::new(), in_flight: Vec::new(), turn: 0 }
+    }
+
+    /// Adds a partition. It leaves when it stops or reaches its end, but is read at least once.
+    pub(crate) fn assign(&mut self, name: TopicPartition, position: Position) {
+        let retry_at = self.job.env().now();
+        self.slots
+            .insert(name, Slot { position, served: 0, retry_at, suspected_since: None, milestone: None });
+    }
+
+    pub(crate) fn remove(&mut self, name: &TopicPartition) {
+        self.slots.remove(name);
+        self.job.unblocked(&activity(name));
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Returns at most one event per partition, and waits forever if there is no partition. Safe to cancel.
+    pub(crate) async fn next(&mut self) -> Result<Vec<(TopicPartition, Event)>> {
+        if self.is_empty() {
+            return std::future::pending().await;
+        }
+        self.send_requests();
+        let responses =
+            tokio::time::timeout(RETRY_PAUSE, poll_fn(|context| self.poll_responses(context))).await;
+        let mut events = BTreeMap::new();
+        for Response { request, during_ms, mut outcomes } in responses.unwrap_or(Ok(Vec::new()))? {
+            self.turn += 1;
+            for (name, position) in request.positions {
+                let outcome =
+                    outcomes.as_mut().map_or_else(|error| Some(Err(error.clone())), |all| all.remove(&name));
+                let is_current = self.slots.get(&name).is_some_and(|slot| slot.position == position);
+                let event = match outcome.filter(|_| is_current && !events.contains_key(&name)) {
+                    Some(Ok(fetched)) => self.received(&name, position, &fetched, &during_ms)?,
+                    Some(Err(error)) => self.failed(&name, error)?,
+                    None => None,
+                };
+                events.extend(event.map(|event| (name, event)));
+            }
+        }
+        self.send_requests();
+        Ok(events.into_iter().collect())
+    }
+
+    fn send_requests(&mut self) {
+        let (env, allowed) = (self.job.env(), self.allowed);
+        let (now, mut queues) = (env.now(), BTreeMap::<i32, Vec<_>>::new());
+        for (name, slot) in self.slots.iter().filter(|(_, slot)| slot.retry_at <= now) {
+            queues.entry(self.source.queue(name)).or_default().push((name, slot));
+        }
+        queues.retain(|queue, _| self.in_flight.iter().all(|(busy, _)| busy != queue));
+        for (queue, mut slots) in queues {
+            slots.sort_by_key(|(_, slot)| slot.served);
+            let request = ReadRequest {
+                queue,
+                wait: if slots[0].1.served == 0 { Duration::ZERO } else { READ_WAIT },
+                positions: slots.into_iter().map(|(name, slot)| (name.clone(), slot.position)).collect(),
+                bytes_max: self
+                    .rate
+                    .map_or(READ_BYTES_MAX, |rate| (rate as usize / 4).clamp(1, READ_BYTES_MAX)),
+            };
+            let (source, clock) = (Arc::clone(&self.source), env.clone());
+            let task = env.spawn("copier-read", async move {
+                if allowed > now {
+                    tokio::time::sleep_until(allowed).await;
+                }
+                let (began_ms, outcomes) = (clock.wall_ms(), source.read(&request).await);
+                Response { request, during_ms: began_ms..clock.wall_ms(), outcomes }
+            });
+            self.in_flight.push((queue, task));
+        }
+    }
+
+    fn poll_responses(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Response>>> {
+        let (mut responses, mut bytes) = (Vec::new(), 0);
+        self.in_flight.retain_mut(|(_, task)| {
+            let polled = if bytes < READ_BYTES_MAX { Pin::new(task).poll(context) } else { Poll::Pending };
+            let Poll::Ready(response) = polled else { return true };
+            if let Ok(Response { outcomes: Ok(outcomes), .. }) = &response {
+                bytes += outcomes.values().flatten().map(|fetched| fetched.bytes.len()).sum::<usize>();
+            }
+            responses.push(response.map_err(|error| Error::Conflict(error.to_string())));
+            false
+        });
+        if responses.is_empty() { Poll::Pending } else { Poll::Ready(responses.into_iter().collect()) }
+    }
+
+    fn received(
+        &mut self,
+        name: &TopicPartition,
+        mut from: Position,
+        fetched: &Fetched,
+        during_ms: &Range<i64>,
+    ) -> Result<Option<Event>> {
+        let restarted =
+            Position { caught_up_ms: during_ms.start, forgotten: fetched.forgotten.unwrap_or(0), ..from };
+        if from.is_new {
+            from = restarted;
+        }
+        let (mut read, first_missing) = match verified(name, from, fetched) {
+            Ok(verified) => verified,
+            Err(error) => return self.failed(name, error),
+        };
+        let unsafe_end = match fetched.forgotten {
+            Some(forgotten) if forgotten > from.forgotten => forgotten,
+            None if during_ms.end.saturating_sub(from.caught_up_ms) > from.delete_retention_ms => {
+                fetched.log.end
+            }
+            _ => 0,
+        };
+        if let Some(first) = first_missing.filter(|first| *first < unsafe_end && !from.is_new) {
+            self.remove(name);
+            let stop = Stop { partition: name.clone(), offsets: first..unsafe_end, cause: Cause::Tombstones };
+            // A time in the future lets the next read pass, however short `delete.retention.ms` is.
+            let caught_up_ms =
+                during_ms.end + (during_ms.end - during_ms.start) + 2 * READ_WAIT.as_millis() as i64;
+            return Ok(Some(Event::Stopped { stop, resume: Some(Position { caught_up_ms, ..restarted }) }));
+        }
+        let Some(slot) = self.slots.get_mut(name) else { return Ok(None) };
+        if read.batches.is_empty() && read.next.offset < fetched.log.end.min(from.end) {
+            return Ok(None);
+        }
+        let current = (fetched.log.end, during_ms.start);
+        let reached = [current, *slot.milestone.get_or_insert(current)]
+            .into_iter()
+            .find(|(end, _)| read.next.offset >= *end);
+        if let Some((_, time_ms)) = reached {
+            (read.next.caught_up_ms, slot.milestone) = (time_ms.max(from.caught_up_ms), None);
+        }
+        (slot.position, slot.served, slot.suspected_since) = (read.next, self.turn, None);
+        self.job.unblocked(&activity(name));
+        if read.next.offset >= from.end {
+            self.slots.remove(name);
+        }
+        if let Some(rate) = self.rate {
+            // Time that was not used counts for a moment, so that the duration of a request does not lower the rate.
+            let now = self.job.env().now();
+            self.allowed = self.allowed.max(now.checked_sub(RETRY_PAUSE).unwrap_or(now))
+                + Duration::from_secs_f64(read.batches.len() as f64 / rate.max(1) as f64);
+        }
+        Ok(Some(Event::Read(read)))
+    }
+
+    fn failed(&mut self, name: &TopicPartition, error: Error) -> Result<Option<Event>> {
+        let (now, Some(slot)) = (self.job.env().now(), self.slots.get_mut(name)) else { return Ok(None) };
+        slot.retry_at = now + RETRY_PAUSE;
+        let Error::Stopped(stop) = error else {
+            return self.job.blocked(&activity(name), error).map(|()| None);
+        };
+        let after = Position { offset: stop.offsets.end, epoch: None, ..slot.position };
+        if stop.cause == Cause::Removed && after.is_new {
+            self.job.warn(format!("{stop}, so it begins at offset {}", after.offset));
+            (slot.position, slot.retry_at) = (after, now);
+            return Ok(None);
+        }
+        if !stop.is_gap() && now - *slot.suspected_since.get_or_insert(now) < CONFIRMATION_TIME {
+            return Ok(None);
+        }
+        self.remove(name);
+        Ok(Some(Event::Stopped { resume: stop.is_gap().then_some(after), stop }))
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.in_flight.iter().for_each(|(_, task)| task.abort());
+        self.slots.keys().for_each(|name| self.job.unblocked(&activity(name)));
+    }
+}
+
+fn activity(name: &TopicPartition) -> String {
+    format!("read {name}")
+}
+
+/// Returns the intact batches between `from` and its end, and the first offset where compaction has removed records.
+fn verified(name: &TopicPartition, from: Position, fetched: &Fetched) -> Result<(Read, Option<i64>)> {
+    let mut next = Position { is_new: false, ..from };
+    let (mut kept, mut records, mut epochs, mut first_missing) = (0..0, 0, Vec::new(), None);
+    let mut gap_end = if fetched.is_exhausted { fetched.log.end.min(from.end) } else { 0 };
+    for batch in batches(&fetched.bytes) {
+        let header = match batch.and_then(|batch| batch.verify_crc().map(|()| *batch.header())) {
+            _ if next.offset >= from.end => break,
+            Ok(header) => header,
+            // The next read begins at the damage, and reports it.
+            Err(_) if !kept.is_empty() => break,
+            Err(error) => return Err(unreadable(name, from.offset, &fetched.bytes[kept.end..], &error)),
+        };
+        if kept.is_empty() && header.next_offset() <= from.offset {
+            kept = kept.end + header.size()..kept.end + header.size();
+            continue;
+        }
+        if header.base_offset >= from.end {
+            gap_end = from.end;
+            break;
+        }
+        if header.base_offset > next.offset || header.record_count <= header.last_offset_delta {
+            first_missing.get_or_insert(next.offset);
+        }
+        if header.leader_epoch() != next.epoch {
+            epochs.push((header.partition_leader_epoch, header.base_offset));
+        }
+        records += if header.is_control() { 0 } else { header.record_count.max(0) as u64 };
+        (next.offset, next.epoch, kept.end) =
+            (header.next_offset(), header.leader_epoch(), kept.end + header.size());
+    }
+    if gap_end > next.offset {
+        first_missing.get_or_insert(next.offset);
+        epochs.push((-1, next.offset));
+        (next.offset, next.epoch) = (gap_end, None);
+    }
+    // Retention can overtake a read that is in progress.
+    if fetched.log.start > from.offset && first_missing == Some(from.offset) {
+        return Err(Error::stopped(name, from.offset..fetched.log.start, Cause::Removed));
+    }
+    if kept.is_empty() && kept.end > 0 && next.offset < fetched.log.end.min(from.end) {
+        let (code, subject) = (ErrorCode::OffsetNotAvailable, name.to_string());
+        return Err(Error::Source(ClientError::Rejected { code, subject, message: None }));
+    }
+    let log = fetched.log.start.min(from.offset)..fetched.log.end;
+    Ok((Read { from, next, batches: fetched.bytes.slice(kept), records, epochs, log }, first_missing))
+}
+
+/// Describes the invalid batch with which `bytes` begin.
+fn unreadable(name: &TopicPartition, offset: i64, mut bytes: &[u8], error: &BatchError) -> Error {
+    let mut end = offset;
+    // A message of an old format begins with its last offset and its length.
+    while let Some(Err(BatchError::UnsupportedMagic { magic: 0 | 1 })) = batches(bytes).next()
+        && let Some((last, rest)) = bytes.split_first_chunk()
+        && let Some(length) = rest.first_chunk()
+    {
+        end = end.max(i64::from_be_bytes(*last).saturating_add(1));
+        bytes = bytes.get(LOG_OVERHEAD + u32::from_be_bytes(*length) as usize..).unwrap_or_default();
+    }
+    let reason = if end > offset { "the format is from before Kafka 0.11".into() } else { error.to_string() };
+    Error::stopped(name, offset..end, Cause::Unreadable(reason))
+}

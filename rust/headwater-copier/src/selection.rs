@@ -1,0 +1,41 @@
+//! Selects topics, groups or subjects by names and patterns.
+
+/// Names, and patterns in which `*` stands for any text. The default selects nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// What to select.
+    pub include: Vec<String>,
+    /// What to leave out, even if it is included.
+    pub exclude: Vec<String>,
+}
+
+impl Selection {
+    /// Selects these names and patterns.
+    pub fn of<S: AsRef<str>>(include: &[S]) -> Self {
+        Self { include: include.iter().map(|name| name.as_ref().to_owned()).collect(), exclude: Vec::new() }
+    }
+
+    /// Returns whether `name` is selected.
+    pub fn matches(&self, name: &str) -> bool {
+        let any = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, name));
+        any(&self.include) && !any(&self.exclude)
+    }
+
+    /// Returns what is selected by its exact name.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.include.iter().map(String::as_str).filter(|name| !name.contains('*') && self.matches(name))
+    }
+
+    pub(crate) fn has_patterns(&self) -> bool {
+        self.include.iter().any(|name| name.contains('*'))
+    }
+}
+
+pub(crate) fn matches(pattern: &str, name: &str) -> bool {
+    let Some((first, others)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, last) = others.rsplit_once('*').unwrap_or(("", others));
+    let inner = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    inner
+        .and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
+}
