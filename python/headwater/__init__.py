@@ -61,6 +61,7 @@ from headwater._types import (
     TopicDescription,
     TopicPartition,
 )
+from headwater.copies._clusters import Mirror, clone, cloned_broker
 from headwater.errors import (
     AuthenticationError,
     AuthorizationError,
@@ -114,6 +115,7 @@ __all__ = [
     "InferredSchema",
     "LockLostWarning",
     "MemberDescription",
+    "Mirror",
     "MissingLibraryError",
     "MisuseError",
     "Node",
@@ -143,6 +145,8 @@ __all__ = [
     "Topics",
     "TransactionError",
     "__version__",
+    "clone",
+    "cloned_broker",
     "export",
     "infer_schema",
     "scan",

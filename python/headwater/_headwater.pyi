@@ -41,6 +41,7 @@ __all__ = [
     "Broker",
     "ConsoleServer",
     "Consumer",
+    "CopyJob",
     "Delivery",
     "InferredSchema",
     "Operation",
@@ -65,6 +66,7 @@ __all__ = [
     "infer_schema",
     "manifest_file",
     "manifest_text",
+    "mirror_status",
     "murmur2",
     "offsets_at",
     "partition_bounds",
@@ -74,6 +76,9 @@ __all__ = [
     "run_cli",
     "scan",
     "set_stop_check",
+    "start_copy",
+    "start_promotion",
+    "unlock_topics",
     "write_client_file",
 ]
 
@@ -1462,6 +1467,34 @@ class TableFile:
         """Ends the row group, which frees its memory."""
     def finish(self) -> int:
         """Writes the footer, syncs the file, and returns its size in bytes."""
+
+@final
+class CopyJob:
+    """A running job of the copier. Internal, for `headwater.copies`."""
+    def poll(self) -> str | None:
+        """Waits briefly for the end, and then returns the result as JSON, once. It is null after an interruption."""
+    def progress(self) -> str:
+        """Returns the progress as JSON."""
+    def take_warnings(self) -> list[str]:
+        """Returns the warnings since the last call."""
+    def request_goal(self) -> int:
+        """Asks a following job to catch up, and returns the argument for `has_reached`."""
+    def has_reached(self, goal: int) -> bool:
+        """Returns whether the job has caught up."""
+    def stop(self) -> None:
+        """Asks the job to end soon."""
+
+def start_copy(arguments: dict[str, Any], follows: bool) -> CopyJob:
+    """Starts a clone or a mirror. Internal, for `headwater.copies`."""
+
+def start_promotion(arguments: dict[str, Any]) -> CopyJob:
+    """Starts a promotion. Internal, for `headwater.copies`."""
+
+def mirror_status(arguments: dict[str, Any]) -> str:
+    """Returns the state of mirrors as JSON. Internal, for `headwater.copies`."""
+
+def unlock_topics(arguments: dict[str, Any]) -> list[str]:
+    """Makes read-only topics writable. Internal, for `headwater.copies`."""
 
 def connection_settings(target: Target, **config: Any) -> list[tuple[str, str]]:
     """Returns the connection settings in the file that a client with these arguments would read. Internal."""

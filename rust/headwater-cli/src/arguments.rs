@@ -73,6 +73,8 @@ pub(crate) enum ToolCommand {
     Quota(commands::quota::Quota),
     Produce(commands::produce::Produce),
     Consume(Box<commands::consume::Consume>),
+    Clone(Box<commands::clone::CloneTopics>),
+    Mirror(Box<commands::mirror::Mirror>),
     Verify(commands::verify::Verify),
     Repair(commands::repair::Repair),
 }

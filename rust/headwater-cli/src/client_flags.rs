@@ -60,6 +60,47 @@ pub(crate) struct ClientFlags {
     pub(crate) client_config: Vec<(String, String)>,
 }
 
+// The source gets none of the target's settings, so the credentials of one cluster are never sent to the other.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Source")]
+pub(crate) struct SourceFlags {
+    /// Bootstrap servers of the cluster to copy from [default: those of its file]
+    #[arg(short, long, value_name = "HOST:PORT[,…]")]
+    source: Option<String>,
+    /// Client settings for the source in a `client.properties` file, for example for TLS and SASL
+    #[arg(long, value_name = "FILE", value_parser = read_file)]
+    source_config_file: Option<Arc<ConfigFile>>,
+    /// Client setting for the source by its Kafka name; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    source_config: Vec<(String, String)>,
+}
+
+impl SourceFlags {
+    /// Returns an admin client that has not connected yet.
+    pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
+        let of_file = || self.source_config_file.as_ref()?.bootstrap_servers.clone();
+        let servers = self.source.clone().or_else(of_file);
+        let servers = servers
+            .ok_or_else(|| Failure::usage("the source is missing; name it with `--source HOST:PORT`"))?;
+        Bootstrap::parse(&servers)
+            .map_err(|_| Failure::usage(format!("`--source` expects HOST:PORT, got `{servers}`")))?;
+        let (client_config_file, client_config) =
+            (self.source_config_file.clone(), self.source_config.clone());
+        ClientFlags { bootstrap: Some(servers), client_config_file, client_config }.unchecked_admin(session)
+    }
+
+    /// Returns an admin client after checking that the source is reachable.
+    pub(crate) async fn admin(&self, session: &Session) -> Result<Admin, Failure> {
+        let admin = self.unchecked_admin(session)?;
+        admin.client().refresh_metadata(&[], ANSWER_WAIT).await.map_err(|error| {
+            Failure::new(format!(
+                "source: {error}; check `--source`, and `--source-config-file` for TLS and SASL"
+            ))
+        })?;
+        Ok(admin)
+    }
+}
+
 /// Reads the file, unless its name is empty.
 fn read_file(path: &str) -> Result<Arc<ConfigFile>, ConfigError> {
     if path.is_empty() {

@@ -16,6 +16,7 @@
 mod arguments;
 mod client_flags;
 mod commands;
+mod copying;
 mod dispatch;
 mod escape;
 mod failure;
@@ -35,8 +36,10 @@ mod values;
 use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser};
+pub use copying::copy_bound;
 pub use http::{HttpError, HttpOptions, NodeServer};
 pub use logging::log_to_stderr;
+pub use options::parse_rate;
 pub use python::{Outcome, PythonCommand};
 pub use secrets::Secrets;
 

@@ -15,7 +15,7 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// Parses bytes per second, such as `50000`, `50MB` or `1.5GiB/s`.
-pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
+pub fn parse_rate(text: &str) -> Result<u64, String> {
     let lower = text.trim().to_ascii_lowercase();
     let lower = lower.trim_end_matches("/s").trim_end_matches('b');
     let (number, unit) = lower.split_at(lower.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(lower.len()));

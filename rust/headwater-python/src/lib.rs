@@ -17,6 +17,7 @@ mod call;
 mod cli;
 mod consumer;
 mod convert;
+mod copies;
 mod display;
 mod dropped;
 mod errors;
@@ -58,6 +59,8 @@ mod _headwater {
     use super::convert::client_settings::connection_settings;
     #[pymodule_export]
     use super::convert::duration::duration_seconds;
+    #[pymodule_export]
+    use super::copies::{CopyJob, mirror_status, start_copy, start_promotion, unlock_topics};
     #[pymodule_export]
     use super::errors::error_codes;
     #[pymodule_export]

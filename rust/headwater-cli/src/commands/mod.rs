@@ -1,6 +1,7 @@
 //! One file per command, with its arguments and its `run` function.
 
 pub(crate) mod acl;
+pub(crate) mod clone;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connect;
@@ -9,6 +10,7 @@ pub(crate) mod consume;
 pub(crate) mod doctor;
 pub(crate) mod export;
 pub(crate) mod group;
+pub(crate) mod mirror;
 pub(crate) mod produce;
 pub(crate) mod quota;
 pub(crate) mod repair;

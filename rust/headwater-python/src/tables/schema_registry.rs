@@ -43,10 +43,14 @@ pub(crate) fn in_cluster(client: Client) -> PyResult<Schemas> {
 }
 
 pub(crate) fn at_url(given: &Bound<'_, PyAny>) -> PyResult<Schemas> {
+    cached(open(given)?)
+}
+
+pub(crate) fn open(given: &Bound<'_, PyAny>) -> PyResult<Registry> {
     let mut settings = settings(given)?;
     let url = settings.remove("url").ok_or_else(|| misuse(given.py(), "`schema_registry` has no \"url\""))?;
     let registry = Registry::at_url(&env()?, &url, &Vec::from_iter(settings));
-    cached(registry.map_err(|error| misuse(given.py(), &format!("`schema_registry`: {error}")))?)
+    registry.map_err(|error| misuse(given.py(), &format!("`schema_registry`: {error}")))
 }
 
 fn cached(registry: Registry) -> PyResult<Schemas> {

@@ -68,7 +68,7 @@ pub(crate) fn with_topic_id<'py>(
 }
 
 /// Reads an offset, `{partition: offset}`, a time, the text of a position, or a pair of offsets and a time.
-fn bound(what: &str, topic: &str, given: &Bound<'_, PyAny>) -> PyResult<ScanBound> {
+pub(crate) fn bound(what: &str, topic: &str, given: &Bound<'_, PyAny>) -> PyResult<ScanBound> {
     let py = given.py();
     let invalid = |error: BoundError| invalid_argument(py, what, &format!("cannot be {given:?}: {error}"));
     if given.is_exact_instance_of::<PyTuple>() || given.is_exact_instance_of::<PyList>() {

@@ -1,0 +1,128 @@
+"""The progress of a copy, and the state of its topics."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from headwater import _html
+
+
+class Gap(NamedTuple):
+    """Offsets from `start` to before `end` in which a copy may lack records, accepted with `on_data_loss="warn"`."""
+
+    start: int
+    end: int
+    reason: str
+
+
+class AbortedTransaction(NamedTuple):
+    """A transaction that was open in a partition when it was promoted."""
+
+    producer_id: int
+    first_offset: int
+
+
+class MirrorPartition(NamedTuple):
+    """A partition of a copy. A value is None if the leader does not answer, or no copier has reported it.
+
+    Attributes:
+        partition: its number.
+        start: its first offset.
+        end: the offset after the copied records.
+        source_end: the end of the source at the copier's last report.
+        lag: the offsets between the two ends. After a promotion, they are missing.
+        report_age_ms: the age of that report.
+        stopped: why the copy has stopped, or None.
+        gaps: the accepted losses.
+        aborted: the first 100 transactions that the promotion has aborted.
+        aborted_count: how many it has aborted.
+    """
+
+    partition: int
+    start: int | None
+    end: int | None
+    source_end: int | None
+    lag: int | None
+    report_age_ms: int | None
+    stopped: str | None
+    gaps: tuple[Gap, ...]
+    aborted: tuple[AbortedTransaction, ...]
+    aborted_count: int
+
+
+class MirrorStatus(NamedTuple):
+    """A topic that is or was a copy, or that a planned promotion has made read-only.
+
+    Attributes:
+        topic: its name.
+        source_topic: its name in the source.
+        source_cluster_id: the id of the source.
+        state: "mirroring", "promoting", "promoted" or "read_only".
+        continuous: whether its last copier was following the source.
+        lag: the sum over its partitions, or None if one is unknown.
+        report_age_ms: the age of the oldest report. A running mirror reports every 5 seconds.
+        partitions: its partitions.
+    """
+
+    topic: str
+    source_topic: str
+    source_cluster_id: str
+    state: str
+    continuous: bool
+    lag: int | None
+    report_age_ms: int | None
+    partitions: tuple[MirrorPartition, ...]
+
+
+def read_status(topic: dict[str, Any]) -> MirrorStatus:
+    partitions = tuple(
+        MirrorPartition(**one)._replace(
+            gaps=tuple(Gap(**gap) for gap in one["gaps"]),
+            aborted=tuple(AbortedTransaction(**transaction) for transaction in one["aborted"]),
+        )
+        for one in topic["partitions"]
+    )
+    return MirrorStatus(**topic)._replace(partitions=partitions)
+
+
+class Progress(NamedTuple):
+    """What a copy has done in its current or last run.
+
+    Attributes:
+        state: "starting", "running", "retrying", "promoting", "stopped", "failed", or "degraded" if some partitions
+            have stopped while the others continue.
+        records: the copied records, including those of aborted transactions.
+        bytes: their size as they are stored.
+        lag: the offsets that remain to be copied; None until the source has answered.
+        blocked_by: the error that is being retried, or None.
+        stopped: the reason for each partition that has stopped.
+        warnings: what was left out or may be missing. They also go to the logger `headwater.copies`.
+        topics: after the run, the state of the topics in the target cluster.
+        groups: after the run, the groups whose offsets were copied.
+        schemas: after the run, the number of schema versions that the copy has.
+    """
+
+    state: str = "stopped"
+    records: int = 0
+    bytes: int = 0
+    lag: int | None = None
+    blocked_by: str | None = None
+    stopped: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    topics: tuple[MirrorStatus, ...] = ()
+    groups: tuple[str, ...] = ()
+    schemas: int = 0
+
+    def __str__(self) -> str:
+        lag = "unknown" if self.lag is None else f"{self.lag:,}"
+        return f"copied {self.records:,} record{'' if self.records == 1 else 's'}, {_html.size(self.bytes)}, lag {lag}"
+
+    def _line(self) -> str:
+        return f"{self}, retrying: {self.blocked_by}" if self.blocked_by else str(self)
+
+    def _counts(self) -> tuple[int, int]:
+        return self.records, self.records + (self.lag or 0)
+
+    def _repr_html_(self) -> str:
+        rows = [(one.topic, one.state, len(one.partitions)) for one in self.topics]
+        return _html.table(self._line(), ["topic", "state", "partitions"] if rows else [], rows)

@@ -1,0 +1,215 @@
+//! `headwater mirror`: follows the topics of another cluster, shows their state, and promotes them.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use headwater_arrow::parse_duration;
+use headwater_client::mirror::{MirrorState, MirrorStatus};
+use headwater_copier::{Job, Plan, Selection, copy, promote, status, unlock};
+
+use crate::client_flags::{ClientFlags, SourceFlags};
+use crate::copying::{CopyFlags, JobFlags, states, summary};
+use crate::escape::printable;
+use crate::failure::{DEGRADED, Failure, print_to_stderr};
+use crate::options::{examples, key_value};
+use crate::session::Session;
+use crate::table::{self, Table, counted, or_dash, text_or_dash};
+use crate::values::RegistryFlags;
+
+/// Keep read-only copies of another cluster's topics up to date
+///
+/// Copies like `clone`, and then follows the source until Ctrl-C or the promotion: records, new partitions, new topics
+/// that match a pattern, settings, schemas and group offsets. Outages of either side are retried. The command has no
+/// files, and continues where the last run stopped. A second one for the same topics ends the first.
+///
+/// After a planned promotion between Headwater clusters, swap `--source` and `--bootstrap` to reverse the direction.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, after_help = examples!(
+    "headwater mirror '*' --source kafka.example:9092 --groups '*'",
+    "headwater mirror 'shop.*' --source-config-file east.properties -F west.properties --rate 50MB",
+    "headwater mirror status",
+    "headwater mirror promote '*' --source kafka.example:9092",
+))]
+pub(crate) struct Mirror {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Names of the topics, or patterns in which `*` stands for any text
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    #[command(flatten)]
+    copy: CopyFlags,
+    #[command(flatten)]
+    output: JobFlags,
+    #[command(flatten)]
+    source: SourceFlags,
+    #[command(flatten)]
+    registry: RegistryFlags,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Status(Status),
+    Promote(Promote),
+    Unlock(Unlock),
+}
+
+impl Mirror {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        match &self.command {
+            Some(Command::Status(status)) => session.unless_interrupted(status.run(session)).await,
+            Some(Command::Promote(promote)) => promote.run(session).await,
+            Some(Command::Unlock(unlock)) => session.unless_interrupted(unlock.run(session)).await,
+            None => {
+                let (options, job) = (self.copy.options(&self.topics)?, Job::new(&session.env, true));
+                // A service must also start during an outage, so neither side is checked first.
+                let (source, target) =
+                    (self.source.unchecked_admin(session)?, self.client.unchecked_admin(session)?);
+                let work = copy(&source, self.registry.open(session)?, &target, &options, &job);
+                self.output.run(session, &job, work, summary).await
+            }
+        }
+    }
+}
+
+/// Show the state and the lag of mirrors
+///
+/// The lag is that of the copier's last report. If the report is older than a few seconds, the copier is not running or
+/// cannot reach the source.
+///
+/// Exit code 3: a partition has stopped.
+#[derive(Debug, Args)]
+#[command(after_help = examples!("headwater mirror status", "headwater mirror status orders --json"))]
+struct Status {
+    /// Names or patterns
+    #[arg(value_name = "TOPIC", default_value = "*")]
+    topics: Vec<String>,
+    /// Print JSON, with each partition
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Status {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let mirrors = status(&self.client.admin(session).await?, &Selection::of(&self.topics)).await?;
+        session.print(if self.json { table::json(&mirrors) } else { show(&mirrors) }).await?;
+        if mirrors.iter().any(has_stopped) { Err(Failure::Exit(DEGRADED)) } else { Ok(()) }
+    }
+}
+
+fn has_stopped(mirror: &MirrorStatus) -> bool {
+    mirror.state == MirrorState::Mirroring && mirror.partitions.iter().any(|one| one.stopped.is_some())
+}
+
+fn show(mirrors: &[MirrorStatus]) -> String {
+    let (mut table, mut notes) =
+        (Table::new(&["TOPIC", "STATE", "LAG", "REPORTED", "SOURCE", "CLUSTER"]), Vec::new());
+    for mirror in mirrors {
+        table.row([
+            mirror.topic.clone(),
+            if has_stopped(mirror) { "stopped" } else { mirror.state.name() }.to_owned(),
+            or_dash(mirror.lag),
+            or_dash(mirror.report_age_ms.map(|age_ms| format!("{} s ago", age_ms / 1000))),
+            text_or_dash(&mirror.source_topic),
+            text_or_dash(&mirror.source_cluster_id),
+        ]);
+        for one in &mirror.partitions {
+            notes.extend(one.stopped.iter().map(|reason| format!("stopped: {reason}")));
+            notes.extend(one.gaps.iter().map(|gap| format!("gap: {}", gap.reason)));
+            let aborted = || {
+                format!(
+                    "aborted: {} in {}-{}",
+                    counted(one.aborted_count, "transaction"),
+                    mirror.topic,
+                    one.partition
+                )
+            };
+            notes.extend((one.aborted_count > 0).then(aborted));
+        }
+    }
+    notes.iter().fold(table.render(), |text, note| text + &printable(note, &[]) + "\n")
+}
+
+/// Make mirrors writable
+///
+/// A planned promotion needs `--source`. Stop the producers and consumers first. The command copies the remaining
+/// records, schemas and group offsets, whether or not the mirror is running, and fails if the source still receives
+/// records. A Headwater source becomes read-only.
+///
+/// `--force` is for a source that is lost. It aborts open transactions, and reports them and what may be missing.
+///
+/// Retention begins with the promotion. The command is safe to repeat.
+#[derive(Debug, Args)]
+#[command(after_help = examples!(
+    "headwater mirror promote orders --source kafka.example:9092",
+    "headwater mirror promote '*' --force --json",
+))]
+struct Promote {
+    /// Names in this cluster, or patterns
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Promote without the source, and accept that records may be missing
+    #[arg(long, conflicts_with_all = ["source", "source_config_file", "source_config", "schema_registry", "observe"])]
+    force: bool,
+    /// How long a source that cannot be made read-only must receive no records
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    observe: Duration,
+    /// Topic setting to change first, such as `retention.ms=-1`; may be repeated
+    #[arg(short = 'c', long, value_name = "KEY=VALUE", value_parser = key_value)]
+    topic_config: Vec<(String, String)>,
+    #[command(flatten)]
+    output: JobFlags,
+    #[command(flatten)]
+    source: SourceFlags,
+    #[command(flatten)]
+    registry: RegistryFlags,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Promote {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let mut plan = None;
+        if !self.force {
+            let source = session.unless_interrupted(self.source.admin(session)).await;
+            let source =
+                source.map_err(|failure| failure.hint("if the source is lost, use `--force` instead"))?;
+            plan = Some(Plan { source, registry: self.registry.open(session)?, observe: self.observe });
+        }
+        let target = session.unless_interrupted(self.client.admin(session)).await?;
+        let (topics, job) = (Selection::of(&self.topics), Job::new(&session.env, false));
+        let work = promote(&target, &topics, plan, self.topic_config.iter().cloned().collect(), &job);
+        self.output.run(session, &job, work, |report, _| states(report)).await
+    }
+}
+
+/// Make the source of a planned promotion writable again
+///
+/// Run this against the old source, to abandon a switch. Once both sides have new records, the direction cannot be
+/// reversed without a new copy.
+#[derive(Debug, Args)]
+#[command(after_help = examples!("headwater mirror unlock orders --bootstrap east.example:9092"))]
+struct Unlock {
+    /// Names or patterns
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Print the names as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Unlock {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let names = unlock(&self.client.admin(session).await?, &Selection::of(&self.topics)).await?;
+        if self.json {
+            return session.print(table::json(&names)).await;
+        }
+        print_to_stderr(&format!("unlocked {}", counted(names.len(), "topic")));
+        Ok(())
+    }
+}
