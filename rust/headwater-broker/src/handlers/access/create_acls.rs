@@ -7,7 +7,7 @@ use headwater_protocol::messages::create_acls::{
 };
 
 use super::acls::{NO_AUTHORIZER, check, decode};
-use super::{Failure, status, submit};
+use super::{Failure, invalid, status, submit};
 use crate::config::BrokerConfig;
 use crate::handlers::HandlerResult;
 use crate::request::call::Call;
@@ -29,6 +29,10 @@ pub(crate) async fn handle(
 
 fn convert(creation: &AclCreation) -> Result<AccessRequest, Failure> {
     let host = creation.host.to_string();
+    // Kafka applies an ACL to a range of addresses (KIP-1276). Here, such a denial would protect nothing.
+    if host.is_empty() || host.contains('/') {
+        return Err(invalid("the host of an ACL must be one IP address or `*`; ranges are not supported"));
+    }
     if host != "*" && host.parse::<std::net::IpAddr>().is_err() {
         tracing::warn!(
             host = format!("{host:.100}"),
