@@ -179,6 +179,24 @@ tests:
         expr: *firing
         exp_samples: [{labels: '{alertname="HeadwaterConsumerNotCommitting"}', value: 1}]
 
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_share_removed_records_total{job="headwater"}', values: 0x29 1+1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterShareRecordsRemoved"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_share_dead_letter_failures_total{job="headwater"}', values: 0x29 1+1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterDeadLettersFailing"}', value: 1}]
+
   # Service discovery removes the last node.
   - interval: 1m
     input_series:

@@ -179,6 +179,30 @@ groups:
           summary: "Group {{ $labels.consumergroup }} reads partitions of {{ $labels.topic }} without committing"
           description: "Its lag there is unknown. Look for a consumer that is stuck, or that never commits."
 
+      - alert: HeadwaterShareRecordsRemoved
+        expr: |
+          increase(headwater_share_removed_records_total[10m]) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterShareRecordsRemoved", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records were removed on {{ $labels.instance }} before a share group finished them"
+          description: "Add workers, or raise the retention of the topic. Compaction also removes records."
+
+      - alert: HeadwaterDeadLettersFailing
+        expr: |
+          increase(headwater_share_dead_letter_failures_total[10m]) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterDeadLettersFailing", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the dead letters of a share group"
+          description: "Their records stay unfinished. Run `headwater doctor`."
+
       - alert: HeadwaterHangingTransaction
         expr: |
           headwater_partition_transaction_age_seconds > 1200
