@@ -122,6 +122,7 @@ nav:
   - Guides:
       - guides/index.md
       - Share work in a consumer group: guides/consumer-groups.md
+      - Inspect and configure groups: guides/group-types.md
       - Process each record exactly once: guides/transactions.md
       - Process streams: guides/streams.md
       - Move data from and to databases: guides/connect.md

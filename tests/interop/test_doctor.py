@@ -15,10 +15,11 @@ import headwater as hw
 import pytest
 from apache_kafka import Kafka
 from cluster import SECONDS_MAX, Cluster, until
+from members import Member
 from secured_kafka import PASSWORD
 from secured_server import SERVERS, SecuredServer, produce_request, secured_server
 from server import Server, free_port, headwater, headwater_json
-from wire import batch
+from wire import Connection, batch
 
 CHECKS = [
     "connection",
@@ -96,6 +97,7 @@ def test_one_kafka_node_with_the_settings_of_three(tmp_path: Path) -> None:
     settings = [f"{name}.replication.factor=3" for name in ("offsets.topic", "transaction.state.log", "default")]
     settings += [
         "transaction.state.log.min.isr=2",
+        "share.coordinator.state.topic.replication.factor=3",
         "offsets.topic.num.partitions=1",
         "transaction.state.log.num.partitions=1",
     ]
@@ -120,6 +122,9 @@ def test_one_kafka_node_with_the_settings_of_three(tmp_path: Path) -> None:
             producer.produce("t", "value")
         assert headwater("consume", "t", "--group", "g", "--follow", "-n", "1", "-b", address).stdout == b"value\n"
         assert doctor(address)["findings"] == {}
+        with Connection(address) as connection:
+            Member(connection, "share", "workers", "t").heartbeat()
+        assert "no_share_coordinator" in doctor(address)["findings"]
     finally:
         kafka.run("stop")
 
