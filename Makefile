@@ -46,7 +46,7 @@ endif
 # Each target `run-NAME` is a suite. scripts/suites runs them in order and prints a summary.
 SUITES := $(PY) scripts/suites
 OWN_SUITES := rust rust-docs python stubs
-EXTERNAL_SUITES := kafka-messages external network spark notebooks
+EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
 SLOW_SUITES := fuzz-targets seeds slow slow-network slow-spark spark-4.0.5 spark-4.3.0
 PLATFORM_SUITES := macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
@@ -108,6 +108,8 @@ run-stubs:
 
 run-kafka-messages:
 	@HEADWATER_KAFKA_CLIENTS_JAR=$$(ls "$$PWD"/.cache/apache-kafka/lib/kafka-clients-*.jar) $(NEXTEST) --run-ignored only the_schema_matches_kafka
+run-s3-bucket:
+	@PYTHONPATH=tests $(PY) tests/lake/with_s3.py $(NEXTEST) --run-ignored only s3_conforms
 run-external:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m "not slow and external"
 run-network:

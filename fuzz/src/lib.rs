@@ -25,7 +25,11 @@ mod coordinators;
 mod crafted;
 pub(crate) mod entry;
 mod feed;
+#[path = "../../rust/headwater-bucket/tests/it/forged.rs"]
+mod forged;
 mod log_files;
+#[path = "../../rust/headwater-bucket/tests/it/logs.rs"]
+mod logs;
 mod messages;
 mod metadata;
 mod schemas;
@@ -50,6 +54,11 @@ pub use typed::{rest_record, typed_values};
 const MEMORY_BYTES_BASE: usize = 24 << 20;
 /// The further memory for each byte of the input.
 const MEMORY_BYTES_PER_BYTE: usize = 256;
+
+/// Reads a backup with a forged manifest and data object.
+pub fn backup(input: &[u8]) {
+    forged::read(input);
+}
 
 /// Runs a target, and panics if it holds more memory than its input justifies.
 pub fn run(target: fn(&[u8]), input: &[u8]) {

@@ -55,6 +55,7 @@ pub fn write(corpus: &Path) {
     put("group_protocol", group_bytes());
     put("transaction_records", vec![transaction_records()]);
     put("schemas", crate::schemas::seeds());
+    put("backup", vec![crate::forged::seed()]);
     put("settings", vec![properties()]);
     put("key_store", key_stores());
     put("login", logins());

@@ -1,6 +1,6 @@
 //! [`Writer`]: uploads objects and commits manifests.
 //!
-//! Whoever creates manifest `n + 1` continues the state of manifest `n`. A new writer takes the next free number, which
+//! Manifest `n + 1` always continues the state of manifest `n`. A new writer takes the next free number, which
 //! becomes its generation. The previous writer then finds its own next number taken, and stops. So the objects that
 //! earlier generations have not committed will never be committed, and can be deleted.
 

@@ -33,6 +33,14 @@ impl S3 {
             // The URL may contain credentials, so the message does not quote it.
             return Err(Error::Invalid("the URL has no valid bucket; write `s3://BUCKET/PREFIX`".into()));
         }
+        // The library would panic when it puts such a value into a header.
+        for name in ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"] {
+            if std::env::var(name).is_ok_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic())) {
+                return Err(Error::Invalid(format!(
+                    "{name} contains a space, a line break or another invalid character"
+                )));
+            }
+        }
         let builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
             .with_allow_http(true)

@@ -62,7 +62,7 @@ fn the_simulations_conform() {
 }
 
 #[tokio::test]
-#[ignore = "needs an S3 server; tests/python/test_read_backups.py runs it"]
+#[ignore = "needs an S3 server; `make test-external` runs it"]
 async fn s3_conforms() {
     conforms(&*bucket_at(&Env::real(), &std::env::var("HEADWATER_TEST_S3").unwrap()).unwrap()).await;
 }

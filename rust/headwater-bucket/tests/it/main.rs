@@ -2,5 +2,6 @@
 
 mod commits;
 mod conformance;
+mod forged;
 mod logs;
 mod reading;
