@@ -131,6 +131,7 @@ nav:
       - Query topics with SQL: guides/sql.md
       - Read Avro, Protobuf and change events: guides/formats.md
       - Export to Parquet, Iceberg or Delta: guides/export.md
+      - Read a backup without a broker: guides/read-backups.md
       - Use the web console: guides/console.md
       - Use the REST API: guides/rest.md
       - Use the schema registry: guides/schema-registry.md
@@ -181,6 +182,7 @@ nav:
       - The consumer protocol: reference/consumer-protocol.md
       - Budgets: reference/budgets.md
       - Exported tables: reference/export.md
+      - The format of a backup: reference/backup-format.md
       - Platforms: reference/platforms.md
       - Damage and backups: reference/recovery.md
   - Explanations:
