@@ -1334,17 +1334,14 @@ class Snapshot:
     Args:
         location: a directory, or `s3://BUCKET/PREFIX`.
         at: selects the last manifest up to this time: a datetime with a time zone, a date (midnight UTC), or text such
-            as "2026-07-01T10:15Z". Default: the latest manifest.
-        manifest: selects a manifest by its number instead.
+            as "2026-07-01T10:15Z". A number selects that manifest. Default: the latest one.
 
     Raises:
         MisuseError: there is no backup at `location`, or it has no such manifest.
         StorageError: the store refuses or does not answer, or a manifest is damaged or missing.
     """
 
-    def __new__(
-        cls, location: str | PathLike[str], *, at: date | str | None = None, manifest: int | None = None
-    ) -> Self: ...
+    def __new__(cls, location: str | PathLike[str], *, at: date | str | int | None = None) -> Self: ...
     def __getnewargs_ex__(self) -> tuple[tuple[str], dict[str, int]]: ...
     @property
     def location(self) -> str:

@@ -6,6 +6,7 @@ left, reports the loss, and with `failOnDataLoss=false` reads the rest.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import groupby
@@ -15,7 +16,7 @@ import pyarrow as pa
 
 from pyspark_headwater.cluster import open_origin
 from pyspark_headwater.errors import SourceError, import_headwater, without_traceback
-from pyspark_headwater.loss import retained
+from pyspark_headwater.loss import report_loss, retained
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.planning import OffsetRange, Task
 from pyspark_headwater.record_types import check_record_types
@@ -87,7 +88,7 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
     more: dict[str, Any] = {}
     if read.value_format is not None:
         more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
-    if read.snapshot and not read.fail_on_data_loss:
+    if skips_gaps := read.snapshot and not read.fail_on_data_loss:
         # A backup can also have gaps between its records, which `retained` does not find.
         more["on_data_loss"] = "warn"
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
@@ -102,6 +103,12 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
         config=read.scan_settings,
         **more,
     )
+    if skips_gaps:
+        with warnings.catch_warnings(record=True) as gaps:
+            warnings.simplefilter("always", RuntimeWarning)
+            scan._extent(warns=True)
+        for gap in gaps:
+            report_loss(str(gap.message), read)
     try:
         yield from pa.RecordBatchReader.from_stream(scan)
     except pa.ArrowException as error:

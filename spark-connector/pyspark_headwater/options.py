@@ -80,12 +80,12 @@ OPTIONS = (
         "backup",
         Use.BATCH,
         "none",
-        "[Reads a backup](read-backups.md#spark) instead of a cluster: `s3://BUCKET/PREFIX`, or a directory on all "
-        "machines. `kafka.isolation.level` then defaults to `read_committed`.",
+        "[Reads a backup](guides/read-backups.md#spark) instead of a cluster: `s3://BUCKET/PREFIX`, or a directory "
+        "on all machines. `kafka.isolation.level` then defaults to `read_committed`.",
         Relation.ADDED,
     ),
     Option(
-        "backupAt, backupManifest",
+        "backupAt",
         Use.BATCH,
         "the latest manifest at `load()`",
         "The state of the backup at a time, such as `2026-07-01T10:15Z`, or at the manifest with this number.",
@@ -580,17 +580,13 @@ def _check_known(options: Mapping[str, str], use: Use) -> None:
 
 def snapshot_of(options: Mapping[str, str]) -> Any:
     """Returns the `headwater.Snapshot` that the options select; None without the option `backup`."""
-    states = [name for name in ("backupAt", "backupManifest") if name in options]
     if "backup" not in options:
-        if states:
-            raise OptionError(f"option {states[0]} needs the option backup")
+        if "backupAt" in options:
+            raise OptionError("option backupAt needs the option backup")
         return None
-    if len(states) > 1:
-        raise OptionError("options backupAt and backupManifest exclude each other")
     if "kafka.bootstrap.servers" in options:
         raise OptionError("options backup and kafka.bootstrap.servers exclude each other")
-    manifest = _count(options, "backupManifest", minimum=0)
-    return import_headwater().Snapshot(options["backup"], at=options.get("backupAt"), manifest=manifest)
+    return import_headwater().Snapshot(options["backup"], at=options.get("backupAt"))
 
 
 def _bootstrap(options: Mapping[str, str]) -> str:

@@ -36,8 +36,7 @@ class DefaultSource(SentToWorkers, DataSource):
             check_secrets(options)
             if snapshot := snapshot_of(options):
                 # Inference, planning and all tasks must read the same manifest.
-                options.pop("backupAt", None)
-                options["backup"], options["backupManifest"] = snapshot.location, str(snapshot.manifest)
+                options["backup"], options["backupAt"] = snapshot.location, str(snapshot.manifest)
 
     @classmethod
     def name(cls) -> str:

@@ -76,8 +76,8 @@ pub(crate) struct Sql {
     /// Read a backup in a directory or at `s3://BUCKET/PREFIX` instead of connecting to a server
     #[arg(long, value_name = "LOCATION", conflicts_with = "data")]
     backup: Option<String>,
-    /// Read the backup as it was at this time, such as 2026-07-01T10:15Z
-    #[arg(long, value_name = "TIME", requires = "backup")]
+    /// Read the backup as it was at a time, such as 2026-07-01T10:15Z, or at the manifest with this number
+    #[arg(long, value_name = "TIME|MANIFEST", requires = "backup")]
     at: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]

@@ -50,24 +50,15 @@ pub(crate) fn pinned<'py>(target: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyA
         return Ok(target.clone());
     }
     let py = target.py();
-    Ok(Bound::new(py, Snapshot::new(py, target.extract()?, None, None)?)?.into_any())
+    Ok(Bound::new(py, Snapshot::new(py, target.extract()?, None)?)?.into_any())
 }
 
 #[pymethods]
 impl Snapshot {
     #[new]
-    #[pyo3(signature = (location, *, at=None, manifest=None))]
-    fn new(
-        py: Python<'_>,
-        location: PathBuf,
-        at: Option<&Bound<'_, PyAny>>,
-        manifest: Option<u64>,
-    ) -> PyResult<Snapshot> {
-        let at = match (at, manifest) {
-            (Some(_), Some(_)) => return Err(misuse(py, "`at` and `manifest` exclude each other")),
-            (Some(time), None) => At::Time(time_ms(time)?),
-            (None, number) => number.map_or(At::Latest, At::Manifest),
-        };
+    #[pyo3(signature = (location, *, at=None))]
+    fn new(py: Python<'_>, location: PathBuf, at: Option<&Bound<'_, PyAny>>) -> PyResult<Snapshot> {
+        let at = at.map_or(Ok(At::Latest), read_at)?;
         let mut location = location.to_string_lossy().into_owned();
         if !location.contains("://") && !location.is_empty() {
             // The working directory can change, and differs in other processes.
@@ -97,11 +88,11 @@ impl Snapshot {
     }
 
     fn __getnewargs_ex__(&self) -> ((String,), BTreeMap<&'static str, u64>) {
-        ((self.location.clone(),), BTreeMap::from([("manifest", self.state.number)]))
+        ((self.location.clone(),), BTreeMap::from([("at", self.state.number)]))
     }
 
     fn __repr__(&self) -> String {
-        format!("Snapshot({:?}, manifest={})", self.location, self.state.number)
+        format!("Snapshot({:?}, at={})", self.location, self.state.number)
     }
 }
 
@@ -138,14 +129,13 @@ fn open(py: Python<'_>, location: &str, retry_for: Duration) -> PyResult<Backup>
     Ok(Backup::new(&env, bucket_at(&env, location).map_err(|error| error.into_py_err(py))?, retry_for))
 }
 
-fn time_ms(given: &Bound<'_, PyAny>) -> PyResult<i64> {
-    let time_ms = position_text("at", given)?.and_then(|text| text.parse::<ScanBound>().ok()?.time_ms);
-    time_ms.ok_or_else(|| {
-        invalid_argument(
-            given.py(),
-            "at",
-            &format!("expects a time such as \"2026-07-01T10:15Z\", got {given:?}"),
-        )
+/// Reads the number of a manifest, or a time.
+fn read_at(given: &Bound<'_, PyAny>) -> PyResult<At> {
+    let text = position_text("at", given)?.unwrap_or_else(|| given.to_string());
+    let time = || text.parse::<ScanBound>().ok()?.time_ms.map(At::Time);
+    text.parse().ok().map(At::Manifest).or_else(time).ok_or_else(|| {
+        let expected = "a time such as \"2026-07-01T10:15Z\", or the number of a manifest";
+        invalid_argument(given.py(), "at", &format!("expects {expected}, got {given:?}"))
     })
 }
 
