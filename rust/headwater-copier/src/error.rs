@@ -21,6 +21,9 @@ pub enum Error {
     /// Check the inner error: a schema registry has failed, or has rejected a schema.
     #[error(transparent)]
     Registry(#[from] headwater_registry::Error),
+    /// Check the inner error: a bucket has failed, or its backup cannot be used.
+    #[error(transparent)]
+    Bucket(#[from] headwater_bucket::Error),
     /// Accept the gap or copy again: a partition cannot be copied exactly.
     #[error("{0}")]
     Stopped(Stop),
@@ -44,6 +47,7 @@ impl Error {
         match self {
             Self::Source(error) | Self::Target(error) => error.retriable(),
             Self::Registry(error) => error.status() >= 500 || error.status() == 429,
+            Self::Bucket(error) => matches!(error, headwater_bucket::Error::Unavailable(_)),
             _ => false,
         }
     }

@@ -11,6 +11,7 @@
 //! Deliberately absent: decompressing, filtering or changing records, and writing to Apache Kafka, which cannot keep
 //! offsets.
 
+mod backup;
 mod cluster;
 mod copy;
 mod error;
@@ -18,15 +19,22 @@ mod job;
 mod options;
 mod promotion;
 mod reader;
+mod restore;
 mod schemas;
 mod selection;
 mod source;
 mod status;
 
+pub use backup::administration::Administration;
+pub use backup::{
+    BackupCheck, BackupDescription, BackupOptions, StoredPartition, StoredTopic, backup, check_backup,
+    describe_backup,
+};
 pub use copy::copy;
 pub use error::{Cause, Error, Result, Stop};
 pub use job::{Job, Progress};
 pub use options::{Bound, Options};
 pub use promotion::{Plan, promote, unlock};
+pub use restore::{RestoreReport, restore};
 pub use selection::Selection;
 pub use status::{Report, status};

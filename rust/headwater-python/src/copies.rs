@@ -144,12 +144,12 @@ pub(crate) fn admin(cluster: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyAny>
     Ok(admin)
 }
 
-fn admin_in(arguments: &Bound<'_, PyDict>, cluster: &str, config: &str) -> PyResult<Admin> {
+pub(crate) fn admin_in(arguments: &Bound<'_, PyDict>, cluster: &str, config: &str) -> PyResult<Admin> {
     admin(&arguments.as_any().get_item(cluster)?, given(arguments, config)?.as_ref())
         .map_err(|error| in_context(arguments.py(), error, &format!("`{cluster}`"), ""))
 }
 
-fn given<'py>(arguments: &Bound<'py, PyDict>, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
+pub(crate) fn given<'py>(arguments: &Bound<'py, PyDict>, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
     Ok(arguments.get_item(name)?.filter(|value| !value.is_none()))
 }
 
@@ -220,6 +220,7 @@ impl IntoPyErr for Error {
         let class = match self {
             Self::Source(error) => return in_context(py, error.into_py_err(py), "source", ""),
             Self::Target(error) => return in_context(py, error.into_py_err(py), "target", ""),
+            Self::Bucket(error) => return error.into_py_err(py),
             Self::Stopped(_) | Self::Incomplete(_) => ExceptionClass::Offset,
             Self::Registry(_) | Self::Conflict(_) => ExceptionClass::Broker,
             Self::Invalid(_) => ExceptionClass::Misuse,

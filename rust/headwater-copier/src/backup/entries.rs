@@ -1,0 +1,174 @@
+//! The entries of a manifest whose form the bucket leaves open. `docs/reference/backup.md` lists them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_bucket::State;
+use headwater_client::OffsetAndMetadata;
+use headwater_record::{TopicPartition, Uuid};
+use serde_json::{Value, json};
+
+use crate::error::{Error, Result};
+use crate::schemas::Schemas;
+use crate::selection::Selection;
+use crate::source::{GroupOffsets, SourceTopic};
+
+const COMPLETE: &str = "complete";
+
+/// A fact about one partition.
+#[derive(Clone, Copy)]
+pub(crate) enum Note {
+    /// Why it has stopped, and what to do.
+    Stopped,
+    /// [`Position::forgotten`](crate::source::Position::forgotten).
+    Forgotten,
+    /// Its end when it was last copied again. Below it, an earlier copy may lack tombstones.
+    Recopied,
+}
+
+impl Note {
+    fn key(self, topic: Uuid, partition: i32) -> String {
+        let name = match self {
+            Self::Stopped => "stopped",
+            Self::Forgotten => "forgotten",
+            Self::Recopied => "recopied",
+        };
+        format!("topics/{topic}/{name}/{partition}")
+    }
+
+    pub(crate) fn text(self, state: &State, topic: Uuid, partition: i32) -> Option<&str> {
+        state.cluster.get(&self.key(topic, partition))?.as_str()
+    }
+
+    pub(crate) fn offset(self, state: &State, topic: Uuid, partition: i32) -> i64 {
+        state.cluster.get(&self.key(topic, partition)).and_then(Value::as_i64).unwrap_or(0)
+    }
+
+    pub(crate) fn set(self, state: &mut State, topic: Uuid, partition: i32, value: Option<Value>) {
+        match value {
+            Some(value) => state.cluster.insert(self.key(topic, partition), value),
+            None => state.cluster.remove(&self.key(topic, partition)),
+        };
+    }
+}
+
+/// Returns whether the manifest ends a round that reached all parts of the cluster.
+pub(crate) fn is_complete(state: &State) -> bool {
+    state.cluster.get(COMPLETE) == Some(&Value::Bool(true))
+}
+
+pub(crate) fn set_complete(state: &mut State, is_complete: bool) {
+    state.cluster.insert(COMPLETE.into(), is_complete.into());
+}
+
+/// Returns the entry that marks an object as part of a replaced copy, which restores of earlier times still need.
+pub(crate) fn replaced(object: &str) -> String {
+    format!("replaced/{object}")
+}
+
+/// Returns why partitions of the selected, existing topics have stopped.
+pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<String> {
+    let topics =
+        state.topics.iter().filter(|(_, topic)| topic.deleted_ms.is_none() && selection.matches(&topic.name));
+    let reasons = topics.flat_map(|(id, _)| under(state, format!("topics/{id}/stopped/")));
+    reasons.filter_map(|(_, reason)| reason.as_str().map(str::to_owned)).collect()
+}
+
+/// Replaces the offsets in `topics`. Those in deleted topics stay, although the cluster has removed them.
+pub(crate) fn set_groups(
+    state: &mut State,
+    topics: &BTreeMap<Uuid, SourceTopic>,
+    groups: &BTreeMap<String, GroupOffsets>,
+) {
+    let prefixes =
+        BTreeMap::from_iter(topics.iter().map(|(id, topic)| (topic.name.as_str(), groups_prefix(*id))));
+    prefixes.values().for_each(|prefix| remove_under(state, prefix));
+    for (group, offsets) in groups {
+        for (partition, committed) in offsets {
+            if let Some(prefix) = prefixes.get(&*partition.topic) {
+                state.cluster.entry(format!("{prefix}{group}")).or_default()
+                    [partition.partition.to_string()] = json!([committed.offset, committed.metadata]);
+            }
+        }
+    }
+}
+
+/// Adds the offsets of all groups in one topic to `groups`.
+pub(crate) fn read_groups(
+    state: &State,
+    id: Uuid,
+    name: &str,
+    groups: &mut BTreeMap<String, GroupOffsets>,
+) -> Result<()> {
+    let read = |(partition, committed): (&String, &Value)| {
+        let (offset, metadata) = (committed[0].as_i64()?, committed[1].as_str()?.to_owned());
+        Some((
+            TopicPartition::new(name, partition.parse().ok()?),
+            OffsetAndMetadata { offset, leader_epoch: None, metadata },
+        ))
+    };
+    for (group, offsets) in under(state, groups_prefix(id)) {
+        let offsets: Option<Vec<_>> =
+            offsets.as_object().and_then(|offsets| offsets.iter().map(read).collect());
+        let invalid =
+            || Error::Conflict(format!("manifest {} has invalid offsets of group `{group}`", state.number));
+        groups.entry(group.to_owned()).or_default().extend(offsets.ok_or_else(invalid)?);
+    }
+    Ok(())
+}
+
+pub(crate) fn group_names(state: &State) -> BTreeSet<&str> {
+    state.topics.keys().flat_map(|id| under(state, groups_prefix(*id))).map(|(group, _)| group).collect()
+}
+
+pub(crate) fn remove_topic(state: &mut State, id: Uuid) {
+    state.topics.remove(&id);
+    remove_under(state, &format!("topics/{id}/"));
+}
+
+pub(crate) fn schemas(state: &State) -> Schemas {
+    let mut schemas = Schemas::default();
+    for (key, value) in &state.schemas {
+        let key: Value = serde_json::from_str(key).unwrap_or_default();
+        let Some(subject) = key["subject"].as_str().map(str::to_owned) else { continue };
+        match key["version"].as_i64() {
+            Some(version) => schemas.versions.insert((subject, version as i32), value.clone()),
+            None => schemas.configs.insert(subject, value.clone()),
+        };
+    }
+    schemas
+}
+
+/// Stores the schemas. Versions that the registry no longer has stay as deleted ones, because records may use them.
+pub(crate) fn set_schemas(state: &mut State, schemas: &Schemas) {
+    state.schemas.retain(|_, value| value.get("id").is_some());
+    state.schemas.values_mut().for_each(|version| version["deleted"] = true.into());
+    for ((subject, version), value) in &schemas.versions {
+        let key =
+            format!(r#"{{"keytype":"SCHEMA","subject":{},"version":{version},"magic":1}}"#, json!(subject));
+        state.schemas.insert(key, value.clone());
+    }
+    for (subject, value) in &schemas.configs {
+        state.schemas.insert(
+            format!(r#"{{"keytype":"CONFIG","subject":{},"magic":0}}"#, json!(subject)),
+            value.clone(),
+        );
+    }
+}
+
+fn groups_prefix(topic: Uuid) -> String {
+    format!("topics/{topic}/groups/")
+}
+
+/// Returns the entries whose keys start with `prefix`, without it.
+fn under(state: &State, prefix: String) -> impl Iterator<Item = (&str, &Value)> {
+    state
+        .cluster
+        .range(prefix.clone()..)
+        .map_while(move |(key, value)| Some((key.strip_prefix(prefix.as_str())?, value)))
+}
+
+fn remove_under(state: &mut State, prefix: &str) {
+    for key in Vec::from_iter(under(state, prefix.to_owned()).map(|(rest, _)| format!("{prefix}{rest}"))) {
+        state.cluster.remove(&key);
+    }
+}

@@ -1,0 +1,289 @@
+//! Writes a cluster to a bucket, in rounds.
+//!
+//! ```text
+//!  topics ─► group offsets ─► log ends ─► records ─► schemas ─► manifest ─► deletions
+//! ```
+//!
+//! This order keeps groups behind the records, and the records behind their schemas. A round skips the parts of the
+//! cluster that do not answer, so that one offline partition does not hold back the others. Its manifest is then not
+//! marked as complete, and the next round starts at once.
+
+pub(crate) mod administration;
+pub(crate) mod entries;
+mod inspect;
+mod records;
+pub(crate) mod retention;
+pub(crate) mod store;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use headwater_bucket::{Bucket, Partition, State, Writer};
+use headwater_client::{Admin, counted};
+use headwater_record::{TopicPartition, Uuid};
+use headwater_registry::Registry;
+pub use inspect::{
+    BackupCheck, BackupDescription, StoredPartition, StoredTopic, check_backup, describe_backup,
+};
+
+use crate::cluster::{ClusterSource, check_found};
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::schemas::Schemas;
+use crate::selection::Selection;
+use crate::source::{Source, SourceTopic};
+
+/// How long a backup that is asked to stop may take to commit what it has read.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// What a backup stores, and for how long.
+#[derive(Clone, Debug)]
+pub struct BackupOptions {
+    /// The topics; all by default.
+    pub topics: Selection,
+    /// The time between the starts of two rounds, if the job follows the cluster; one minute by default.
+    pub interval: Duration,
+    /// How long records stay after their upload; `None` forever.
+    pub retention: Option<Duration>,
+    /// The most bytes per second.
+    pub rate: Option<u64>,
+    /// Whether to record a gap and continue if the cluster has removed records first.
+    pub accepts_loss: bool,
+    /// Whether to copy a topic again if one of its partitions has stopped.
+    pub recopies: bool,
+}
+
+impl Default for BackupOptions {
+    fn default() -> Self {
+        let (topics, interval) = (Selection::of(&["*"]), Duration::from_secs(60));
+        Self { topics, interval, retention: None, rate: None, accepts_loss: false, recopies: false }
+    }
+}
+
+/// Adds what is new in a cluster to its backup, once or until the job is stopped. `registry` replaces the cluster's own.
+///
+/// # Errors
+/// [`Error::Incomplete`] if partitions have stopped. Everything else is then in the backup.
+pub fn backup<'a>(
+    admin: &'a Admin,
+    registry: Option<Registry>,
+    bucket: Arc<dyn Bucket>,
+    options: &'a BackupOptions,
+    job: &'a Job,
+) -> BoxFuture<'a, Result<BackupDescription>> {
+    Box::pin(async move {
+        if options.interval.is_zero() || options.retention == Some(Duration::ZERO) {
+            return Err(Error::Invalid(
+                "the interval and the retention of a backup must be above zero".into(),
+            ));
+        }
+        let source = Arc::new(ClusterSource::new(admin.clone(), registry, job));
+        let mut run = unless_stopped(job, Run::start(admin, source, bucket, options, job)).await?;
+        let deadline = async {
+            job.stopping().cancelled().await;
+            tokio::time::sleep(STOP_WAIT_MAX).await;
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = run.rounds() => outcome,
+            () = deadline => Err(Error::Interrupted),
+        };
+        match outcome {
+            Err(Error::Interrupted) if job.follows() => {}
+            other => other?,
+        }
+        Ok(BackupDescription::of(run.writer.backup().location(), &run.cluster_id, run.writer.state()))
+    })
+}
+
+/// Cancels `work` when the job is asked to stop.
+pub(crate) async fn unless_stopped<T>(job: &Job, work: impl Future<Output = Result<T>>) -> Result<T> {
+    job.stopping().run_until_cancelled(work).await.unwrap_or(Err(Error::Interrupted))
+}
+
+/// One run of a backup.
+struct Run<'a> {
+    admin: &'a Admin,
+    source: Arc<dyn Source>,
+    options: &'a BackupOptions,
+    job: &'a Job,
+    cluster_id: String,
+    writer: Writer,
+    schemas: Schemas,
+    /// The state of the next manifest.
+    next: State,
+    /// Whether the current round has skipped nothing so far.
+    is_complete: bool,
+}
+
+/// What a round copies.
+struct Plan {
+    /// By their ids in the backup.
+    topics: BTreeMap<Uuid, SourceTopic>,
+    /// The logs whose leaders have answered.
+    ranges: BTreeMap<TopicPartition, Range<i64>>,
+}
+
+impl<'a> Run<'a> {
+    async fn start(
+        admin: &'a Admin,
+        source: Arc<dyn Source>,
+        bucket: Arc<dyn Bucket>,
+        options: &'a BackupOptions,
+        job: &'a Job,
+    ) -> Result<Self> {
+        let (cluster_id, found) = loop {
+            let answers = tokio::try_join!(source.cluster_id(), source.topics(&options.topics));
+            match job.attempted("topics", answers)? {
+                Some(answers) => break answers,
+                None => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        };
+        let writer = Writer::start(store::open(bucket, job), &cluster_id).await?;
+        let next = writer.state().clone();
+        // The deletion of a topic must not keep its backup from restarting.
+        let mut unknown = options.topics.clone();
+        unknown.include.retain(|name| next.topic(name).is_none());
+        check_found(&unknown, &found, job)?;
+        writer.delete_strays().await?;
+        let schemas = entries::schemas(&next);
+        Ok(Self { admin, source, options, job, cluster_id, writer, schemas, next, is_complete: false })
+    }
+
+    async fn rounds(&mut self) -> Result<()> {
+        let (job, mut pruned) = (self.job, None);
+        while !job.stopping().is_cancelled() {
+            let (goal, began) = (job.open_goal(), job.env().now());
+            self.round().await?;
+            if !self.is_complete {
+                job.pause(RETRY_PAUSE).await;
+                continue;
+            }
+            self.delete_manifests(&mut pruned).await?;
+            let stopped = entries::stopped(&self.next, &self.options.topics);
+            job.update(|progress| progress.stopped.clone_from(&stopped));
+            if !job.follows() {
+                return match &stopped[..] {
+                    [] => Ok(()),
+                    [only] => Err(Error::Incomplete(only.clone())),
+                    [first, others @ ..] => {
+                        others.iter().for_each(|reason| job.warn(reason.clone()));
+                        let count = counted(stopped.len(), "partition");
+                        Err(Error::Incomplete(format!("{count} have stopped, among them {first}")))
+                    }
+                };
+            }
+            stopped.into_iter().for_each(|reason| job.warn(reason));
+            goal.into_iter().for_each(|goal| job.reach(goal));
+            job.pause(self.options.interval.saturating_sub(job.env().now() - began)).await;
+        }
+        Err(Error::Interrupted)
+    }
+
+    async fn round(&mut self) -> Result<()> {
+        self.is_complete = true;
+        // Deleting comes first, because a full store can take no records.
+        self.delete_objects().await?;
+        let Some(plan) = self.plan().await? else { return Ok(()) };
+        self.copy_records(&plan).await?;
+        if let Some(retention) = self.options.retention {
+            self.expire(&plan, retention);
+        }
+        self.commit(true).await
+    }
+
+    /// Reads everything but the records and the schemas.
+    async fn plan(&mut self) -> Result<Option<Plan>> {
+        let found = self.source.topics(&self.options.topics).await;
+        let Some(found) = self.unless_unavailable("topics", found)? else { return Ok(None) };
+        let topics = self.update_topics(found);
+        let groups = self.source.groups(&Selection::of(&["*"])).await;
+        if let Some(groups) = self.unless_unavailable("groups", groups)? {
+            entries::set_groups(&mut self.next, &topics, &groups);
+        }
+        let saved = administration::save(self.admin, &mut self.next, self.job).await;
+        self.unless_unavailable("administration", saved)?;
+        let ranges = self.ranges(&topics).await?;
+        self.next.time_ms = self.next.time_ms.max(self.job.env().wall_ms());
+        Ok(Some(Plan { topics, ranges }))
+    }
+
+    /// Asks each leader separately, because one that does not answer fails the whole call.
+    async fn ranges(
+        &mut self,
+        topics: &BTreeMap<Uuid, SourceTopic>,
+    ) -> Result<BTreeMap<TopicPartition, Range<i64>>> {
+        let mut queues = BTreeMap::<i32, Vec<_>>::new();
+        for partition in topics.values().flat_map(SourceTopic::partition_names) {
+            queues.entry(self.source.queue(&partition)).or_default().push(partition);
+        }
+        let calls = Vec::from_iter(queues.values().map(|partitions| self.source.ranges(partitions)));
+        let (mut ranges, mut outcome) = (BTreeMap::new(), Ok(()));
+        for answers in join_all(calls).await {
+            for (partition, range) in answers.map_err(|error| outcome = Err(error)).unwrap_or_default() {
+                match range {
+                    Ok(range) => _ = ranges.insert(partition, range),
+                    Err(error) => outcome = Err(error),
+                }
+            }
+        }
+        self.unless_unavailable("log ends", outcome)?;
+        Ok(ranges)
+    }
+
+    /// Stores new, changed and deleted topics. Returns the existing ones by id.
+    fn update_topics(&mut self, found: Vec<SourceTopic>) -> BTreeMap<Uuid, SourceTopic> {
+        let (env, mut topics) = (self.job.env(), BTreeMap::new());
+        for topic in found {
+            let id = if topic.id.is_zero() {
+                let known = self.next.topic(&topic.name).filter(|(_, stored)| stored.deleted_ms.is_none());
+                known.map_or_else(|| Uuid::random(|bytes| env.fill_random(bytes)), |(id, _)| id)
+            } else {
+                topic.id
+            };
+            let stored = self.next.topics.entry(id).or_default();
+            (stored.name, stored.settings) = (topic.name.clone(), topic.settings.clone());
+            (stored.replication_factor, stored.deleted_ms) = (topic.replication_factor, None);
+            let count = stored.partitions.len().max(topic.partitions as usize);
+            stored.partitions.resize_with(count, Partition::default);
+            topics.insert(id, topic);
+        }
+        for (id, stored) in &mut self.next.topics {
+            let name = &stored.name;
+            if topics.contains_key(id) || stored.deleted_ms.is_some() {
+                continue;
+            }
+            if self.options.topics.matches(name) {
+                stored.deleted_ms = Some(env.wall_ms());
+                self.job.warn(format!("the cluster no longer lists topic `{name}` with the id {id}: it stays in the backup until it expires"));
+            } else {
+                self.job.warn(format!("topic `{name}` is not selected: it stays in the backup as it is"));
+            }
+        }
+        topics
+    }
+
+    /// Reads the schemas, and creates a manifest. All records of `next` must be uploaded.
+    async fn commit(&mut self, ends_round: bool) -> Result<()> {
+        let registry = self.source.registry();
+        let refreshed = self.schemas.refresh(&registry, &Selection::of(&["*"]), self.job).await;
+        if self.unless_unavailable("schemas", refreshed)?.is_some() {
+            entries::set_schemas(&mut self.next, &self.schemas);
+            let saved = administration::save_compatibility(&registry, &mut self.next, self.job).await;
+            self.unless_unavailable("compatibility", saved)?;
+        }
+        entries::set_complete(&mut self.next, ends_round && self.is_complete);
+        Ok(self.writer.commit(self.next.clone()).await?)
+    }
+
+    /// Returns `None` after a temporary error, which leaves `part` to the next round.
+    fn unless_unavailable<T>(&mut self, part: &str, outcome: Result<T>) -> Result<Option<T>> {
+        let value = self.job.attempted(part, outcome)?;
+        self.is_complete &= value.is_some();
+        Ok(value)
+    }
+}

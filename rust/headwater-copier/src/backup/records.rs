@@ -1,0 +1,365 @@
+//! Copies the records of a round into data objects.
+//!
+//! A long round commits checkpoints, so that the next run continues there. A topic that is copied again has none: its
+//! old copy stays in place until the new one is whole.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_bucket::{OBJECT_BYTES, Object, ObjectBuilder, Partition};
+use headwater_env::TaskHandle;
+use headwater_record::{
+    BatchHeader, CURRENT_MAGIC, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TopicPartition,
+    Uuid, without_records,
+};
+
+use super::entries::{self, Note};
+use super::{Plan, Run, retention};
+use crate::error::{Cause, Error, Result, Stop, TRUNCATED};
+use crate::reader::{Event, Read, Reader};
+use crate::source::{Position, SourceTopic};
+
+/// An unfinished object is uploaded once this much was read since it began. Its own size would be no limit, because a
+/// small batch keeps its whole response in memory.
+const BUFFERED_BYTES_MAX: usize = 3 * OBJECT_BYTES;
+const UPLOADING_BYTES_MAX: usize = 2 * OBJECT_BYTES;
+const UPLOADS_MAX: usize = 16;
+/// The time between checkpoints doubles up to the maximum, so that even a process that is killed often makes progress.
+const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(30);
+const UNKNOWN_EPOCH: i32 = -1;
+
+/// One pass over some partitions.
+struct Transfer {
+    reader: Reader,
+    is_recopy: bool,
+    /// The topic id and the number of remaining offsets of each partition.
+    partitions: BTreeMap<TopicPartition, (Uuid, u64)>,
+    read_bytes: usize,
+    /// The unfinished object of each topic, and `read_bytes` when it began.
+    builders: BTreeMap<Uuid, (ObjectBuilder, usize)>,
+    uploads: VecDeque<Upload>,
+    /// Topics with partitions that may have missed tombstones, and with ones that have stopped for other reasons.
+    outdated: BTreeMap<Uuid, Stop>,
+    stopped: BTreeSet<Uuid>,
+    /// Whether each partition reaches its end or stops.
+    is_complete: bool,
+}
+
+struct Upload {
+    size: usize,
+    task: TaskHandle<headwater_bucket::Result<Object>>,
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Run<'_> {
+    pub(super) async fn copy_records(&mut self, plan: &Plan) -> Result<()> {
+        let Transfer { outdated, stopped, .. } = self.transfer(plan, None).await?;
+        for id in plan.topics.keys() {
+            let is_due = if stopped.contains(id) {
+                self.options.recopies
+            } else {
+                outdated.contains_key(id) || self.has_old_copy(*id)
+            };
+            if is_due && self.recopy(plan, *id).await? {
+                let name = &plan.topics[id].name;
+                if let Some(stop) = outdated.get(id) {
+                    self.job.warn(format!("copied topic `{name}` again: {stop}"));
+                } else if stopped.contains(id) {
+                    self.job.warn(format!(
+                        "copied topic `{name}` again: only a restore of an earlier time has its old copy"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the copy of a topic with what the cluster has now. Returns whether that has succeeded.
+    async fn recopy(&mut self, plan: &Plan, id: Uuid) -> Result<bool> {
+        if self.job.stopping().is_cancelled() {
+            self.is_complete = false;
+            return Ok(false);
+        }
+        self.commit(false).await?;
+        for key in retention::retire_all(&mut self.next, id, self.job.env().wall_ms()) {
+            self.next.cluster.insert(entries::replaced(&key), true.into());
+        }
+        self.next.topics.entry(id).or_default().partitions.fill(Partition::default());
+        let Transfer { outdated, stopped, is_complete, .. } = self.transfer(plan, Some(id)).await?;
+        let is_whole = is_complete && outdated.is_empty() && stopped.is_empty();
+        if is_whole {
+            for partition in plan.topics[&id].partition_names() {
+                let end = self.partition(id, &partition).end;
+                Note::Recopied.set(&mut self.next, id, partition.partition, Some(end.into()));
+            }
+        } else {
+            let mut failed = std::mem::replace(&mut self.next, self.writer.state().clone());
+            self.next
+                .expired
+                .extend(retention::retire_all(&mut failed, id, 0).into_iter().map(|key| (key, 0)));
+            self.job
+                .warn(format!("could not copy topic `{}` again: its old copy stays", plan.topics[&id].name));
+        }
+        Ok(is_whole)
+    }
+
+    /// Copies and uploads all topics of the plan, or only the one that is copied again.
+    async fn transfer(&mut self, plan: &Plan, recopied: Option<Uuid>) -> Result<Transfer> {
+        let (job, mut transfer) = (self.job, self.assign(plan, recopied));
+        let (mut interval, mut committed_bytes) = (CHECKPOINT_INTERVAL_MIN, 0);
+        let mut checkpoint = job.env().now() + interval;
+        loop {
+            let lag = transfer.partitions.values().map(|(_, lag)| lag).sum();
+            job.update(|progress| (progress.state, progress.lag) = ("running", Some(lag)));
+            if transfer.reader.is_empty() {
+                break;
+            }
+            let events = tokio::select! {
+                biased;
+                () = job.stopping().cancelled() => break,
+                () = tokio::time::sleep_until(checkpoint) => None,
+                events = transfer.reader.next() => Some(events?),
+            };
+            let Some(events) = events else {
+                let is_idle = transfer.read_bytes == committed_bytes;
+                if is_idle
+                    && interval == CHECKPOINT_INTERVAL_MAX
+                    && job.follows()
+                    && job.progress().blocked_by.is_some()
+                {
+                    break;
+                }
+                if !is_idle && !transfer.is_recopy {
+                    self.upload(&mut transfer, true).await?;
+                    self.commit(false).await?;
+                }
+                interval = CHECKPOINT_INTERVAL_MAX.min(2 * interval);
+                (checkpoint, committed_bytes) = (job.env().now() + interval, transfer.read_bytes);
+                continue;
+            };
+            for (partition, event) in events {
+                match event {
+                    Event::Read(read) => self.store(&mut transfer, &partition, read),
+                    Event::Stopped { stop, resume } => self.stop(&mut transfer, stop, resume),
+                }
+            }
+            self.upload(&mut transfer, false).await?;
+        }
+        self.upload(&mut transfer, true).await?;
+        transfer.is_complete &= transfer.reader.is_empty();
+        self.is_complete &= transfer.is_complete;
+        Ok(transfer)
+    }
+
+    fn assign(&mut self, plan: &Plan, recopied: Option<Uuid>) -> Transfer {
+        let mut transfer = Transfer {
+            reader: Reader::new(self.source.clone(), self.job, self.options.rate),
+            is_recopy: recopied.is_some(),
+            partitions: BTreeMap::new(),
+            read_bytes: 0,
+            builders: BTreeMap::new(),
+            uploads: VecDeque::new(),
+            outdated: BTreeMap::new(),
+            stopped: BTreeSet::new(),
+            is_complete: true,
+        };
+        for (&id, topic) in plan.topics.iter().filter(|(id, _)| recopied.is_none_or(|only| only == **id)) {
+            for partition in topic.partition_names() {
+                // Once the log has grown again, a truncation may no longer be visible.
+                let reason = Note::Stopped.text(&self.next, id, partition.partition);
+                if !transfer.is_recopy && reason.is_some_and(|reason| reason.contains(TRUNCATED)) {
+                    transfer.stopped.insert(id);
+                } else if let Some(range) = plan.ranges.get(&partition) {
+                    let mut position =
+                        self.position(id, topic, &partition).unwrap_or(Position::new(topic, range.start));
+                    position.end = range.end.max(position.offset);
+                    transfer
+                        .partitions
+                        .insert(partition.clone(), (id, position.end.abs_diff(position.offset)));
+                    transfer.reader.assign(partition, position);
+                } else {
+                    transfer.is_complete = false;
+                }
+            }
+        }
+        transfer
+    }
+
+    /// Returns where the copy of a partition continues, if it has begun.
+    fn position(&mut self, id: Uuid, topic: &SourceTopic, partition: &TopicPartition) -> Option<Position> {
+        let forgotten = Note::Forgotten.offset(&self.next, id, partition.partition);
+        let stored = self.partition(id, partition);
+        (stored.copied_ms != 0).then(|| Position {
+            epoch: stored.epochs.last().map(|(epoch, _)| *epoch).filter(|epoch| *epoch != UNKNOWN_EPOCH),
+            is_new: false,
+            caught_up_ms: stored.caught_up_ms,
+            forgotten,
+            ..Position::new(topic, stored.end)
+        })
+    }
+
+    fn store(&mut self, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
+        let Some((id, lag)) = transfer.partitions.get_mut(partition) else { return };
+        let (id, job, Read { from, next, batches, records, .. }) = (*id, self.job, read);
+        *lag = (next.end - next.offset).max(0) as u64;
+        let (stored, size) = (self.partition(id, partition), batches.len());
+        if from.is_new {
+            *stored = Partition { copied_ms: job.env().wall_ms(), ..Partition::starting_at(from.offset) };
+        }
+        if next.offset > stored.end {
+            let (builder, _) =
+                transfer.builders.entry(id).or_insert_with(|| (ObjectBuilder::new(id), transfer.read_bytes));
+            let mut added = builder.add(partition, stored, batches);
+            if added.is_ok() && next.offset > stored.end {
+                added = builder.add(partition, stored, empty_batch(next.offset - 1));
+            }
+            if let Err(error) = added {
+                let cause = Cause::Unreadable(error.to_string());
+                let stop = Stop { partition: partition.clone(), offsets: stored.end..next.offset, cause };
+                transfer.reader.remove(partition);
+                return self.stop(transfer, stop, None);
+            }
+        }
+        if next.epoch.is_none() {
+            forget_epoch(stored);
+        }
+        // Without the threshold, each manifest would repeat all idle topics.
+        if size > 0
+            || from.is_new
+            || next.caught_up_ms.saturating_sub(stored.caught_up_ms) > next.delete_retention_ms / 100
+        {
+            stored.caught_up_ms = next.caught_up_ms;
+        }
+        Note::Forgotten.set(
+            &mut self.next,
+            id,
+            partition.partition,
+            (next.forgotten > 0).then(|| next.forgotten.into()),
+        );
+        Note::Stopped.set(&mut self.next, id, partition.partition, None);
+        transfer.read_bytes += size;
+        job.update(|progress| {
+            progress.records += records;
+            progress.bytes += size as u64;
+        });
+    }
+
+    fn stop(&mut self, transfer: &mut Transfer, stop: Stop, resume: Option<Position>) {
+        let Some(&(id, _)) = transfer.partitions.get(&stop.partition) else { return };
+        // A new copy is exact, so missed tombstones are only accepted if the new copy misses some as well.
+        let is_accepted =
+            self.options.accepts_loss && (stop.cause != Cause::Tombstones || transfer.is_recopy);
+        if let Some(position) = resume.filter(|_| is_accepted) {
+            let now_ms = self.job.env().wall_ms();
+            let stored = self.partition(id, &stop.partition);
+            if stored.copied_ms == 0 {
+                *stored = Partition { copied_ms: now_ms, ..Partition::starting_at(stop.offsets.start) };
+            }
+            stored.skip_to(position.offset);
+            forget_epoch(stored);
+            self.job.warn(format!("accepting a loss in {stop}"));
+            return transfer.reader.assign(stop.partition, Position { is_new: false, ..position });
+        }
+        let gap = if resume.is_some() { "accept the gap with `--on-data-loss warn`, or " } else { "" };
+        let (reason, index) =
+            (format!("{stop}; {gap}copy the topic again with `--recopy`"), stop.partition.partition);
+        match stop.cause {
+            // The next round finds out what has become of the topic.
+            Cause::Deleted | Cause::Recreated => {
+                transfer.is_complete = false;
+                return;
+            }
+            Cause::Tombstones => _ = transfer.outdated.insert(id, stop),
+            _ => _ = transfer.stopped.insert(id),
+        }
+        Note::Stopped.set(&mut self.next, id, index, Some(reason.into()));
+    }
+
+    /// Starts the uploads that are due. With `all`, uploads everything and waits for it.
+    async fn upload(&mut self, transfer: &mut Transfer, all: bool) -> Result<()> {
+        let Transfer { builders, uploads, read_bytes, .. } = transfer;
+        let due = Vec::from_iter(builders.extract_if(.., |_, (builder, began)| {
+            all || builder.is_full() || *read_bytes - *began >= BUFFERED_BYTES_MAX
+        }));
+        for (_, (builder, _)) in due {
+            while uploads.len() >= UPLOADS_MAX
+                || uploads.iter().map(|one| one.size).sum::<usize>() >= UPLOADING_BYTES_MAX
+            {
+                self.finish_upload(uploads).await?;
+            }
+            if !builder.is_empty() {
+                let size = builder.size();
+                uploads.push_back(Upload {
+                    size,
+                    task: self.job.env().spawn("backup-upload", self.writer.upload(builder)),
+                });
+            }
+        }
+        while all && !uploads.is_empty() {
+            self.finish_upload(uploads).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish_upload(&mut self, uploads: &mut VecDeque<Upload>) -> Result<()> {
+        let Some(mut upload) = uploads.pop_front() else { return Ok(()) };
+        let object = (&mut upload.task).await.map_err(|error| Error::Conflict(error.to_string()))?;
+        self.next.add(
+            object
+                .map_err(|error| headwater_bucket::Error::Failed(format!("{}: {error}", self.unsaved())))?,
+        );
+        Ok(())
+    }
+
+    /// Names the first records that were read since the last commit.
+    fn unsaved(&self) -> String {
+        for (id, topic) in &self.next.topics {
+            let saved = self.writer.state().topics.get(id).map_or(&[][..], |topic| &topic.partitions);
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                let first = saved.get(index).map_or(0, |saved| saved.end).max(partition.start);
+                if first < partition.end {
+                    return format!("cannot back up {}-{index} from offset {first}", topic.name);
+                }
+            }
+        }
+        "cannot back up".into()
+    }
+
+    /// Returns a partition of the plan.
+    fn partition(&mut self, id: Uuid, partition: &TopicPartition) -> &mut Partition {
+        &mut self.next.topics.entry(id).or_default().partitions[partition.partition as usize]
+    }
+}
+
+/// Records that the epoch at the end is unknown. With the last known one, the source could report a false truncation.
+fn forget_epoch(stored: &mut Partition) {
+    if stored.epochs.last().is_some_and(|(epoch, _)| *epoch != UNKNOWN_EPOCH) {
+        stored.epochs.push((UNKNOWN_EPOCH, stored.end - 1));
+    }
+}
+
+/// Returns a batch that only takes an offset, for a log whose last records compaction has removed.
+fn empty_batch(offset: i64) -> Bytes {
+    Bytes::from(without_records(&BatchHeader {
+        base_offset: offset,
+        batch_length: 0,
+        partition_leader_epoch: UNKNOWN_EPOCH,
+        magic: CURRENT_MAGIC,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta: 0,
+        base_timestamp: NO_TIMESTAMP,
+        max_timestamp: NO_TIMESTAMP,
+        producer_id: NO_PRODUCER_ID,
+        producer_epoch: NO_PRODUCER_EPOCH,
+        base_sequence: NO_SEQUENCE,
+        record_count: 0,
+    }))
+}

@@ -1,0 +1,129 @@
+//! Restores a backup: a copy whose source is a bucket.
+
+mod cut;
+mod source;
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use headwater_bucket::{At, Bucket};
+use headwater_client::Admin;
+use headwater_record::TopicPartition;
+use serde::Serialize;
+
+use self::cut::Cut;
+use self::source::BackupSource;
+use crate::backup::administration::{self, Administration};
+use crate::backup::{RETRY_PAUSE, store, unless_stopped};
+use crate::copy::copy_from;
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::status::describe;
+use crate::{Options, Report};
+
+/// What a restore has done.
+#[derive(Debug, Serialize)]
+pub struct RestoreReport {
+    /// The manifest whose settings and group offsets were restored.
+    pub manifest: u64,
+    /// Its time, in ms since 1970.
+    pub time_ms: i64,
+    /// The topics, groups and schemas.
+    #[serde(flatten)]
+    pub copy: Report,
+    /// The rest of a whole cluster.
+    #[serde(flatten)]
+    pub administration: Administration,
+}
+
+/// Restores topics with their schemas and the offsets of their groups, which are all groups unless `options` name some.
+///
+/// If `options` name no topics, it restores the whole cluster: all topics and subjects, settings, quotas and ACLs.
+///
+/// # Errors
+/// Those of a copy. Topics also stay read-only if their retention would delete restored records.
+pub fn restore<'a>(
+    bucket: Arc<dyn Bucket>,
+    at: At,
+    target: &'a Admin,
+    options: &'a Options,
+    job: &'a Job,
+) -> BoxFuture<'a, Result<RestoreReport>> {
+    Box::pin(async move {
+        let is_whole = options.topics.include.is_empty();
+        if is_whole && !(options.rename.is_empty() && options.prefix.is_empty()) {
+            return Err(Error::Invalid("a whole cluster keeps its names, because its ACLs refer to them; name the topics, or select all with `*`".into()));
+        }
+        let mut options = Options { protects_expired: true, ..options.clone() };
+        for selection in [&mut options.topics, &mut options.groups]
+            .into_iter()
+            .chain(is_whole.then_some(&mut options.subjects))
+        {
+            if selection.include.is_empty() {
+                selection.include.push("*".into());
+            }
+        }
+        let backup = store::open(bucket, job);
+        let planning =
+            async { Ok((backup.cluster_id().await?, Cut::at(&backup, at, &options.topics, job).await?)) };
+        let (cluster_id, cut) = unless_stopped(job, planning).await?;
+        if let Some(name) = options.topics.names().find(|name| !cut.topics.contains_key(*name)) {
+            let when = if at == At::Latest { "" } else { " at that time" };
+            return Err(Error::Conflict(format!(
+                "the backup has no topic `{name}`{when}; `headwater backup describe` lists its topics"
+            )));
+        }
+        if cut.topics.is_empty() && matches!(at, At::Time(_)) {
+            return Err(Error::Conflict(
+                "the backup has no selected topic at that time; choose a later one".into(),
+            ));
+        }
+        unless_stopped(job, check_target(target, &cut, &options, job)).await?;
+        let source = Arc::new(BackupSource::new(backup, cluster_id, cut));
+        let copy = copy_from(source.clone(), target, &options, job).await?;
+        let state = &source.cut.state;
+        let administration = if is_whole {
+            unless_stopped(job, administration::restore(target, state, job)).await?
+        } else {
+            Administration::default()
+        };
+        Ok(RestoreReport { manifest: state.number, time_ms: state.time_ms, copy, administration })
+    })
+}
+
+/// Fails if an earlier restore has left a topic that cannot reach the end of this one: it is longer, or already writable.
+async fn check_target(target: &Admin, cut: &Cut, options: &Options, job: &Job) -> Result<()> {
+    let names = Vec::from_iter(cut.topics.keys().map(|name| options.target_name(name)));
+    let mirrors = loop {
+        match job.attempted("mirrors", describe(target, &names).await)? {
+            Some(mirrors) => break mirrors,
+            None => tokio::time::sleep(RETRY_PAUSE).await,
+        }
+    };
+    for (name, (id, logs)) in names.iter().zip(cut.topics.values()) {
+        let Some(found) = mirrors.get(name).filter(|found| found.mirror.source.topic_id == *id) else {
+            continue;
+        };
+        for ((log, stored), status) in logs.iter().zip(&found.mirror.partitions).zip(&found.logs) {
+            let end = match &stored.promotion {
+                Some(promotion) => promotion.end,
+                None => status.map_or(0, |status| status.end).max(log.state.end),
+            };
+            if end != log.state.end {
+                return Err(other_end(
+                    &TopicPartition::new(name.as_str(), log.partition.partition),
+                    end,
+                    log.state.end,
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn other_end(partition: &TopicPartition, restored: i64, wanted: i64) -> Error {
+    Error::Conflict(format!(
+        "{partition} is already restored up to offset {restored}, but this state of the backup ends at {wanted}; \
+         continue with the manifest of the first run, leave the topic out, delete it, or choose another name"
+    ))
+}

@@ -1,0 +1,195 @@
+//! A backup as the source of a copy.
+//!
+//! Each queue finishes one partition before it begins the next. So only a few readers fetch ahead at a time, however
+//! many partitions there are.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::ops::Range;
+
+use bytes::Bytes;
+use headwater_bucket::{Backup, Error as BucketError, LogReader, StoredLog};
+use headwater_env::sync::Mutex;
+use headwater_record::{TopicPartition, Uuid, batches, crc32c};
+use headwater_registry::Registry;
+
+use super::cut::Cut;
+use crate::backup::entries::{self, Note};
+use crate::error::{Cause, Error, Result};
+use crate::selection::Selection;
+use crate::source::{Answer, Each, Fetched, GroupOffsets, Position, ReadRequest, Source, SourceTopic};
+
+const QUEUES: u32 = 4;
+/// A smaller piece counts as this size, which limits the number of requests for one read.
+const PIECE_BYTES_MIN: usize = 32 << 10;
+
+pub(super) struct BackupSource {
+    backup: Backup,
+    cluster_id: String,
+    pub(super) cut: Cut,
+    registry: Registry,
+    /// The reader of the partition that each queue is at.
+    readers: Mutex<BTreeMap<i32, LogReader>>,
+}
+
+impl BackupSource {
+    pub(super) fn new(backup: Backup, cluster_id: String, cut: Cut) -> Self {
+        let registry = Registry::from_records(
+            cut.state.schemas.iter().map(|(key, value)| (key.clone(), Some(value.to_string()))),
+        );
+        Self { backup, cluster_id, cut, registry, readers: Mutex::default() }
+    }
+
+    fn log(&self, partition: &TopicPartition) -> Result<(Uuid, &StoredLog)> {
+        let topic = self.cut.topics.get(&*partition.topic);
+        let found = topic.and_then(|(id, logs)| Some((*id, logs.get(partition.partition as usize)?)));
+        found.ok_or_else(|| {
+            Error::Conflict(format!("the backup has no partition {partition}; restore under another name"))
+        })
+    }
+}
+
+impl Source for BackupSource {
+    fn cluster_id(&self) -> Answer<'_, String> {
+        Box::pin(ready(Ok(self.cluster_id.clone())))
+    }
+
+    fn topics<'a>(&'a self, selection: &'a Selection) -> Answer<'a, Vec<SourceTopic>> {
+        let topics =
+            self.cut.topics.iter().filter(|(name, _)| selection.matches(name)).map(|(name, (id, logs))| {
+                let topic = &self.cut.state.topics[id];
+                SourceTopic {
+                    name: name.clone(),
+                    id: *id,
+                    partitions: logs.len() as i32,
+                    replication_factor: topic.replication_factor,
+                    settings: topic.settings.clone(),
+                }
+            });
+        Box::pin(ready(Ok(topics.collect())))
+    }
+
+    fn ranges<'a>(&'a self, partitions: &'a [TopicPartition]) -> Answer<'a, Each<Range<i64>>> {
+        let ranges = partitions
+            .iter()
+            .map(|one| (one.clone(), self.log(one).map(|(_, log)| log.state.start..log.state.end)));
+        Box::pin(ready(Ok(ranges.collect())))
+    }
+
+    fn offsets_at<'a>(
+        &'a self,
+        partitions: &'a [TopicPartition],
+        time_ms: i64,
+    ) -> Answer<'a, Each<Option<i64>>> {
+        Box::pin(async move {
+            let mut offsets = Each::new();
+            for partition in partitions {
+                let (_, log) = self.log(partition)?;
+                let offset = self.backup.reader(log.clone()).offset_for_timestamp(time_ms).await?;
+                offsets.insert(partition.clone(), Ok(offset.filter(|offset| *offset < log.state.end)));
+            }
+            Ok(offsets)
+        })
+    }
+
+    fn queue(&self, partition: &TopicPartition) -> i32 {
+        (crc32c(partition.topic.as_bytes()).wrapping_add_signed(partition.partition) % QUEUES) as i32
+    }
+
+    fn read<'a>(&'a self, request: &'a ReadRequest) -> Answer<'a, Each<Fetched>> {
+        Box::pin(async move {
+            let mut current = self.readers.lock().remove(&request.queue);
+            let mut positions = Vec::from_iter(&request.positions);
+            positions.sort_by_key(|(partition, _)| {
+                current.as_ref().is_none_or(|reader| reader.log().partition != *partition)
+            });
+            let (mut results, mut room) = (Each::new(), request.bytes_max.max(1));
+            for (partition, position) in positions {
+                let (id, log) = self.log(partition)?;
+                current.take_if(|reader| reader.log().partition != *partition);
+                let reader = current.get_or_insert_with(|| self.backup.reader(log.clone()));
+                let fetched = read(reader, position, &mut room).await.map(|bytes| Fetched {
+                    bytes,
+                    log: log.state.start..log.state.end,
+                    is_exhausted: false,
+                    forgotten: Some(Note::Recopied.offset(&self.cut.state, id, partition.partition)),
+                });
+                results.insert(partition.clone(), fetched);
+                if room == 0 {
+                    break;
+                }
+            }
+            self.readers.lock().extend(current.map(|reader| (request.queue, reader)));
+            Ok(results)
+        })
+    }
+
+    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, GroupOffsets>> {
+        Box::pin(async move {
+            let mut groups = BTreeMap::new();
+            for (name, (id, _)) in &self.cut.topics {
+                entries::read_groups(&self.cut.state, *id, name, &mut groups)?;
+            }
+            groups.retain(|group, _| selection.matches(group));
+            Ok(groups)
+        })
+    }
+
+    fn registry(&self) -> Registry {
+        self.registry.clone()
+    }
+}
+
+/// Reads batches until `room` bytes are used up.
+async fn read(reader: &mut LogReader, position: &Position, room: &mut usize) -> Result<Bytes> {
+    check_position(reader.log(), position)?;
+    let (mut offset, end, mut parts) =
+        (position.offset, reader.log().state.end.min(position.end), Vec::new());
+    while offset < end && *room > 0 {
+        let piece = match reader.read(offset..end).await {
+            Ok(piece) => piece.bytes,
+            // The next read reports it.
+            Err(BucketError::Records { .. } | BucketError::Gap { .. }) if !parts.is_empty() => break,
+            Err(BucketError::Records { partition, offsets, cause }) => {
+                return Err(Error::stopped(
+                    &partition,
+                    offset..offsets.end.min(end),
+                    Cause::Unreadable(cause.to_string()),
+                ));
+            }
+            Err(BucketError::Gap { partition, offsets }) => {
+                let cause = Cause::Unreadable("the backup has a gap there".into());
+                return Err(Error::stopped(&partition, offset..offsets.end.min(end), cause));
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let mut size = 0_usize;
+        for batch in batches(&piece).flatten() {
+            (size, offset) = (size + batch.bytes().len(), batch.header().next_offset());
+            if offset >= end || (size >= *room && parts.is_empty()) {
+                break;
+            }
+        }
+        *room = room.saturating_sub(size.max(PIECE_BYTES_MIN));
+        parts.push(piece.slice(..size));
+    }
+    Ok(if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() })
+}
+
+/// Checks that what an earlier run has restored is a beginning of this log.
+fn check_position(log: &StoredLog, position: &Position) -> Result<()> {
+    let (partition, state, offset) = (&log.partition, &log.state, position.offset);
+    if offset < state.start {
+        return Err(Error::stopped(partition, offset..state.start, Cause::Removed));
+    }
+    if offset > state.end {
+        return Err(super::other_end(partition, offset, state.end));
+    }
+    let stored = state.epochs.iter().rfind(|(_, first)| *first < offset);
+    match stored.zip(position.epoch) {
+        Some((&(stored, first), restored)) if stored >= 0 && stored != restored => {
+            Err(Error::stopped(partition, first..offset, Cause::Truncated))
+        }
+        _ => Ok(()),
+    }
+}
