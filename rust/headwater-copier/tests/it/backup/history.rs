@@ -1,0 +1,148 @@
+//! Earlier times, deleted topics and the retention of a backup.
+
+use super::*;
+
+#[test]
+fn a_restore_ends_at_any_time_with_groups_behind_the_records() {
+    sim::run(0, |env| async move {
+        let (mut sites, mut times) = (Sites::start(env, 1, &[]).await, Vec::new());
+        for offset in 0..4 {
+            sites.source.write("t", 0, offset..offset + 1).await;
+            sites.source.commit("g", "t", 0, offset + 1).await;
+            if offset % 2 == 1 {
+                sites.back_up().await.unwrap();
+            }
+            times.push(sites.moment().await);
+        }
+        let expected =
+            [(None, "before the oldest round"), (Some(2), ""), (Some(2), ""), (Some(4), "the backup ends")];
+        for ((at, (committed, warning)), count) in times.iter().zip(expected).zip(1..) {
+            let name = format!("t{count}");
+            sites.restore_as(&name, *at).await.unwrap();
+            assert_eq!(sites.target.offsets(&name, 0).await, Vec::from_iter(0..count));
+            assert_eq!(sites.target.committed("g", &name, 0).await, committed);
+            assert_says(&sites.warnings, warning);
+            assert_eq!(sites.warnings.is_empty(), warning.is_empty(), "{}", sites.warnings);
+        }
+        assert_says(&sites.restore_as("none", At::Time(5)).await.unwrap_err(), "at that time");
+        // A writable topic gets no more records, so it cannot stand for another time.
+        assert_says(&sites.restore_as("t1", times[2]).await.unwrap_err(), "already restored up to offset 1");
+        sites.restore_with(At::Latest, Options { read_only: true, ..Options::default() }).await.unwrap();
+        assert_says(&sites.restore_as("t", times[1]).await.unwrap_err(), "already restored up to offset 4");
+    });
+}
+
+/// Redpanda's manual describes this limit of restores.
+#[test]
+fn a_cut_through_a_committed_transaction_reports_the_aborted_part() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 2, &[]).await;
+        sites.back_up().await.unwrap();
+        let producer = sites.source.transaction("payer").await;
+        send(&producer, "t", 0, "debit", Some("")).await;
+        send(&producer, "t", 1, "credit", Some("")).await;
+        // This timestamp puts the cut of one partition before its marker.
+        let timestamp = Some(sites.env.wall_ms() + 60_000);
+        let record = ProduceRecord { partition: Some(1), timestamp, ..ProduceRecord::default() };
+        producer.send(&producer.topic("t").unwrap(), &record).await.unwrap().await.unwrap();
+        producer.commit_transaction(None).await.unwrap();
+        let at = sites.moment().await;
+        sites.back_up().await.unwrap();
+
+        let partitions = sites.restore_as("t", at).await.unwrap().copy.topics.remove(0).partitions;
+        assert_eq!((partitions[0].aborted_count, partitions[1].aborted[0].first_offset), (0, 0));
+        assert_eq!(sites.target.offsets("t", 0).await, [0]);
+        sites.target.write("t", 1, 0..1).await;
+        assert_eq!(sites.target.offsets("t", 1).await, [3]);
+    });
+}
+
+#[test]
+fn deleted_and_recreated_topics_stay_until_they_expire() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.options =
+            BackupOptions { topics: Selection::of(&["t"]), retention: Some(30 * SECOND), ..sites.options };
+        sites.source.write("t", 0, 0..2).await;
+        sites.source.commit("g", "t", 0, 1).await;
+        sites.back_up().await.unwrap();
+        let before = sites.moment().await;
+        sites.source.delete("t").await;
+        assert!(sites.back_up().await.unwrap().topics[0].deleted_ms.is_some());
+        assert!(sites.restore().await.unwrap().copy.topics.is_empty());
+        assert_says(&sites.warnings, "leaving out topic `t`");
+        sites.restore_as("deleted", At::Latest).await.unwrap();
+        assert_eq!(sites.target.committed("g", "deleted", 0).await, Some(1));
+
+        sites.source.create("t", 1, &[]).await;
+        sites.source.write("t", 0, 10..15).await;
+        assert_eq!(sites.back_up().await.unwrap().topics.len(), 2);
+        sites.restore().await.unwrap();
+        assert_same(&sites.source, &sites.target, "t").await;
+        assert_eq!(sites.target.committed("g", "t", 0).await, None);
+        sites.restore_as("old", before).await.unwrap();
+        assert_eq!(sites.target.offsets("old", 0).await, [0, 1]);
+
+        sleep(31 * SECOND).await;
+        let stored = sites.back_up().await.unwrap();
+        assert_eq!((stored.topics.len(), stored.groups.len()), (1, 0));
+    });
+}
+
+#[test]
+fn retention_deletes_after_a_delay_and_keeps_the_keys_of_compacted_topics() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.options.retention = Some(10 * SECOND);
+        sites.source.create("keys", 1, COMPACTED).await;
+        sites.source.write("keys", 0, 0..2).await;
+        let (mut first, mut manifests) = (Vec::new(), Vec::new());
+        // The object of `t` leaves in the second round and is deleted in the third, and that of `keys` in the fourth.
+        for (offset, remaining) in (0..).zip([2, 2, 1, 0]) {
+            sleep(11 * SECOND).await;
+            sites.source.write("t", 0, offset..offset + 1).await;
+            let stored = sites.back_up().await.unwrap();
+            assert_eq!((stored.objects, stored.topics[1].partitions[0].start), (2, offset));
+            manifests.push(At::Manifest(stored.manifest));
+            if offset == 0 {
+                first = sites.keys("data");
+            }
+            assert_eq!(sites.keys("data").iter().filter(|key| first.contains(key)).count(), remaining);
+        }
+        assert_says(
+            &sites.warnings,
+            "topic `t` have expired in the backup, although the cluster still has them",
+        );
+        assert_says(
+            &sites.restore_with(manifests[0], Options::default()).await.unwrap_err(),
+            "keys would be missing",
+        );
+        sites.restore_as("old", manifests[1]).await.unwrap();
+        assert_says(&sites.warnings, "t-0: the retention of the backup has removed offset 1");
+        sites.restore().await.unwrap();
+        assert_same(&sites.source, &sites.target, "keys").await;
+        assert_eq!(sites.target.offsets("t", 0).await, [3]);
+    });
+}
+
+#[test]
+fn a_continuous_backup_deletes_its_old_manifests() {
+    sim::run(0, |env| async move {
+        let sites = Sites::start(env, 1, &[]).await;
+        let options =
+            BackupOptions { interval: SECOND / 10, retention: Some(SECOND), ..BackupOptions::default() };
+        let job = Job::new(&sites.env, true);
+        let (stored, ()) = tokio::join!(
+            backup(&sites.source.admin, None, Arc::new(sites.bucket.clone()), &options, &job),
+            async {
+                until("manifests are deleted", async || {
+                    sites.keys("manifests").first().is_some_and(|key| key.ends_with("100.json"))
+                })
+                .await;
+                job.stop();
+            }
+        );
+        assert!(stored.unwrap().manifest >= 200);
+        assert_eq!(sites.check(true).await.problems, [""; 0]);
+    });
+}

@@ -1,0 +1,4 @@
+//! Copies between simulated clusters and buckets.
+
+mod backup;
+mod support;
