@@ -76,8 +76,12 @@ __all__ = [
     "run_cli",
     "scan",
     "set_stop_check",
+    "start_backup",
+    "start_backup_check",
+    "start_backup_description",
     "start_copy",
     "start_promotion",
+    "start_restore",
     "unlock_topics",
     "write_client_file",
 ]
@@ -1486,6 +1490,18 @@ def start_copy(arguments: dict[str, Any], follows: bool) -> CopyJob:
 
 def start_promotion(arguments: dict[str, Any]) -> CopyJob:
     """Starts a promotion. Internal, for `headwater.copies`."""
+
+def start_backup(arguments: dict[str, Any], follows: bool) -> CopyJob:
+    """Starts a backup. Internal, for `headwater.copies`."""
+
+def start_backup_check(arguments: dict[str, Any]) -> CopyJob:
+    """Starts the check of a backup. Internal, for `headwater.copies`."""
+
+def start_backup_description(arguments: dict[str, Any]) -> CopyJob:
+    """Starts to read what a backup holds. Internal, for `headwater.copies`."""
+
+def start_restore(arguments: dict[str, Any]) -> CopyJob:
+    """Starts a restore. Internal, for `headwater.copies`."""
 
 def mirror_status(arguments: dict[str, Any]) -> str:
     """Returns the state of mirrors as JSON. Internal, for `headwater.copies`."""

@@ -1,22 +1,42 @@
 """Copies of topics that keep their offsets, timestamps and transactions.
 
 `clone` copies once, `Mirror` keeps following, and `promote` makes a mirror writable. The source can be any Kafka
-cluster. The target must be Headwater.
+cluster. The target must be Headwater. `backup` and `restore` copy to and from a directory or S3.
 """
 
+from headwater.copies._backup import (
+    Backup,
+    BackupCheck,
+    BackupDescription,
+    StoredPartition,
+    StoredTopic,
+    backup,
+    check_backup,
+    describe_backup,
+    restore,
+)
 from headwater.copies._clusters import Mirror, clone, cloned_broker, promote, status, unlock
 from headwater.copies._progress import AbortedTransaction, Gap, MirrorPartition, MirrorStatus, Progress
 
 __all__ = [
     "AbortedTransaction",
+    "Backup",
+    "BackupCheck",
+    "BackupDescription",
     "Gap",
     "Mirror",
     "MirrorPartition",
     "MirrorStatus",
     "Progress",
+    "StoredPartition",
+    "StoredTopic",
+    "backup",
+    "check_backup",
     "clone",
     "cloned_broker",
+    "describe_backup",
     "promote",
+    "restore",
     "status",
     "unlock",
 ]

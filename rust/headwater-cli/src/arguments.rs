@@ -75,6 +75,8 @@ pub(crate) enum ToolCommand {
     Consume(Box<commands::consume::Consume>),
     Clone(Box<commands::clone::CloneTopics>),
     Mirror(Box<commands::mirror::Mirror>),
+    Backup(Box<commands::backup::Backup>),
+    Restore(Box<commands::backup::Restore>),
     Verify(commands::verify::Verify),
     Repair(commands::repair::Repair),
 }

@@ -68,6 +68,8 @@ async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure
         ToolCommand::Consume(consume) => consume.run(session).await,
         ToolCommand::Clone(clone) => Box::pin(clone.run(session)).await,
         ToolCommand::Mirror(mirror) => Box::pin(mirror.run(session)).await,
+        ToolCommand::Backup(backup) => backup.run(session).await,
+        ToolCommand::Restore(restore) => restore.run(session).await,
         ToolCommand::Repair(repair) => session.unless_interrupted(repair.run(session)).await,
         ToolCommand::Verify(verify) => session.unless_interrupted(verify.run(session)).await,
     }

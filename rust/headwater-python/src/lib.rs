@@ -12,6 +12,7 @@
 //! logic that a Rust caller could use too.
 
 mod admin;
+mod backups;
 mod broker;
 mod call;
 mod cli;
@@ -35,6 +36,8 @@ use pyo3::prelude::*;
 mod _headwater {
     #[pymodule_export]
     use super::admin::Admin;
+    #[pymodule_export]
+    use super::backups::{start_backup, start_backup_check, start_backup_description, start_restore};
     #[pymodule_export]
     use super::broker::Broker;
     #[pymodule_export]

@@ -1,6 +1,7 @@
 //! One file per command, with its arguments and its `run` function.
 
 pub(crate) mod acl;
+pub(crate) mod backup;
 pub(crate) mod clone;
 pub(crate) mod cluster;
 pub(crate) mod config;

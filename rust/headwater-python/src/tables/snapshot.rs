@@ -1,12 +1,13 @@
 //! `Snapshot`: a backup at one manifest, as the target of scans.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_arrow::source::{BackupSource, Sources};
 use headwater_arrow::{ScanBound, Schemas};
-use headwater_bucket::{At, Backup, Error, IDENTITY_KEY, State, bucket_at};
+use headwater_bucket::{At, Backup, Bucket, Error, IDENTITY_KEY, State, bucket_at};
 use headwater_client::IsolationLevel;
 use headwater_env::Disk;
 use headwater_registry::Registry;
@@ -59,11 +60,7 @@ impl Snapshot {
     #[pyo3(signature = (location, *, at=None))]
     fn new(py: Python<'_>, location: PathBuf, at: Option<&Bound<'_, PyAny>>) -> PyResult<Snapshot> {
         let at = at.map_or(Ok(At::Latest), read_at)?;
-        let mut location = location.to_string_lossy().into_owned();
-        if !location.contains("://") && !location.is_empty() {
-            // The working directory can change, and differs in other processes.
-            location = std::path::absolute(&location)?.to_string_lossy().into_owned();
-        }
+        let location = absolute(&location)?;
         let state = wait(py, open(py, &location, FIRST_RETRIES_FOR)?.state(at))?;
         let backup = open(py, &location, headwater_bucket::RETRY_FOR)?;
         Ok(Snapshot { location, backup, state, owner: OwnerProcess::current() })
@@ -125,12 +122,24 @@ impl Snapshot {
 }
 
 fn open(py: Python<'_>, location: &str, retry_for: Duration) -> PyResult<Backup> {
-    let env = env()?;
-    Ok(Backup::new(&env, bucket_at(&env, location).map_err(|error| error.into_py_err(py))?, retry_for))
+    Ok(Backup::new(&env()?, bucket(py, location)?, retry_for))
+}
+
+pub(crate) fn bucket(py: Python<'_>, location: &str) -> PyResult<Arc<dyn Bucket>> {
+    bucket_at(&env()?, location).map_err(|error| error.into_py_err(py))
+}
+
+/// Makes a directory absolute, because the working directory can change, and differs in other processes.
+pub(crate) fn absolute(location: &Path) -> PyResult<String> {
+    let text = location.to_string_lossy();
+    if text.contains("://") || text.is_empty() {
+        return Ok(text.into_owned());
+    }
+    Ok(std::path::absolute(location)?.to_string_lossy().into_owned())
 }
 
 /// Reads the number of a manifest, or a time.
-fn read_at(given: &Bound<'_, PyAny>) -> PyResult<At> {
+pub(crate) fn read_at(given: &Bound<'_, PyAny>) -> PyResult<At> {
     let text = position_text("at", given)?.unwrap_or_else(|| given.to_string());
     let time = || text.parse::<ScanBound>().ok()?.time_ms.map(At::Time);
     text.parse().ok().map(At::Manifest).or_else(time).ok_or_else(|| {

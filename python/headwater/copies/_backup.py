@@ -1,0 +1,292 @@
+"""Writes, describes, checks and restores backups."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from datetime import UTC, date, datetime
+from functools import partial
+from os import PathLike
+from typing import Any, Literal, NamedTuple
+
+from headwater import _html
+from headwater._durations import Duration
+from headwater._headwater import start_backup, start_backup_check, start_backup_description, start_restore
+from headwater._types import Position, Target
+from headwater.copies._job import Copier
+from headwater.copies._progress import Progress
+
+
+class StoredPartition(NamedTuple):
+    """A partition in a backup.
+
+    Attributes:
+        partition: its number.
+        start: its first offset.
+        end: the offset after its last batch.
+        gaps: the offsets whose loss was accepted.
+        open_transactions: how many transactions a restore would abort.
+        stopped: why its backup does not continue, or None.
+    """
+
+    partition: int
+    start: int
+    end: int
+    gaps: tuple[range, ...]
+    open_transactions: int
+    stopped: str | None
+
+
+class StoredTopic(NamedTuple):
+    """A topic in a backup.
+
+    Attributes:
+        topic: its name, which deleted topics may share with it.
+        topic_id: its id in the cluster that was backed up.
+        deleted_ms: when the backup noticed its deletion, in ms since 1970, or None.
+        records: the number of its records, including aborted ones.
+        size_bytes: the size of its batches.
+        config: its settings.
+        partitions: its partitions.
+    """
+
+    topic: str
+    topic_id: str
+    deleted_ms: int | None
+    records: int
+    size_bytes: int
+    config: dict[str, str]
+    partitions: tuple[StoredPartition, ...]
+
+
+class BackupDescription(NamedTuple):
+    """What a backup holds at one manifest.
+
+    Attributes:
+        location: its directory or URL.
+        cluster_id: the id of the cluster that was backed up.
+        manifest: the number of the manifest, for `restore` and `Snapshot`.
+        time_ms: when the cluster was in this state, in ms since 1970.
+        complete: whether the manifest ends a round that reached all parts of the cluster.
+        objects: the number of data objects.
+        size_bytes: their size.
+        topics: sorted by name, including deleted ones.
+        groups: the groups with offsets.
+        schemas: the number of schema versions.
+        acls: the number of ACLs.
+        quotas: the number of users, client ids and addresses with quotas.
+        warnings: those of the call that returned this. They also go to the logger `headwater.copies`.
+    """
+
+    location: str
+    cluster_id: str
+    manifest: int
+    time_ms: int
+    complete: bool
+    objects: int
+    size_bytes: int
+    topics: tuple[StoredTopic, ...]
+    groups: tuple[str, ...]
+    schemas: int
+    acls: int
+    quotas: int
+    warnings: tuple[str, ...] = ()
+
+    @property
+    def time(self) -> datetime:
+        """`time_ms` as a date and time in UTC."""
+        return datetime.fromtimestamp(self.time_ms / 1000, UTC)
+
+    def _repr_html_(self) -> str:
+        rows = [(one.topic, len(one.partitions), one.records, _html.size(one.size_bytes)) for one in self.topics]
+        title = f"{self.location}, manifest {self.manifest} of {self.time:%Y-%m-%d %H:%M:%S} UTC"
+        return _html.table(title, ["topic", "partitions", "records", "size"], rows)
+
+
+class BackupCheck(NamedTuple):
+    """The result of `check_backup`. It is true if there are no problems.
+
+    Attributes:
+        problems: what is damaged or missing, with topic, partition and offsets.
+        strays: the number of objects that no manifest lists. They are being written, or the next run deletes them.
+        backup: the newest state, or None if its manifests are damaged.
+    """
+
+    problems: tuple[str, ...]
+    strays: int
+    backup: BackupDescription | None
+
+    def __bool__(self) -> bool:
+        return not self.problems
+
+
+def backup(
+    location: str | PathLike[str],
+    target: Target,
+    *,
+    topics: str | Collection[str] = "*",
+    exclude: str | Collection[str] = (),
+    retention: Duration | None = None,
+    schema_registry: str | Mapping[str, Any] | None = None,
+    rate: int | str | None = None,
+    on_data_loss: Literal["fail", "warn"] = "fail",
+    recopy: bool = False,
+    config: Mapping[str, Any] | None = None,
+    timeout: Duration | None = None,
+    progress: bool | Callable[[Progress], object] = True,
+) -> BackupDescription:
+    """Adds what is new in a running cluster to its backup, and returns what the backup now holds.
+
+    It stores topics with their offsets and transactions, settings, group offsets, schemas, ACLs and quotas, but no
+    credentials. After an interruption, the next call continues where this one stopped.
+
+    Args:
+        location: a directory, or `s3://BUCKET/PREFIX`. S3 uses the variables `AWS_*`, but no profile files.
+        target: the cluster to back up, which can also be Apache Kafka. It is never changed.
+        topics: names, or patterns in which `*` stands for any text.
+        exclude: names or patterns of topics to leave out.
+        retention: how long records stay after their upload; default: forever. Compacted topics keep all keys.
+        schema_registry: the cluster's registry, as in `scan`; default: its topic `_schemas`.
+        rate: the limit in bytes per second, such as `"50MB"`; default: none.
+        on_data_loss: if the cluster has removed records before their backup, "fail" stops the partition, and "warn"
+            records the gap and continues.
+        recopy: copy topics with a stopped partition again. A restore of an earlier time still has their old copies.
+        config: client settings.
+        timeout: how long to wait; default: no limit. An outage is retried for a minute.
+        progress: True shows the progress in terminals and notebooks. A function is called with it instead.
+
+    Raises:
+        OffsetError: a partition has stopped. The message names its offsets, and all others are backed up.
+        StorageError: the store has failed or ignores conditions, or another backup has taken over.
+        MisuseError: an argument is invalid, a topic does not exist, or the location belongs to another cluster.
+    """
+    job = Copier("backup", partial(start_backup, dict(locals())))
+    job.catch_up(timeout=timeout, progress=progress)
+    return _description(job)
+
+
+class Backup(Copier):
+    """Backs up a cluster continuously, with a round every `interval`, and waits during outages.
+
+    The other arguments are those of `backup`. After `start`, `catch_up` runs a round at once and waits for it.
+    """
+
+    def __init__(
+        self,
+        location: str | PathLike[str],
+        target: Target,
+        *,
+        topics: str | Collection[str] = "*",
+        exclude: str | Collection[str] = (),
+        interval: Duration = "1m",
+        retention: Duration | None = None,
+        schema_registry: str | Mapping[str, Any] | None = None,
+        rate: int | str | None = None,
+        on_data_loss: Literal["fail", "warn"] = "fail",
+        recopy: bool = False,
+        config: Mapping[str, Any] | None = None,
+    ) -> None:
+        arguments = dict(locals())
+        del arguments["self"]
+        super().__init__("backup", partial(start_backup, arguments))
+
+
+def restore(
+    location: str | PathLike[str],
+    target: Target,
+    *,
+    topics: str | Collection[str] | None = None,
+    at: date | str | int | None = None,
+    start: Position | None = None,
+    exclude: str | Collection[str] = (),
+    groups: str | Collection[str] = "*",
+    schemas: bool = True,
+    subjects: str | Collection[str] = (),
+    rename: Mapping[str, str] | None = None,
+    prefix: str = "",
+    topic_config: Mapping[str, Any] | None = None,
+    replication_factor: int | None = None,
+    rate: int | str | None = None,
+    on_data_loss: Literal["fail", "warn"] = "fail",
+    recopy: bool = False,
+    read_only: bool = False,
+    config: Mapping[str, Any] | None = None,
+    timeout: Duration | None = None,
+    progress: bool | Callable[[Progress], object] = True,
+) -> Progress:
+    """Restores topics with their old offsets, or a whole cluster except its users.
+
+    Topics are read-only until the end. Open transactions are then aborted, and listed in `topics` of the result. After
+    an interruption, the same call continues where it stopped. The other arguments are those of `clone`.
+
+    Args:
+        location: the directory or URL of the backup.
+        target: a Headwater cluster with any number of nodes.
+        topics: names or patterns; default: the whole cluster, with all schemas, its settings, quotas and ACLs. A
+            deleted topic is only restored by its name.
+        at: the number of a manifest, or a time; default: the newest manifest. A time selects the last manifest before
+            it, and the batches of the next round up to the first with a later timestamp in each partition.
+        groups: names or patterns of the groups whose offsets are restored. They are never ahead of the records.
+        on_data_loss: at a gap or a damaged object, "fail" stops the partition, and "warn" restores the other records.
+
+    Raises:
+        BrokerError: the backup lacks a topic, the target has another one with its name, or retention would delete
+            restored records. Set `retention.ms` in `topic_config` to keep them or to accept that.
+        OffsetError: records are missing or damaged. The message names their offsets, and the topics stay read-only.
+        StorageError: the store has failed, or a manifest is damaged.
+        MisuseError: an argument is invalid, or there is no backup.
+    """
+    arguments = dict(locals())
+    return Copier("restore", lambda _: start_restore(arguments)).catch_up(timeout=timeout, progress=progress)
+
+
+def describe_backup(location: str | PathLike[str], *, at: date | str | int | None = None) -> BackupDescription:
+    """Returns what a backup holds now, or at the manifest with the number `at`, or at the last one before that time.
+
+    Raises:
+        StorageError: the store has failed, or a manifest is damaged.
+        MisuseError: there is no such backup or manifest.
+    """
+    arguments = dict(locals())
+    job = Copier("backup", lambda _: start_backup_description(arguments))
+    job.catch_up(progress=False)
+    return _description(job)
+
+
+def check_backup(
+    location: str | PathLike[str],
+    *,
+    full: bool = False,
+    timeout: Duration | None = None,
+    progress: bool | Callable[[Progress], object] = True,
+) -> BackupCheck:
+    """Checks that the objects of a backup exist, that their offsets connect, and that no partition has stopped.
+
+    It needs no cluster, and can run during a backup. Damage is returned, not raised.
+
+    Args:
+        location: the directory or URL of the backup.
+        full: also read all records and earlier manifests, and verify their checksums.
+        timeout: as in `backup`.
+        progress: as in `backup`.
+
+    Raises:
+        StorageError: the store has failed.
+        MisuseError: there is no backup.
+    """
+    job = Copier("check", lambda _: start_backup_check({"location": location, "full": full}))
+    job.catch_up(timeout=timeout, progress=progress)
+    result = job._result
+    return BackupCheck(tuple(result["problems"]), result["strays"], _description(job) if result["backup"] else None)
+
+
+def _description(job: Copier) -> BackupDescription:
+    def partition(one: dict[str, Any]) -> StoredPartition:
+        return StoredPartition(**one)._replace(gaps=tuple(range(gap["start"], gap["end"]) for gap in one["gaps"]))
+
+    def topic(one: dict[str, Any]) -> StoredTopic:
+        return StoredTopic(**one)._replace(partitions=tuple(map(partition, one["partitions"])))
+
+    stored = job._result["backup"]
+    return BackupDescription(**stored)._replace(
+        topics=tuple(map(topic, stored["topics"])), groups=tuple(stored["groups"]), warnings=job.progress.warnings
+    )

@@ -1,0 +1,328 @@
+//! `headwater backup` and `headwater restore`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use headwater_arrow::{OnDataLoss, parse_duration};
+use headwater_bucket::{At, Bucket, bucket_at};
+use headwater_copier::{
+    BackupDescription, BackupOptions, Job, Options, Progress, RestoreReport, Selection, backup, check_backup,
+    describe_backup, restore,
+};
+use indicatif::DecimalBytes;
+
+use crate::client_flags::ClientFlags;
+use crate::copying::{CopyFlags, JobFlags, summary};
+use crate::escape::printable;
+use crate::failure::{Failure, print_error};
+use crate::options::{examples, parse_rate};
+use crate::session::Session;
+use crate::table::{self, Table, counted};
+use crate::timestamp;
+use crate::values::RegistryFlags;
+
+/// Words that are more likely a mistaken command than a directory.
+const VERBS: [&str; 9] =
+    ["check", "create", "delete", "describe", "help", "list", "restore", "status", "verify"];
+/// The number of problems in the text. JSON has all of them.
+const PROBLEMS_MAX: usize = 30;
+
+/// Back up a running cluster to a directory or to S3
+///
+/// Stores topics with their offsets and transactions, settings, group offsets, schemas, ACLs and quotas, but no
+/// credentials. It also works for Apache Kafka. Each run adds what is new, and continues where the last one stopped. A
+/// second run for the same location ends the first.
+///
+/// S3 uses the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, but no profile files.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, after_help = examples!(
+    "headwater backup ./backup",
+    "headwater backup s3://backups/shop 'shop.*' --follow --retention 30d",
+    "headwater backup describe ./backup",
+    "headwater backup check ./backup --full",
+))]
+pub(crate) struct Backup {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// A directory, or `s3://BUCKET/PREFIX`
+    #[arg(required = true)]
+    location: Option<String>,
+    /// Names of the topics, or patterns in which `*` stands for any text
+    #[arg(value_name = "TOPIC", default_value = "*")]
+    topics: Vec<String>,
+    /// Topics to leave out, as names or patterns
+    #[arg(long, value_name = "TOPIC[,…]", value_delimiter = ',')]
+    exclude: Vec<String>,
+    /// Keep backing up until Ctrl-C, and wait during outages
+    #[arg(short, long)]
+    follow: bool,
+    /// The time between two rounds of `--follow`
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration, requires = "follow")]
+    interval: Duration,
+    /// Delete records from the backup this long after their upload; compacted topics keep all keys [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    retention: Option<Duration>,
+    /// Limit in bytes per second, such as `50MB`
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    rate: Option<u64>,
+    /// What to do if the cluster has removed records before their backup: `fail` stops the partition, and `warn` records
+    /// the gap and continues
+    #[arg(long, value_name = "HOW", default_value = "fail")]
+    on_data_loss: OnDataLoss,
+    /// Copy topics with a stopped partition again; `restore --at` still reaches their old copies
+    #[arg(long)]
+    recopy: bool,
+    #[command(flatten)]
+    output: JobFlags,
+    #[command(flatten)]
+    registry: RegistryFlags,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Describe(Describe),
+    Check(Check),
+}
+
+impl Backup {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let location = match &self.command {
+            Some(Command::Describe(describe)) => return describe.run(session).await,
+            Some(Command::Check(check)) => return check.run(session).await,
+            None => self.location.as_deref().unwrap_or_default(),
+        };
+        if VERBS.contains(&location) {
+            return Err(Failure::usage(format!("expected a location, got `{location}`")).hint(format!(
+                "the commands are `backup describe`, `backup check` and `restore`; for a directory, write `./{location}`"
+            )));
+        }
+        let options = BackupOptions {
+            topics: Selection { include: self.topics.clone(), exclude: self.exclude.clone() },
+            interval: self.interval,
+            retention: self.retention,
+            rate: self.rate,
+            accepts_loss: self.on_data_loss == OnDataLoss::Warn,
+            recopies: self.recopy,
+        };
+        let (bucket, job) = (open(session, location)?, Job::new(&session.env, self.follow));
+        // A service must also start during an outage.
+        let admin = if self.follow {
+            self.client.unchecked_admin(session)?
+        } else {
+            session.unless_interrupted(self.client.admin(session)).await?
+        };
+        let work = backup(&admin, self.registry.open(session)?, bucket, &options, &job);
+        let summary = |stored: &BackupDescription, progress: &Progress| {
+            let (records, size) = (counted(progress.records, "record"), DecimalBytes(progress.bytes));
+            format!("backed up {records} ({size})\n{}", contents(stored))
+        };
+        self.output.run(session, &job, work, summary).await
+    }
+}
+
+/// Show what a backup holds
+#[derive(Debug, Args)]
+#[command(after_help = examples!(
+    "headwater backup describe ./backup",
+    "headwater backup describe s3://backups/shop --at 2026-07-01T10:15Z --json",
+))]
+struct Describe {
+    /// A directory, or `s3://BUCKET/PREFIX`
+    location: String,
+    #[command(flatten)]
+    state: StateFlags,
+    /// Print JSON, with each partition
+    #[arg(long)]
+    json: bool,
+}
+
+impl Describe {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let (job, mut found) = (Job::new(&session.env, false), None);
+        let work = describe_backup(open(session, &self.location)?, self.state.at(), &job);
+        let work = async { work.await.map(|stored| found = Some(stored)) };
+        // This only reports outages of the store.
+        JobFlags { json: false, quiet: true }.run(session, &job, work, |(), _| String::new()).await?;
+        session
+            .print(
+                found
+                    .iter()
+                    .map(|stored| if self.json { table::json(stored) } else { show(stored) })
+                    .collect(),
+            )
+            .await
+    }
+}
+
+/// Check a backup without restoring it
+///
+/// Checks that all objects of the newest manifest exist and have the right size, that their offsets connect, and that no
+/// partition has stopped. It needs no cluster, and can run during a backup. The exit code is 1 if it finds a problem.
+#[derive(Debug, Args)]
+#[command(after_help = examples!("headwater backup check ./backup", "headwater backup check s3://backups/shop --full"))]
+struct Check {
+    /// A directory, or `s3://BUCKET/PREFIX`
+    location: String,
+    /// Also read all records and earlier manifests, and verify their checksums
+    #[arg(long)]
+    full: bool,
+    #[command(flatten)]
+    output: JobFlags,
+}
+
+impl Check {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let (job, mut problems) = (Job::new(&session.env, false), Vec::new());
+        let work = check_backup(open(session, &self.location)?, self.full, &job);
+        let work = async { work.await.inspect(|check| problems.clone_from(&check.problems)) };
+        let checked = if self.full { "all checksums were read" } else { "`--full` also reads the checksums" };
+        let shown = self.output.run(session, &job, work, |check, _| {
+            let found = match check.problems.len() {
+                0 => "no problems".to_owned(),
+                count => counted(count, "problem"),
+            };
+            format!("{found} found ({checked})\n{}", check.backup.as_ref().map(contents).unwrap_or_default())
+        });
+        shown.await?;
+        problems.iter().take(PROBLEMS_MAX).for_each(|problem| Failure::new(printable(problem, &[])).print());
+        if problems.len() > PROBLEMS_MAX {
+            print_error(&format!("{} more", problems.len() - PROBLEMS_MAX), Some("`--json` lists all"));
+        }
+        if problems.is_empty() { Ok(()) } else { Err(Failure::AlreadyPrinted) }
+    }
+}
+
+/// Restore topics or a whole cluster from a backup
+///
+/// Creates the topics with their old offsets, settings and schemas, and with the offsets of all groups unless `--groups`
+/// selects some. Without names, it restores the whole cluster, including its settings, quotas and ACLs, but not its
+/// users. The target can have any number of nodes.
+///
+/// Topics are read-only until the end, when open transactions are aborted and reported. They stay read-only if their
+/// retention would delete restored records, until `--topic-config` sets it. After an interruption, run the same command
+/// again. Existing topics are never overwritten.
+#[derive(Debug, Args)]
+#[command(after_help = examples!(
+    "headwater restore ./backup",
+    "headwater restore s3://backups/shop orders --topic-config retention.ms=-1",
+    "headwater restore ./backup orders --at 2026-07-01T10:15Z --prefix before-",
+))]
+pub(crate) struct Restore {
+    /// A directory, or `s3://BUCKET/PREFIX`
+    location: String,
+    /// Names of the topics, or patterns in which `*` stands for any text [default: the whole cluster]
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    #[command(flatten)]
+    state: StateFlags,
+    #[command(flatten)]
+    copy: CopyFlags,
+    /// Keep the topics read-only, so that a later run can add to them
+    #[arg(long)]
+    read_only: bool,
+    #[command(flatten)]
+    output: JobFlags,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Restore {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let options = Options { read_only: self.read_only, ..self.copy.options(&self.topics)? };
+        let (bucket, job) = (open(session, &self.location)?, Job::new(&session.env, false));
+        let target = session.unless_interrupted(self.client.admin(session)).await?;
+        let summary = |report: &RestoreReport, progress: &Progress| {
+            let (applied, time) = (&report.administration, timestamp::show(report.time_ms));
+            let rest =
+                listed(&[(applied.settings, "setting"), (applied.quotas, "quota"), (applied.acls, "ACL")]);
+            format!(
+                "restored from manifest {} of {time}{rest}\n{}",
+                report.manifest,
+                summary(&report.copy, progress)
+            )
+        };
+        self.output
+            .run(session, &job, restore(bucket, self.state.at(), &target, &options, &job), summary)
+            .await
+    }
+}
+
+#[derive(Debug, Args)]
+struct StateFlags {
+    /// Use an earlier state: a date and time (UTC by default), `@MILLISECONDS`, or the number of a manifest
+    #[arg(long, value_name = "TIME|MANIFEST", value_parser = parse_at)]
+    at: Option<At>,
+}
+
+impl StateFlags {
+    fn at(&self) -> At {
+        self.at.unwrap_or(At::Latest)
+    }
+}
+
+fn parse_at(text: &str) -> Result<At, &'static str> {
+    let at = text.parse().ok().map(At::Manifest).or_else(|| timestamp::parse(text).map(At::Time));
+    at.ok_or("expected a time such as `2026-07-01T10:15Z`, or the number of a manifest")
+}
+
+fn open(session: &Session, location: &str) -> Result<Arc<dyn Bucket>, Failure> {
+    bucket_at(&session.env, location).map_err(Failure::usage)
+}
+
+/// Returns `, 2 groups, 1 schema`, without the counts that are zero.
+fn listed(counts: &[(usize, &str)]) -> String {
+    counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, noun)| format!(", {}", counted(*count, noun)))
+        .collect()
+}
+
+fn contents(stored: &BackupDescription) -> String {
+    format!(
+        "manifest {} of {}{} has {} ({}){}",
+        stored.manifest,
+        timestamp::show(stored.time_ms),
+        if stored.complete { "" } else { " is incomplete, and" },
+        counted(stored.topics.len(), "topic"),
+        DecimalBytes(stored.size_bytes),
+        listed(&[
+            (stored.groups.len(), "group"),
+            (stored.schemas, "schema"),
+            (stored.quotas, "quota"),
+            (stored.acls, "ACL")
+        ])
+    )
+}
+
+fn show(stored: &BackupDescription) -> String {
+    let (mut table, mut notes) =
+        (Table::new(&["TOPIC", "PARTITIONS", "RECORDS", "SIZE", "DELETED"]), String::new());
+    for topic in &stored.topics {
+        table.row([
+            topic.topic.clone(),
+            topic.partitions.len().to_string(),
+            topic.records.to_string(),
+            DecimalBytes(topic.size_bytes).to_string(),
+            table::or_dash(topic.deleted_ms.map(timestamp::show)),
+        ]);
+        for one in &topic.partitions {
+            notes.extend(one.stopped.iter().map(|reason| format!("stopped: {reason}\n")));
+            notes.extend(one.gaps.iter().map(|gap| {
+                format!("gap: {}-{}: offsets {} to {}\n", topic.topic, one.partition, gap.start, gap.end - 1)
+            }));
+        }
+    }
+    printable(
+        &format!(
+            "backup of the cluster {}\n{}\n\n{}{notes}",
+            stored.cluster_id,
+            contents(stored),
+            table.render()
+        ),
+        &['\n'],
+    )
+}

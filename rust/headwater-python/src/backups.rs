@@ -1,0 +1,98 @@
+//! Starts the jobs that write, check and restore backups.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_bucket::{At, Bucket};
+use headwater_copier::{BackupOptions, Job, Options, backup, check_backup, describe_backup, restore};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+use serde_json::json;
+
+use crate::convert::duration::duration_seconds;
+use crate::copies::{CopyJob, admin_in, given, options};
+use crate::errors::invalid_argument;
+use crate::runtime::env;
+use crate::tables::{schema_registry, snapshot};
+
+#[pyfunction]
+pub(crate) fn start_backup(arguments: &Bound<'_, PyDict>, follows: bool) -> PyResult<CopyJob> {
+    let Options { topics, rate, accepts_loss, recopies, .. } = options(arguments)?;
+    if topics.include.is_empty() {
+        return Err(invalid_argument(
+            arguments.py(),
+            "topics",
+            "is empty; leave it out to back up all topics",
+        ));
+    }
+    let interval = duration(arguments, "interval")?.unwrap_or(BackupOptions::default().interval);
+    let options = BackupOptions {
+        topics,
+        interval,
+        retention: duration(arguments, "retention")?,
+        rate,
+        accepts_loss,
+        recopies,
+    };
+    let registry = given(arguments, "schema_registry")?.as_ref().map(schema_registry::open).transpose()?;
+    let (bucket, admin, job) =
+        (bucket(arguments)?, admin_in(arguments, "target", "config")?, Job::new(&env()?, follows));
+    CopyJob::spawn(job.clone(), async move {
+        backup(&admin, registry, bucket, &options, &job).await.map(|stored| json!({"backup": stored}))
+    })
+}
+
+#[pyfunction]
+pub(crate) fn start_restore(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
+    let (mut options, at, bucket) = (options(arguments)?, at(arguments)?, bucket(arguments)?);
+    if options.topics.include.is_empty() && given(arguments, "topics")?.is_some() {
+        return Err(invalid_argument(
+            arguments.py(),
+            "topics",
+            "is empty; leave it out to restore the whole cluster",
+        ));
+    }
+    if options.groups.include.is_empty() {
+        options.groups.exclude.push("*".into());
+    }
+    let (target, job) = (admin_in(arguments, "target", "config")?, Job::new(&env()?, false));
+    CopyJob::spawn(job.clone(), async move {
+        restore(bucket, at, &target, &options, &job).await.map(|report| json!(report))
+    })
+}
+
+#[pyfunction]
+pub(crate) fn start_backup_check(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
+    let is_full = arguments.as_any().get_item("full")?.is_truthy()?;
+    let (bucket, job) = (bucket(arguments)?, Job::new(&env()?, false));
+    CopyJob::spawn(
+        job.clone(),
+        async move { check_backup(bucket, is_full, &job).await.map(|check| json!(check)) },
+    )
+}
+
+#[pyfunction]
+pub(crate) fn start_backup_description(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
+    let (bucket, at, job) = (bucket(arguments)?, at(arguments)?, Job::new(&env()?, false));
+    CopyJob::spawn(job.clone(), async move {
+        describe_backup(bucket, at, &job).await.map(|stored| json!({"backup": stored}))
+    })
+}
+
+fn bucket(arguments: &Bound<'_, PyDict>) -> PyResult<Arc<dyn Bucket>> {
+    let (py, value) = (arguments.py(), arguments.as_any().get_item("location")?);
+    let invalid = |_| {
+        invalid_argument(py, "location", &format!("expects a directory or an `s3://` URL, got {value:?}"))
+    };
+    snapshot::bucket(py, &snapshot::absolute(&value.extract::<PathBuf>().map_err(invalid)?)?)
+}
+
+fn at(arguments: &Bound<'_, PyDict>) -> PyResult<At> {
+    given(arguments, "at")?.as_ref().map_or(Ok(At::Latest), snapshot::read_at)
+}
+
+fn duration(arguments: &Bound<'_, PyDict>, name: &str) -> PyResult<Option<Duration>> {
+    let seconds = given(arguments, name)?.map(|value| duration_seconds(name, &value)).transpose()?;
+    Ok(seconds.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)))
+}
