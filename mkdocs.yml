@@ -184,7 +184,9 @@ nav:
       - Exported tables: reference/export.md
       - The format of a backup: reference/backup-format.md
       - Platforms: reference/platforms.md
-      - Damage and backups: reference/recovery.md
+      - Damage and repairs: reference/recovery.md
+      - Copies of data directories: reference/data-directories.md
+      - Backups: reference/backup.md
   - Explanations:
       - explanations/index.md
       - Durability: explanations/durability.md

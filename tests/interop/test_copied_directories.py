@@ -1,4 +1,4 @@
-"""The steps of docs/guides/backup.md, with real servers."""
+"""The steps of docs/reference/data-directories.md, with real servers."""
 
 from __future__ import annotations
 

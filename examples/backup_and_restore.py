@@ -1,0 +1,39 @@
+"""Back up a running broker, and restore a topic as it was before a bad record.
+
+Prints:
+
+    the backup has 3 records and 0 problems
+    0 b'10 EUR'
+    1 b'25 EUR'
+"""
+
+from tempfile import TemporaryDirectory
+
+import headwater
+from headwater import copies
+
+with (
+    TemporaryDirectory() as location,
+    headwater.Broker() as broker,
+    headwater.Producer(broker) as producer,
+):
+    producer.produce("payments", "10 EUR")
+    producer.produce("payments", "25 EUR")
+    producer.flush()
+    good = copies.backup(location, broker)
+
+    producer.produce("payments", "a mistake")
+    producer.flush()
+    latest = copies.backup(location, broker)  # adds only the new record
+    problems = copies.check_backup(location, full=True).problems
+    print(
+        f"the backup has {latest.topics[0].records} records and {len(problems)} problems"
+    )
+
+    # `at` also takes a time.
+    copies.restore(
+        location, broker, topics="payments", at=good.manifest, prefix="good-"
+    )
+    with headwater.Consumer(broker, "good-payments") as consumer:
+        for record in (next(consumer), next(consumer)):
+            print(record.offset, record.value)
