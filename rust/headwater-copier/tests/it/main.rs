@@ -1,4 +1,5 @@
 //! Copies between simulated clusters and buckets.
 
 mod backup;
+mod mirror;
 mod support;

@@ -1,0 +1,376 @@
+//! Clones, mirrors and promotions, with the cases that users have reported for other tools.
+
+use std::time::Duration;
+
+use headwater_client::IsolationLevel::ReadCommitted;
+use headwater_copier::{Error, Job, Options, Plan, Report, Result, Selection, copy, promote, status};
+use headwater_env::TaskHandle;
+use headwater_env::sim::{self, SimEnv};
+use tokio::time::sleep;
+
+use crate::support::{COMPACTED, Cluster, assert_same, crash, only, send, until};
+
+fn everything() -> Options {
+    let all = Selection::of(&["*"]);
+    Options { topics: all.clone(), groups: all, read_only: true, ..Options::default() }
+}
+
+struct Copier {
+    job: Job,
+    task: TaskHandle<Result<Report>>,
+}
+
+impl Copier {
+    fn start(machine: &SimEnv, source: &Cluster, target: &Cluster, options: Options, follows: bool) -> Self {
+        let job = Job::new(&machine.clone().into(), follows);
+        let (source, target, own) = (source.admin_on(machine), target.admin_on(machine), job.clone());
+        Self {
+            job,
+            task: machine.spawn("copier", async move { copy(&source, None, &target, &options, &own).await }),
+        }
+    }
+
+    async fn catch_up(&mut self) {
+        let goal = self.job.request_goal();
+        until("the mirror has caught up", async || self.job.has_reached(goal) || self.task.is_finished())
+            .await;
+        assert!(self.job.has_reached(goal), "{:?}", (&mut self.task).await);
+    }
+}
+
+struct Sites {
+    env: SimEnv,
+    source: Cluster,
+    target: Cluster,
+}
+
+impl Sites {
+    /// The source has the topic `t` with two partitions.
+    async fn start(env: SimEnv, nodes: usize, settings: &[(&str, &str)]) -> Self {
+        let (source, target) = tokio::join!(Cluster::start(&env, nodes), Cluster::start(&env, nodes));
+        source.create("t", 2, settings).await;
+        Self { env, source, target }
+    }
+
+    fn mirror(&self, machine: &SimEnv, options: Options) -> Copier {
+        Copier::start(machine, &self.source, &self.target, options, true)
+    }
+
+    async fn copy(&self, options: Options) -> Result<Report> {
+        Copier::start(&self.env, &self.source, &self.target, options, false).task.await.unwrap()
+    }
+
+    /// Also returns the warnings.
+    async fn promote(&self, is_planned: bool) -> Result<(Report, String)> {
+        let job = Job::new(&self.env.clone().into(), false);
+        let plan = is_planned.then(|| Plan {
+            source: self.source.admin.clone(),
+            registry: None,
+            observe: Duration::ZERO,
+        });
+        let report = promote(&self.target.admin, &Selection::of(&["t"]), plan, [].into(), &job).await?;
+        Ok((report, job.take_warnings().join("\n")))
+    }
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(outcome: Result<T>, expected: &str) {
+    let text = outcome.unwrap_err().to_string();
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn patterns_match_whole_names() {
+    let selection = Selection { exclude: vec!["*-test".into()], ..Selection::of(&["a.b", "x*y*x", "shop*"]) };
+    let names = ["a.b", "a-b", "a.bc", "xyx", "x1y2x", "xx", "x", "shop", "shop-test", "workshop"];
+    assert_eq!(
+        Vec::from_iter(names.into_iter().filter(|name| selection.matches(name))),
+        ["a.b", "xyx", "x1y2x", "shop"]
+    );
+}
+
+/// KAFKA-12635.
+#[test]
+fn a_partition_whose_records_have_expired_keeps_its_offsets() {
+    sim::run(1, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        sites.source.write("t", 0, 0..100).await;
+        sites.source.commit("g", "t", 0, 100).await;
+        sites.source.delete_before("t", 0, 100).await;
+        sites.copy(everything()).await.unwrap();
+        assert_eq!(sites.target.range("t", 0).await, 100..100);
+        assert_eq!(sites.target.committed("g", "t", 0).await, Some(100));
+    });
+}
+
+/// KAFKA-12468.
+#[test]
+fn a_group_never_passes_a_throttled_copy_and_is_left_alone_once_it_is_used() {
+    sim::run(2, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let Sites { env, source, target } = &sites;
+        source.write("t", 0, 0..60).await;
+        source.commit("g", "t", 0, 60).await;
+        let (began, mut seen) = (env.elapsed(), Vec::new());
+        let mut mirror = sites.mirror(env, Options { rate: Some(300), ..everything() });
+        while mirror.job.progress().records < 60 {
+            sleep(Duration::from_millis(250)).await;
+            if let Some(offset) = target.committed("g", "t", 0).await {
+                assert!(offset <= target.range("t", 0).await.end);
+                seen.push(offset);
+            }
+        }
+        let rate = mirror.job.progress().bytes as f64 / (env.elapsed() - began).as_secs_f64();
+        assert!(
+            (250.0..320.0).contains(&rate) && seen.iter().any(|offset| (1..60).contains(offset)),
+            "{rate} {seen:?}"
+        );
+        mirror.catch_up().await;
+        assert_eq!(target.committed("g", "t", 0).await, Some(60));
+
+        target.commit("g", "t", 0, 7).await;
+        source.commit("g", "t", 0, 50).await;
+        mirror.catch_up().await;
+        assert_eq!(target.committed("g", "t", 0).await, Some(7));
+        assert!(mirror.job.take_warnings().concat().contains("`g` has been used in the target"));
+    });
+}
+
+/// apache/kafka#23091.
+#[test]
+fn retention_that_overtakes_a_paused_copier_stops_only_that_partition() {
+    sim::run(3, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let (Sites { source, target, .. }, machine) = (&sites, sites.env.new_machine());
+        source.write("t", 0, 0..3).await;
+        let mut mirror = sites.mirror(&machine, everything());
+        mirror.catch_up().await;
+        machine.pause();
+        sleep(Duration::from_secs(1)).await;
+        source.write("t", 0, 3..10).await;
+        source.write("t", 1, 0..2).await;
+        source.delete_before("t", 0, 8).await;
+        machine.resume();
+        mirror.catch_up().await;
+        assert_eq!(mirror.job.progress().state, "degraded");
+        assert_eq!((target.range("t", 0).await, target.range("t", 1).await), (0..3, 0..2));
+
+        assert_fails(sites.promote(true).await, "t-0: the source removed offsets 3 to 7");
+        source.write("t", 0, 10..11).await;
+        let report = sites.copy(Options { accepts_loss: true, ..everything() }).await.unwrap();
+        let partition = &report.topics[0].partitions[0];
+        assert_eq!((partition.gaps[0].start, partition.gaps[0].end, &partition.stopped), (3, 8, &None));
+        assert_same(source, target, "t").await;
+        assert_fails(mirror.task.await.unwrap(), "another copier has taken over");
+    });
+}
+
+/// apache/kafka#23091.
+#[test]
+fn a_recreated_topic_with_more_records_stops_the_copy() {
+    sim::run(4, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let (source, machine) = (&sites.source, sites.env.new_machine());
+        source.write("t", 0, 0..3).await;
+        let mut mirror = sites.mirror(&machine, everything());
+        mirror.catch_up().await;
+        machine.pause();
+        source.delete("t").await;
+        source.create("t", 2, &[]).await;
+        source.write("t", 0, 0..9).await;
+        machine.resume();
+        assert_fails(
+            mirror.task.await.unwrap(),
+            "t-0: the source topic was recreated when the copy was at offset 3",
+        );
+        assert_fails(
+            sites.copy(everything()).await,
+            "was recreated when the copy was at the offsets 0:3,1:0",
+        );
+        assert_fails(sites.promote(true).await, "only a forced promotion");
+        assert_eq!(sites.target.range("t", 0).await, 0..3);
+    });
+}
+
+#[test]
+fn a_missed_tombstone_stops_the_copy_until_it_is_copied_again_or_accepted() {
+    for recopies in [true, false] {
+        sim::run(5, async |env| {
+            let sites = Sites::start(env, 1, COMPACTED).await;
+            let (source, producer) = (&sites.source, sites.source.producer(&[]));
+            send(&producer, "t", 0, "deleted", Some("value")).await;
+            sites.copy(everything()).await.unwrap();
+            send(&producer, "t", 0, "deleted", None).await;
+            while source.offsets("t", 0).await[0] < 2 {
+                send(&producer, "t", 0, "other", Some("value")).await;
+                sleep(Duration::from_secs(1)).await;
+            }
+            assert_fails(sites.copy(everything()).await, "t-0: the source may have removed tombstones");
+            sites.copy(Options { recopies, accepts_loss: !recopies, ..everything() }).await.unwrap();
+            assert_eq!(sites.target.offsets("t", 0).await.contains(&0), !recopies);
+            assert_eq!(sites.target.range("t", 0).await.end, source.range("t", 0).await.end);
+        });
+    }
+}
+
+#[test]
+fn a_mirror_follows_topics_partitions_and_the_log_start_without_delay() {
+    sim::run(6, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let Sites { env, source, target } = &sites;
+        let mut mirror = sites.mirror(env, everything());
+        mirror.catch_up().await;
+        target.create("taken", 1, &[]).await;
+        for topic in ["new", "taken"] {
+            source.create(topic, 1, &[]).await;
+            source.write(topic, 0, 0..2).await;
+        }
+        only(source.admin.create_partitions(&[("t".into(), 3.into())].into(), false).await);
+        source.write("t", 2, 0..4).await;
+        until("all is copied", async || mirror.job.progress().records == 6).await;
+        assert!(mirror.job.progress().stopped[0].contains("taken"));
+        source.delete_before("t", 2, 3).await;
+        until("the start follows", async || target.range("t", 2).await == (3..4)).await;
+        for topic in ["t", "new"] {
+            assert_same(source, target, topic).await;
+        }
+
+        sites.promote(true).await.unwrap();
+        sleep(Duration::from_secs(10)).await;
+        for offset in 2..6 {
+            source.write("new", 0, offset..offset + 1).await;
+            sleep(Duration::from_millis(100)).await;
+            assert_eq!(target.range("new", 0).await.end, offset + 1);
+        }
+    });
+}
+
+/// From the discussion of KIP-1279: all clusters assign the same producer ids.
+#[test]
+fn new_records_of_a_promoted_mirror_reach_the_next_mirror() {
+    sim::run(7, async |env| {
+        let (third, sites) = (Cluster::start(&env, 1).await, Sites::start(env, 1, &[]).await);
+        sites.source.write("t", 0, 0..1).await;
+        sites.copy(everything()).await.unwrap();
+        let mut onward = Copier::start(&sites.env, &sites.target, &third, everything(), true);
+        onward.catch_up().await;
+        sites.promote(false).await.unwrap();
+        sites.target.write("t", 0, 1..2).await;
+        onward.catch_up().await;
+        assert_eq!(third.offsets("t", 0).await, [0, 2]);
+    });
+}
+
+#[test]
+fn a_forced_promotion_reports_what_is_missing_and_what_it_aborts() {
+    sim::run(8, async |env| {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        let open = sites.source.transaction("open").await;
+        send(&open, "t", 0, "key", Some("uncommitted")).await;
+        sites.source.write("t", 0, 1..10).await;
+        let mirror = sites.mirror(&sites.env, Options { rate: Some(10), ..everything() });
+        until("two records are copied", async || mirror.job.progress().records == 2).await;
+        sites.source.crash(0).await;
+        let (report, warnings) = sites.promote(false).await.unwrap();
+        assert_eq!(
+            (report.topics[0].lag, report.topics[0].partitions[0].aborted[0].first_offset),
+            (Some(8), 0)
+        );
+        for expected in ["t-0 lacks offsets 2 to 9", "t-0: aborted 1 open transaction", "s ago"] {
+            assert!(warnings.contains(expected), "{warnings}");
+        }
+        assert_eq!(sites.target.offsets("t", 0).await, [1]);
+        until("the mirror ends", async || mirror.task.is_finished()).await;
+        mirror.task.await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn a_planned_switch_can_be_reversed_again_and_again() {
+    sim::run(9, async |env| {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        for round in 1..=3 {
+            sites.source.write_transactions("t", 2).await;
+            sites.copy(everything()).await.unwrap();
+            sites.source.write("t", 0, 0..3).await;
+            sites.source.commit("g", "t", 0, round).await;
+            let (report, warnings) = sites.promote(true).await.unwrap();
+            assert_eq!((report.topics[0].lag, &*warnings), (Some(0), ""));
+            assert_same(&sites.source, &sites.target, "t").await;
+            assert_eq!(sites.target.committed("g", "t", 0).await, Some(round));
+            std::mem::swap(&mut sites.source, &mut sites.target);
+        }
+    });
+}
+
+#[test]
+fn a_clone_gives_up_after_a_long_outage_and_continues_later() {
+    sim::run(10, async |env| {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.source.write("t", 0, 0..20).await;
+        let writable = Options { read_only: false, ..everything() };
+        let slow = Options { rate: Some(100), ..writable.clone() };
+        let clone = Copier::start(&sites.env, &sites.source, &sites.target, slow, false);
+        until("it has begun", async || clone.job.progress().records > 0).await;
+        sites.source.crash(0).await;
+        assert!(matches!(clone.task.await.unwrap(), Err(Error::Source(_))));
+        assert_eq!(clone.job.progress().state, "retrying");
+        sites.source.restart().await;
+        sites.copy(writable).await.unwrap();
+        assert_same(&sites.source, &sites.target, "t").await;
+        sites.target.write("t", 0, 0..1).await;
+    });
+}
+
+#[test]
+fn kills_second_copiers_lost_answers_and_outages_leave_an_exact_copy() {
+    for seed in sim::seeds(2) {
+        sim::run(seed, async |env| {
+            let mut sites = Sites::start(env.clone(), if seed % 2 == 0 { 3 } else { 1 }, &[]).await;
+            let mut machine = env.new_machine();
+            let mut mirror = sites.mirror(&machine, everything());
+            for _ in 0..12 {
+                // The copier finds a backlog, so the fault hits it at work.
+                machine.pause();
+                sites.source.write_transactions("t", 2).await;
+                machine.resume();
+                sleep(Duration::from_millis(env.random_below(30))).await;
+                let side = if env.random_below(3) == 0 { &mut sites.source } else { &mut sites.target };
+                let node = env.random_below(side.machines.len() as u64) as usize;
+                let (address, outage) =
+                    (side.machines[node].ip(), Duration::from_millis(env.random_below(4000)));
+                assert!(!mirror.task.is_finished(), "{:?}", mirror.task.await);
+                match env.random_below(4) {
+                    0 => {
+                        machine = crash(&machine).await;
+                        mirror = sites.mirror(&machine, everything());
+                    }
+                    1 => {
+                        until("it runs", async || mirror.job.progress().state == "running").await;
+                        machine = env.new_machine();
+                        let first = std::mem::replace(&mut mirror, sites.mirror(&machine, everything()));
+                        assert_fails(first.task.await.unwrap(), "another copier has taken over");
+                    }
+                    2 => {
+                        env.network().cut(address, machine.ip());
+                        sleep(outage).await;
+                        env.network().break_connections(address, machine.ip());
+                        env.network().heal_all();
+                    }
+                    _ => {
+                        side.crash(node).await;
+                        sleep(outage).await;
+                        side.restart().await;
+                    }
+                }
+            }
+            mirror.catch_up().await;
+            assert_eq!(mirror.job.progress().stopped, [""; 0]);
+            sites.promote(true).await.unwrap();
+            mirror.task.await.unwrap().unwrap();
+            assert_same(&sites.source, &sites.target, "t").await;
+            assert!(!sites.target.read("t", 0, ReadCommitted).await.is_empty());
+            assert_eq!(status(&sites.target.admin, &everything().topics).await.unwrap()[0].lag, Some(0));
+        });
+    }
+}
