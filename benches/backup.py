@@ -1,4 +1,4 @@
-"""Compares a backup and a restore of one node with `cp` followed by `sync`.
+"""Compares a backup and a restore of one node with `cp` followed by `sync`, and scans of the backup and the node.
 
     make bench-backup
 
@@ -19,6 +19,7 @@ from pathlib import Path
 from statistics import median
 
 import headwater
+import pyarrow as pa
 from compare_apache_kafka import REPOSITORY, Headwater, data_folder, machine, ratio, write_section
 from headwater import copies
 
@@ -26,6 +27,7 @@ TOPIC = "saved"
 PARTITIONS = 6
 RECORD_BYTES = 100
 COPY = "`cp` and `sync`"
+BROKER_SCAN, BACKUP_SCAN = "`scan` of the broker", "`scan` of the backup"
 
 
 def fill(server: Headwater, records: int) -> None:
@@ -47,8 +49,15 @@ def seconds(*commands: list[str | Path]) -> float:
     return time.perf_counter() - began
 
 
+def scan_seconds(target: str | Path, records: int) -> float:
+    os.sync()
+    began = time.perf_counter()
+    assert sum(len(batch) for batch in pa.RecordBatchReader.from_stream(headwater.scan(TOPIC, target))) == records
+    return time.perf_counter() - began
+
+
 def measure(binary: Path, source: Headwater, folder: Path, records: int) -> tuple[float, dict[str, float]]:
-    """Returns the size of the batches in MB, and the seconds of each way to copy them."""
+    """Returns the size of the batches in MB, and the seconds of each way to copy or read them."""
     with ExitStack() as stack:
         scratch = folder / "round"
         scratch.mkdir()
@@ -60,10 +69,19 @@ def measure(binary: Path, source: Headwater, folder: Path, records: int) -> tupl
             COPY: seconds(["cp", "-r", "--reflink=never", *logs, scratch], ["sync"]),
             "`headwater backup`": seconds([binary, "backup", location, "--json", "-b", source.bootstrap]),
             "`headwater restore`": seconds([binary, "restore", location, "--json", "-b", target.bootstrap]),
+            BROKER_SCAN: scan_seconds(source.bootstrap, records),
+            BACKUP_SCAN: scan_seconds(location, records),
         }
         (topic,) = copies.describe_backup(location).topics
         assert (len(logs), topic.records) == (PARTITIONS, records)
         return topic.size_bytes / 1e6, times
+
+
+def table(rates: dict[str, list[float]], baseline: str) -> str:
+    text = f"| | MB/s | compared with {baseline} |\n|---|--:|--:|\n"
+    for name, values in rates.items():
+        text += f"| {name} | {median(values):.0f} | {'' if name == baseline else ratio(values, rates[baseline])} |\n"
+    return text
 
 
 def main() -> None:
@@ -83,9 +101,8 @@ def main() -> None:
             for name, duration in times.items():
                 rates.setdefault(name, []).append(megabytes / duration)
         text = f"{machine(folder)}. {megabytes:.0f} MB of batches, medians of {arguments.rounds} rounds.\n\n"
-    text += f"| | MB/s | compared with {COPY} |\n|---|--:|--:|\n"
-    for name, values in rates.items():
-        text += f"| {name} | {median(values):.0f} | {'' if name == COPY else ratio(values, rates[COPY])} |\n"
+    scans = {name: rates.pop(name) for name in (BROKER_SCAN, BACKUP_SCAN)}
+    text += f"{table(rates, COPY)}\n{table(scans, BROKER_SCAN)}"
     print(text)
     if not arguments.no_write:
         write_section(text, "bench-backup")
