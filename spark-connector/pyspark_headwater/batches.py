@@ -6,7 +6,6 @@ left, reports the loss, and with `failOnDataLoss=false` reads the rest.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import groupby
@@ -14,7 +13,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import open_origin
+from pyspark_headwater.cluster import open_origin, warnings_of
 from pyspark_headwater.errors import SourceError, import_headwater, without_traceback
 from pyspark_headwater.loss import report_loss, retained
 from pyspark_headwater.options import ReadOptions
@@ -104,11 +103,8 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
         **more,
     )
     if skips_gaps:
-        with warnings.catch_warnings(record=True) as gaps:
-            warnings.simplefilter("always", RuntimeWarning)
-            scan._extent(warns=True)
-        for gap in gaps:
-            report_loss(str(gap.message), read)
+        for gap in warnings_of(scan):
+            report_loss(gap, read)
     try:
         yield from pa.RecordBatchReader.from_stream(scan)
     except pa.ArrowException as error:

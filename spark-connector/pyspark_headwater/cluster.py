@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from pyspark_headwater.errors import OptionError, import_headwater
+from pyspark_headwater.errors import OptionError, import_headwater, warn
 from pyspark_headwater.kafka_settings import admin_settings
 from pyspark_headwater.offsets import Offsets
 from pyspark_headwater.options import ReadOptions
@@ -21,7 +22,7 @@ _NOT_FROM_A_FILE = dict.fromkeys(["group_id", "group_instance_id", "enable_auto_
 
 def open_origin(read: ReadOptions, *, first: bool = True) -> Origin:
     """Returns the cluster or the backup of a read."""
-    return Backup(read) if read.snapshot else Cluster(read.bootstrap, read.settings, first=first)
+    return Backup(read, warns=first) if read.snapshot else Cluster(read.bootstrap, read.settings, first=first)
 
 
 class Origin(ABC):
@@ -160,11 +161,11 @@ class Cluster(Origin):
 
 
 class Backup(Origin):
-    """One manifest of a backup."""
+    """One manifest of a backup. With `warns`, it reports the topics that end early."""
 
-    def __init__(self, read: ReadOptions) -> None:
+    def __init__(self, read: ReadOptions, *, warns: bool) -> None:
         super().__init__(f"in the backup {read.snapshot.location}")
-        self._read = read
+        self._read, self._warns = read, warns
 
     def close(self) -> None:
         pass
@@ -173,7 +174,11 @@ class Backup(Origin):
         return list(self._read.snapshot.topics)
 
     def partitions_of(self, topic: str) -> list[int] | None:
-        return sorted(self._ranges(topic)) if topic in self.topics() else None
+        if topic not in self.topics():
+            return None
+        for message in warnings_of(self._scan(topic)) if self._warns else ():
+            warn(message)
+        return sorted(self._ranges(topic))
 
     def beginning(self, partitions: Collection[TopicPartition]) -> Offsets:
         return self._offsets(partitions, 0)
@@ -193,9 +198,19 @@ class Backup(Origin):
         return {(topic, number): ranges[topic][number][side] for topic, number in partitions}
 
     def _ranges(self, topic: str, **selection: Any) -> dict[int, tuple[int, int]]:
-        scan = import_headwater().scan(topic, self._read.snapshot, config=self._read.scan_settings, **selection)
-        self.topic_ids[topic], ranges = scan._extent()
+        self.topic_ids[topic], ranges = self._scan(topic, **selection)._extent()
         return dict(ranges)
+
+    def _scan(self, topic: str, **selection: Any) -> Any:
+        return import_headwater().scan(topic, self._read.snapshot, config=self._read.scan_settings, **selection)
+
+
+def warnings_of(scan: Any) -> list[str]:
+    """Fixes the offsets of a scan, and returns its warnings about them for Spark's log."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", RuntimeWarning)
+        scan._extent(warns=True)
+    return [str(each.message) for each in caught if issubclass(each.category, RuntimeWarning)]
 
 
 def _check_reachable(bootstrap: str, settings: dict[str, str]) -> None:

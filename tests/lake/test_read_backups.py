@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import pickle
+import ssl
 import subprocess
 import sys
 import threading
@@ -20,6 +21,8 @@ import headwater
 import polars as pl
 import pyarrow as pa
 import pytest
+from headwater import copies
+from headwater._headwater import prepare_secrets
 from headwater.testing import fresh_topic
 
 TIME_MS = 1_772_323_200_000
@@ -41,7 +44,7 @@ class Saved:
 
     def save(self, numbers: range = range(0), padding: int = 0, **options: Any) -> headwater.Snapshot:
         self.send(numbers, padding)
-        headwater.backup(self.location, self.broker, topics=[self.topic], **options)
+        copies.backup(self.location, self.broker, topics=[self.topic], **options)
         return headwater.Snapshot(self.location)
 
     def read(self, **options: Any) -> list[int]:
@@ -108,7 +111,7 @@ def test_values_are_decoded_with_the_schemas_in_the_backup(tmp_path: Path) -> No
         producer.produce("proto", b"\0\0\0\0\1\0\x08\x07")
         producer.send_arrow("avro", pa.table({"x": [7], "name": ["seven"]}), value_format="avro")
         producer.flush()
-        headwater.backup(tmp_path / "backup", broker)
+        copies.backup(tmp_path / "backup", broker)
     assert headwater.sql("SELECT x, name FROM avro JOIN proto USING (x)", tmp_path / "backup").fetchall() == [
         (7, "seven")
     ]
@@ -173,6 +176,10 @@ def test_a_gap_is_an_error_unless_it_is_accepted(saved: Saved, tmp_path: Path) -
     saved.send(range(2, 8))
     with headwater.Admin(saved.broker) as admin:
         admin.delete_records({(saved.topic, 0): 3})
+    with pytest.raises(headwater.HeadwaterError):
+        saved.save()
+    with pytest.warns(RuntimeWarning, match=f"has stopped copying them: {saved.topic}-0 from offset 1$"):
+        assert saved.read() == [0, 1, 3, 5, 7]
     saved.save(on_data_loss="warn")
     assert saved.read(start=3) == [6, 7]
     message = f"{saved.topic}-0: offsets 1 to 2 were deleted before they were backed up"
@@ -219,7 +226,7 @@ def test_mistakes_on_s3(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
         assert not raised.value.retriable
 
 
-def test_a_scan_retries_when_s3_fails(saved: Saved, s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_flaky_server_with_its_own_ca(saved: Saved, s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     saved.location, real = f"{s3}/{uuid.uuid4()}", os.environ["AWS_ENDPOINT_URL"]
     saved.save(range(4))
     attempts: Counter[str] = Counter()
@@ -239,10 +246,17 @@ def test_a_scan_retries_when_s3_fails(saved: Saved, s3: str, monkeypatch: pytest
                 self.end_headers()
                 self.wfile.write(answer.read(5 if attempts[self.path] == 2 else None))
 
+    prepare_secrets(tmp_path, ["127.0.0.1"])
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(next(tmp_path.rglob("node.pem")))
     with ThreadingHTTPServer(("127.0.0.1", 0), Flaky) as proxy:
+        proxy.socket = tls.wrap_socket(proxy.socket, server_side=True)
         threading.Thread(target=proxy.serve_forever).start()
-        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{proxy.server_port}")
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"https://127.0.0.1:{proxy.server_port}")
         try:
+            with pytest.raises(headwater.StorageError, match=r"TLS with .*\nhint: .*AWS_CA_BUNDLE"):
+                saved.read()
+            monkeypatch.setenv("AWS_CA_BUNDLE", str(next(tmp_path.rglob("ca.pem"))))
             assert saved.read() == [0, 1, 2, 3]
         finally:
             proxy.shutdown()

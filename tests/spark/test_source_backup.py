@@ -7,6 +7,7 @@ from pathlib import Path
 
 import headwater
 import pytest
+from headwater import copies
 from pyspark.sql import SparkSession
 from pyspark_headwater.errors import SourceError
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions
@@ -17,7 +18,7 @@ def save(broker: headwater.Broker, location: Path, numbers: range) -> int:
     with headwater.Producer(broker) as producer:
         for n in numbers:
             producer.produce("t", f'{{"n": {n}}}', partition=n % 2, timestamp=1000 + n)
-    return headwater.backup(location, broker).manifest
+    return copies.backup(location, broker).manifest
 
 
 @pytest.fixture
@@ -63,7 +64,7 @@ def test_a_gap_is_data_loss(own: headwater.Broker, tmp_path: Path, capsys: pytes
     save(own, tmp_path / "other", range(2, 6))
     with headwater.Admin(own) as admin:
         admin.delete_records({("t", 0): 2})
-    headwater.backup(tmp_path / "backup", own, on_data_loss="warn")
+    copies.backup(tmp_path / "backup", own, on_data_loss="warn")
     with pytest.raises(SourceError, match=r"(?s)t-0: offsets 1 to 1 were deleted.*failOnDataLoss"):
         numbers_of(load(tmp_path / "backup"))
     assert numbers_of(load(tmp_path / "backup", failOnDataLoss="false")) == [0, 1, 3, 4, 5]

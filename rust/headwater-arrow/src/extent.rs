@@ -115,8 +115,8 @@ impl Extent {
             plan.start.offset_of(sources[*index].partition()) > Some(end)
         };
         let is_recreated = found.iter().any(starts_after_end);
-        let (gaps, unnamed, held_back) = Default::default();
-        let mut planner = Planner { plan, last, is_recreated, gaps, unnamed, held_back };
+        let (gaps, unnamed, held_back, shortfalls) = Default::default();
+        let mut planner = Planner { plan, last, is_recreated, gaps, unnamed, held_back, shortfalls };
         let mut partitions = Vec::with_capacity(found.len());
         for (index, bounds) in found {
             let source = &mut *sources[index];
@@ -191,6 +191,8 @@ struct Planner<'a> {
     /// The deleted records of partitions that the start leaves out. They may have been added since the last run.
     unnamed: Vec<Gap>,
     held_back: Vec<String>,
+    /// The partitions that may end early, by reason.
+    shortfalls: BTreeMap<&'static str, Vec<String>>,
 }
 
 impl Planner<'_> {
@@ -215,6 +217,12 @@ impl Planner<'_> {
             start.offset_in(partition, &visible).filter(|_| missing_start.is_none() && !self.is_recreated);
         // `latest` is the default end, so it also warns of an open transaction.
         let last = end.offset_in(partition, &visible).filter(|_| *end != ScanBound::LATEST);
+        if let Some(reason) =
+            source.shortfall().filter(|_| last.is_none_or(|last| last > bounds.high_watermark))
+        {
+            let place = format!("{topic}-{partition} from offset {}", bounds.high_watermark);
+            self.shortfalls.entry(reason).or_default().push(place);
+        }
         let first = first.unwrap_or(bounds.start).min(bounds.high_watermark);
         let last = last.unwrap_or(i64::MAX).min(bounds.high_watermark);
         if last > bounds.end.max(first) {
@@ -257,6 +265,9 @@ impl Planner<'_> {
             let places = listed(&self.held_back, ", ");
             warnings
                 .push(format!("later records are left out because a transaction is still open: {places}"));
+        }
+        for (reason, places) in &self.shortfalls {
+            warnings.push(format!("later records may be missing because {reason}: {}", listed(places, ", ")));
         }
         Ok(warnings)
     }

@@ -27,7 +27,7 @@ pub struct State {
     pub expired: BTreeMap<String, i64>,
     /// The schema registry, as the keys and values of the topic `_schemas`.
     pub schemas: BTreeMap<String, Value>,
-    /// What only a restore needs, such as group offsets and ACLs.
+    /// Further entries, such as group offsets, ACLs, and the outcome of the round.
     pub cluster: BTreeMap<String, Value>,
 }
 
@@ -88,6 +88,15 @@ impl State {
     pub fn topic(&self, name: &str) -> Option<(Uuid, &Topic)> {
         let named = self.topics.iter().filter(|(_, topic)| topic.name == name);
         named.max_by_key(|(_, topic)| topic.deleted_ms.unwrap_or(i64::MAX)).map(|(id, topic)| (*id, topic))
+    }
+
+    /// Returns why a partition may lack records that the cluster had at `time_ms`; `None` if it has them all.
+    pub fn shortfall(&self, topic: Uuid, partition: i32) -> Option<&'static str> {
+        if self.cluster.contains_key(&format!("topics/{topic}/stopped/{partition}")) {
+            return Some("the backup has stopped copying them");
+        }
+        let is_unfinished = self.cluster.get("complete") == Some(&Value::Bool(false));
+        is_unfinished.then_some("this round of the backup was not finished")
     }
 
     /// Adds an uploaded object.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_bucket::{Backup, LogReader, State};
+use headwater_bucket::{Backup, LogReader, State, StoredLog};
 use headwater_client::IsolationLevel;
 use headwater_record::Uuid;
 use tokio::runtime::Handle;
@@ -17,6 +17,7 @@ pub struct BackupSource {
     topic_id: Uuid,
     isolation: IsolationLevel,
     runtime: Handle,
+    shortfall: Option<&'static str>,
     /// Nothing is fetched ahead beyond this offset.
     announced_end: i64,
 }
@@ -31,9 +32,10 @@ impl BackupSource {
         runtime: &Handle,
     ) -> Option<Sources> {
         let (topic_id, _) = state.topic(topic)?;
-        let source = |log| -> Box<dyn PartitionSource> {
+        let source = |log: StoredLog| -> Box<dyn PartitionSource> {
+            let shortfall = state.shortfall(topic_id, log.partition.partition);
             let (reader, runtime) = (backup.reader(log), runtime.clone());
-            Box::new(BackupSource { reader, topic_id, isolation, runtime, announced_end: 0 })
+            Box::new(BackupSource { reader, topic_id, isolation, runtime, shortfall, announced_end: 0 })
         };
         Some(state.logs(topic_id).into_iter().map(source).collect())
     }
@@ -63,6 +65,10 @@ impl PartitionSource for BackupSource {
 
     fn gaps(&self) -> Vec<Range<i64>> {
         self.reader.log().state.gaps.iter().map(|gap| gap.offsets.clone()).collect()
+    }
+
+    fn shortfall(&self) -> Option<&'static str> {
+        self.shortfall
     }
 
     fn offset_for_timestamp(

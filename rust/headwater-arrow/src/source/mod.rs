@@ -105,6 +105,11 @@ pub trait PartitionSource: Send {
         Vec::new()
     }
 
+    /// Returns why the source may end earlier than the partition that it was copied from.
+    fn shortfall(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Returns the first offset whose record has a timestamp (in ms) of at least `timestamp`; `None` if there is none.
     ///
     /// # Errors

@@ -14,7 +14,7 @@ use headwater_registry::Registry;
 use pyo3::prelude::*;
 
 use crate::convert::offset_spec::position_text;
-use crate::errors::{ExceptionClass, IntoPyErr, invalid_argument, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, invalid_argument};
 use crate::hints;
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::wait::wait;
