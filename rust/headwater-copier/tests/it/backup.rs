@@ -139,7 +139,7 @@ fn null_headers_and_missing_timestamps_survive() {
         let mut sites = Sites::start(env, 1, &[]).await;
         let (producer, headers) = (sites.source.producer(&[]), [RecordHeader { key: b"null", value: None }]);
         let record = ProduceRecord { timestamp: Some(-1), headers: &headers, ..ProduceRecord::default() };
-        producer.send(&producer.topic("t").unwrap(), &record).await.unwrap().await.unwrap();
+        producer.send(&producer.topic("t").unwrap(), &record).await.unwrap().wait().await.unwrap();
         sites.back_up().await.unwrap();
         sites.restore().await.unwrap();
         assert_same(&sites.source, &sites.target, "t").await;

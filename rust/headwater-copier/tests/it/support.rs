@@ -214,7 +214,7 @@ pub(crate) async fn assert_same(source: &Cluster, target: &Cluster, topic: &str)
 pub(crate) async fn send(producer: &Producer, topic: &str, partition: i32, key: &str, value: Option<&str>) {
     let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
     let record = ProduceRecord { partition: Some(partition), key, value, ..ProduceRecord::default() };
-    producer.send(&producer.topic(topic).unwrap(), &record).await.unwrap().await.unwrap();
+    producer.send(&producer.topic(topic).unwrap(), &record).await.unwrap().wait().await.unwrap();
 }
 
 /// Kills the process of a machine, or cuts its power. Returns the machine for the next process.

@@ -44,7 +44,7 @@ fn a_cut_through_a_committed_transaction_reports_the_aborted_part() {
         // This timestamp puts the cut of one partition before its marker.
         let timestamp = Some(sites.env.wall_ms() + 60_000);
         let record = ProduceRecord { partition: Some(1), timestamp, ..ProduceRecord::default() };
-        producer.send(&producer.topic("t").unwrap(), &record).await.unwrap().await.unwrap();
+        producer.send(&producer.topic("t").unwrap(), &record).await.unwrap().wait().await.unwrap();
         producer.commit_transaction(None).await.unwrap();
         let at = sites.moment().await;
         sites.back_up().await.unwrap();
