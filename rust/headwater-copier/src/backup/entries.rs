@@ -12,6 +12,8 @@ use crate::schemas::Schemas;
 use crate::selection::Selection;
 use crate::source::{GroupOffsets, SourceTopic};
 
+/// Ends the name of the subject that holds the replaced versions of another one.
+pub(crate) const REPLACED_SUFFIX: &str = ".replaced";
 const COMPLETE: &str = "complete";
 
 /// A fact about one partition.
@@ -142,10 +144,11 @@ pub(crate) fn schemas(state: &State) -> Schemas {
 pub(crate) fn set_schemas(state: &mut State, schemas: &Schemas) {
     state.schemas.retain(|_, value| value.get("id").is_some());
     state.schemas.values_mut().for_each(|version| version["deleted"] = true.into());
-    for ((subject, version), value) in &schemas.versions {
-        let key =
-            format!(r#"{{"keytype":"SCHEMA","subject":{},"version":{version},"magic":1}}"#, json!(subject));
-        state.schemas.insert(key, value.clone());
+    for ((subject, number), value) in &schemas.versions {
+        set_aside(state, subject, *number, &value["id"]);
+    }
+    for ((subject, number), value) in &schemas.versions {
+        state.schemas.insert(version_key(subject, &json!(number)), value.clone());
     }
     for (subject, value) in &schemas.configs {
         state.schemas.insert(
@@ -153,6 +156,32 @@ pub(crate) fn set_schemas(state: &mut State, schemas: &Schemas) {
             value.clone(),
         );
     }
+}
+
+/// Moves a stored version to another subject if the registry has given its number to another id. That happens after a
+/// permanent deletion.
+fn set_aside(state: &mut State, subject: &str, number: i32, id: &Value) {
+    let Some(mut old) =
+        state.schemas.get(&version_key(subject, &json!(number))).filter(|old| old["id"] != *id).cloned()
+    else {
+        return;
+    };
+    let (aside, old_id) = (format!("{subject}{REPLACED_SUFFIX}"), old["id"].clone());
+    let rename = |version: &mut Value| {
+        if version["subject"] == subject && version["version"] == number {
+            version["subject"] = json!(aside);
+            version["version"] = old_id.clone();
+        }
+    };
+    rename(&mut old);
+    for version in state.schemas.values_mut() {
+        version.get_mut("references").and_then(Value::as_array_mut).into_iter().flatten().for_each(rename);
+    }
+    state.schemas.insert(version_key(&aside, &old_id), old);
+}
+
+fn version_key(subject: &str, number: &Value) -> String {
+    format!(r#"{{"keytype":"SCHEMA","subject":{},"version":{number},"magic":1}}"#, json!(subject))
 }
 
 fn groups_prefix(topic: Uuid) -> String {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use headwater_bucket::{Bucket, Partition, State, Writer};
+use headwater_bucket::{At, Bucket, Partition, State, Writer};
 use headwater_client::{Admin, counted};
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::Registry;
@@ -143,12 +143,15 @@ impl<'a> Run<'a> {
                 None => tokio::time::sleep(RETRY_PAUSE).await,
             }
         };
-        let writer = Writer::start(store::open(bucket, job), &cluster_id).await?;
-        let next = writer.state().clone();
+        let (backup, mut required) = (store::open(bucket, job), options.topics.clone());
         // The deletion of a topic must not keep its backup from restarting.
-        let mut unknown = options.topics.clone();
-        unknown.include.retain(|name| next.topic(name).is_none());
-        check_found(&unknown, &found, job)?;
+        if check_found(&required, &found, job).is_err() {
+            let known = backup.state(At::Latest).await.unwrap_or_default();
+            required.include.retain(|name| known.topic(name).is_none());
+            check_found(&required, &found, job)?;
+        }
+        let writer = Writer::start(backup, &cluster_id).await?;
+        let next = writer.state().clone();
         writer.delete_strays().await?;
         let schemas = entries::schemas(&next);
         Ok(Self { admin, source, options, job, cluster_id, writer, schemas, next, is_complete: false })
