@@ -21,7 +21,6 @@ from statistics import median
 import headwater
 import pyarrow as pa
 from compare_apache_kafka import REPOSITORY, Headwater, data_folder, machine, ratio, write_section
-from headwater import copies
 
 TOPIC = "saved"
 PARTITIONS = 6
@@ -72,7 +71,7 @@ def measure(binary: Path, source: Headwater, folder: Path, records: int) -> tupl
             BROKER_SCAN: scan_seconds(source.bootstrap, records),
             BACKUP_SCAN: scan_seconds(location, records),
         }
-        (topic,) = copies.describe_backup(location).topics
+        (topic,) = headwater.describe_backup(location).topics
         assert (len(logs), topic.records) == (PARTITIONS, records)
         return topic.size_bytes / 1e6, times
 

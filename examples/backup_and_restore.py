@@ -10,7 +10,6 @@ Prints:
 from tempfile import TemporaryDirectory
 
 import headwater
-from headwater import copies
 
 with (
     TemporaryDirectory() as location,
@@ -20,18 +19,18 @@ with (
     producer.produce("payments", "10 EUR")
     producer.produce("payments", "25 EUR")
     producer.flush()
-    good = copies.backup(location, broker)
+    good = headwater.backup(location, broker)
 
     producer.produce("payments", "a mistake")
     producer.flush()
-    latest = copies.backup(location, broker)  # adds only the new record
-    problems = copies.check_backup(location, full=True).problems
+    latest = headwater.backup(location, broker)  # adds only the new record
+    problems = headwater.check_backup(location, full=True).problems
     print(
         f"the backup has {latest.topics[0].records} records and {len(problems)} problems"
     )
 
     # `at` also takes a time.
-    copies.restore(
+    headwater.restore(
         location, broker, topics="payments", at=good.manifest, prefix="good-"
     )
     with headwater.Consumer(broker, "good-payments") as consumer:

@@ -61,6 +61,7 @@ from headwater._types import (
     TopicDescription,
     TopicPartition,
 )
+from headwater.copies._backup import Backup, backup, check_backup, describe_backup, restore
 from headwater.copies._clusters import Mirror, clone, cloned_broker
 from headwater.errors import (
     AuthenticationError,
@@ -89,6 +90,7 @@ __all__ = [
     "ArrowBatch",
     "AuthenticationError",
     "AuthorizationError",
+    "Backup",
     "Broker",
     "BrokerError",
     "ClientQuotas",
@@ -145,10 +147,14 @@ __all__ = [
     "Topics",
     "TransactionError",
     "__version__",
+    "backup",
+    "check_backup",
     "clone",
     "cloned_broker",
+    "describe_backup",
     "export",
     "infer_schema",
+    "restore",
     "scan",
     "sql",
 ]
