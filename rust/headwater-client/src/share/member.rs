@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use headwater_protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
@@ -29,6 +29,8 @@ const START: &str = "share.auto.offset.reset";
 const GROUP_SOURCE: i8 = 8;
 /// How long a new group waits until all brokers know its start.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// A member warns if it has no partitions at two checks with this distance.
+const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keeps the membership until the consumer closes. Then leaves after the sessions have ended, and closes the client.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -45,7 +47,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     tokio::select! {
         biased;
         () = shared.leaving.cancelled() => {}
-        () = membership => {}
+        _ = join(membership, warn_if_unassigned(&shared)) => {}
     }
     let sessions = std::mem::take(&mut shared.state.lock().sessions);
     for ended in sessions {
@@ -61,6 +63,23 @@ pub(super) async fn run(shared: Arc<Shared>) {
         tokio::time::timeout(LEAVE_TIMEOUT, leave).await.ok();
     }
     shared.client.close();
+}
+
+/// Warns once if a topic exists but is not assigned. A cluster that cannot create its internal topics gives no error.
+async fn warn_if_unassigned(shared: &Shared) {
+    let mut failed_checks = 0;
+    while failed_checks < 2 {
+        tokio::time::sleep(ASSIGNMENT_CHECK_INTERVAL).await;
+        let image = shared.client.metadata();
+        let has_topic = shared.topics.iter().any(|topic| image.topic(topic).is_some());
+        failed_checks =
+            if has_topic && shared.state.lock().assignment.is_empty() { failed_checks + 1 } else { 0 };
+    }
+    shared.state.lock().warnings.insert(format!(
+        "no records yet, still waiting: share group `{}` has assigned no partitions; `headwater doctor` looks for the \
+         cause",
+        shared.config.group_id
+    ));
 }
 
 async fn send_heartbeats(shared: &Shared) {
