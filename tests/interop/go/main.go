@@ -19,6 +19,8 @@ func main() {
 		franzConsume(brokers, topic, os.Args[4], len(os.Args) > 5 && os.Args[5] == "consumer")
 	case client == "franz_go":
 		franzProduce(brokers, topic)
+	case client == "franz_go_share":
+		franzShare(brokers, topic, os.Args[4])
 	case client == "sarama" && hasGroup:
 		saramaConsume(brokers, topic, os.Args[4])
 	case client == "sarama":
