@@ -3,6 +3,7 @@
     make bench-kafka                                  everything; updates its section of docs/performance.md
     make bench-kafka BENCH_ARGS="--quick"             shorter, noisier, writes no file
     make bench-kafka BENCH_ARGS="--only produce"      one part, writes no file
+    make bench-kafka BENCH_ARGS="--only share"        only share groups
     make bench-kafka BENCH_ARGS="--tls"               produce and consume over TLS
 
 Apache Kafka first runs each workload until its rate has stopped rising (see warm_up.py). If the time of
@@ -14,12 +15,14 @@ latency exclude the first fifth of its records; CPU time is that of the server o
 
 Apache Kafka runs from its Maven artifacts, with default settings and the JVM options of its start script. It
 acknowledges records once they are in the page cache. "Headwater" acknowledges them after an fsync; "Headwater, no
-fsync" uses a topic with `headwater.flush=none`, which gives the same guarantee as Kafka.
+fsync" uses a topic with `headwater.flush=none`, which gives the same guarantee as Kafka. Share groups write to
+an internal topic, so for them it is a second server that has this setting as its default.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import platform
 import random
@@ -52,6 +55,11 @@ PARTITIONS = 6
 #: Record size in bytes, and the number of records at `--size 1`.
 RECORDS = {1000: 1_000_000, 100: 5_000_000}
 ROUND_TRIPS = 5_000
+#: The number of records of 100 bytes that a share group takes at `--size 1`.
+SHARE_RECORDS = 2_000_000
+SHARE_RECORDS_PER_FETCH = 500
+#: With the default of 5 s, each new share group of Kafka would wait that long for its partitions.
+SHARE_SETTINGS = ["group.share.min.heartbeat.interval.ms=500", "group.share.heartbeat.interval.ms=500"]
 #: The share of the records during which the producer itself warms up.
 PRODUCER_WARM_UP = 0.2
 WARM_UP_SECONDS_MAX = 3600
@@ -264,7 +272,7 @@ def running(
 
 
 class Sample(NamedTuple):
-    """The results of one run of a tool, by name. For `rate` higher is better, for everything else lower."""
+    """The results of one run of a tool, by name. For `rate` and `work` higher is better, for everything else lower."""
 
     workload: str
     server: str
@@ -279,6 +287,7 @@ class Bench:
         self.client_file = client_file
         self.tools = tools
         self.topics = 0
+        self.groups = 0
 
     def create_topic(self, contestant: Contestant) -> str:
         self.topics += 1
@@ -332,6 +341,27 @@ class Bench:
         fields = [field.strip() for field in output.strip().splitlines()[-1].split(",")]
         assert int(fields[4]) >= records, output
         return {"rate": float(fields[9]), "cpu": cpu / (records * record_bytes / 1e9)}
+
+    def take_from_queue(self, contestant: Contestant, topic: str, records: int) -> dict[str, float]:
+        """Takes and accepts all records of a topic in a new share group."""
+        self.groups += 1
+        server, group = contestant.server, f"queue-{self.groups}"
+
+        def command(*arguments: str) -> bytes:
+            return subprocess.check_output([self.binary, *arguments, "-b", server.bootstrap], stderr=subprocess.DEVNULL)
+
+        command("config", "alter", "--group", group, "-c", "share.auto.offset.reset=earliest")
+        arguments = ["--topic", topic, "--group", group, "--num-records", records, "--timeout", 60_000]
+        arguments += ["--command-property", f"max.poll.records={SHARE_RECORDS_PER_FETCH}"]
+        before = server.cpu_seconds()
+        output = self.run("ShareConsumerPerformance", [*arguments, "--bootstrap-server", server.bootstrap])
+        cpu = server.cpu_seconds() - before
+        # start, end, MB, MB/s, records/s, records, fetch ms
+        fields = output.strip().splitlines()[-1].split(",")
+        assert int(fields[5]) >= records, output
+        # Count only what the server has stored as accepted.
+        accepted = records - json.loads(command("group", "describe", group, "--json"))["lag"]
+        return {"rate": float(fields[4]), "work": accepted / cpu}
 
     def round_trip(self, contestant: Contestant, topic: str, record_bytes: int, records: int) -> dict[str, float]:
         """Measures the time from `send` until a consumer has the record, one record at a time."""
@@ -402,6 +432,27 @@ def measure(bench: Bench, contestants: list[Contestant], arguments: argparse.Nam
     return [sample for workload in workloads for sample in compare(bench.tools, contestants, workload, arguments)]
 
 
+def measure_share_groups(
+    bench: Bench, contestants: list[Contestant], folder: Path, arguments: argparse.Namespace
+) -> list[Sample]:
+    records, topics = int(SHARE_RECORDS * arguments.size), {}
+
+    def workload(contestant: Contestant) -> list[Sample]:
+        values = bench.take_from_queue(contestant, topics[contestant.name], records)
+        return [Sample("share group 100 B", contestant.name, values)]
+
+    with ExitStack() as stack:
+        settings = [*SHARE_SETTINGS, *contestants[2].topic_config]
+        no_fsync = Headwater(arguments.binary, folder / "no-fsync", arguments.nodes, settings)
+        stack.callback(no_fsync.stop)
+        contestants = [*contestants[:2], contestants[2]._replace(server=no_fsync)]
+        for contestant in contestants:
+            topic = topics[contestant.name] = bench.create_topic(contestant)
+            stack.callback(bench.delete_topic, contestant, topic)
+            bench.produce(contestant, topic, 100, records)
+        return compare(bench.tools, contestants, workload, arguments)
+
+
 def measure_idle(server: Server) -> Sample:
     time.sleep(IDLE_SECONDS)
     before = server.switches()
@@ -428,6 +479,7 @@ def measure_failures(bench: Bench, contestants: list[Contestant], rounds: int) -
 NOT_WARM = "not warm"
 UNITS: dict[str, tuple[str, Callable[[float], str]]] = {
     "rate": ("records/s", lambda x: f"{x:,.0f}"),
+    "work": ("accepted records/s of the server's CPU", lambda x: f"{x:,.0f}"),
     "cpu": ("server's CPU, s/GB", lambda x: f"{x:.1f}"),
     "average": ("latency, average, ms", lambda x: f"{x:.1f}"),
     "median": ("latency, median, ms", lambda x: f"{x:.0f}"),
@@ -547,7 +599,7 @@ def main() -> None:
     )
     parser.add_argument("--tls", action="store_true", help="encrypt all connections; only produce and consume")
     parser.add_argument("--quick", action="store_true", help="2 rounds with a fifth of the records")
-    parser.add_argument("--only", choices=["produce", "consume", "latency", "failures"], help="one part")
+    parser.add_argument("--only", choices=["produce", "consume", "latency", "share", "failures"], help="one part")
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
     parser.add_argument("--write", action=argparse.BooleanOptionalAction, help="update docs/performance.md")
     arguments = parser.parse_args()
@@ -555,12 +607,17 @@ def main() -> None:
     if arguments.quick:
         arguments.rounds, arguments.size = 2, 0.2
     with data_folder() as folder:
-        samples = start_times(folder, arguments)
-        settings, client_file = set_up_tls(arguments.binary, folder / "tls") if arguments.tls else ([], None)
+        samples = [] if arguments.only == "share" else start_times(folder, arguments)
+        settings, client_file = (
+            set_up_tls(arguments.binary, folder / "tls") if arguments.tls else (SHARE_SETTINGS, None)
+        )
         with running(arguments.binary, folder, arguments.nodes, settings) as (kafka, contestants):
             bench = Bench(arguments.binary, kafka, client_file)
             samples += measure(bench, contestants, arguments)
-            samples += [measure_idle(contestant.server) for contestant in contestants[:2]]
+            if arguments.only != "share":
+                samples += [measure_idle(contestant.server) for contestant in contestants[:2]]
+            if arguments.only in (None, "share") and not arguments.tls:
+                samples += measure_share_groups(bench, contestants, folder, arguments)
             if arguments.nodes > 1 and arguments.only in (None, "failures") and not arguments.tls:
                 samples += measure_failures(bench, contestants[:2], arguments.rounds)
     text = report(samples, arguments)
