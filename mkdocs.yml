@@ -122,6 +122,7 @@ nav:
   - Guides:
       - guides/index.md
       - Share work in a consumer group: guides/consumer-groups.md
+      - Work through a queue: guides/queues.md
       - Inspect and configure groups: guides/group-types.md
       - Process each record exactly once: guides/transactions.md
       - Process streams: guides/streams.md
@@ -156,6 +157,7 @@ nav:
           - Broker and Cluster: reference/python/broker.md
           - Producer: reference/python/producer.md
           - Consumer: reference/python/consumer.md
+          - ShareConsumer: reference/python/share-consumer.md
           - Admin: reference/python/admin.md
           - asyncio: reference/python/asyncio.md
           - pytest: reference/python/testing.md
