@@ -128,8 +128,8 @@ impl Queue {
 
     /// Starts to deliver records, after the claim.
     pub(super) fn start(&self, records: SharePartition) {
-        self.state.lock().records = Some(records);
         self.set_problem(None);
+        self.state.lock().records = Some(records);
         self.waiters.notify_all();
     }
 
@@ -156,6 +156,11 @@ impl Queue {
             .unwrap_or(true)
     }
 
+    /// Returns whether the queue waits for its claim.
+    pub(crate) fn is_starting(&self) -> bool {
+        matches!(*self.state.lock(), State { records: None, problem: None, .. })
+    }
+
     /// Returns why the queue cannot start.
     pub(crate) fn problem(&self) -> Option<Failure> {
         self.state.lock().problem.clone()
@@ -163,6 +168,7 @@ impl Queue {
 
     pub(super) fn set_problem(&self, problem: Option<Failure>) {
         self.state.lock().problem = problem;
+        self.waiters.notify_all();
     }
 
     /// Converts a time of the state machine.

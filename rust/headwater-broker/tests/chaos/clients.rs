@@ -103,7 +103,7 @@ const WORKLOADS: [(Workload, u64); 18] = [
     (Workload::Schemas, 25),
     (Workload::OldVersions, 30),
     (Workload::Racks, 50),
-    (Workload::Queue, 40),
+    (Workload::Queue, 30),
 ];
 
 /// A record with its partition and offset. The value is the name of the writer and an increasing number.

@@ -26,7 +26,7 @@ use crate::handlers::{HandlerResult, error_codes};
 use crate::request::call::Call;
 use crate::request::context::Order;
 use crate::request::reply::{Chunk, Failure, Reply};
-use crate::share::{Delivery, FINAL_EPOCH, PartitionId, Queue};
+use crate::share::{Delivery, FINAL_EPOCH, PartitionId, Queue, Session};
 
 /// The acquire mode in which `MaxRecords` is exact (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
@@ -149,23 +149,16 @@ impl Fetch {
         deadline: Instant,
     ) {
         let Fetch { exchange, partitions, answers, notify } = self;
-        let (session, settings, user) =
-            (&exchange.session, &exchange.settings, &call.context.connection.usage().user);
+        let (session, settings) = (&exchange.session, &exchange.settings);
         let (mut is_last, mut may_wait) = (parts.env.now() >= deadline, false);
         loop {
-            // Start all queues at once, so that `latest` means the same moment in all partitions.
-            let mut queues = Vec::with_capacity(partitions.len());
-            for &id in partitions.iter() {
-                match find(call, parts, id)
-                    .and_then(|partition| parts.shares.queue(session, &partition, user))
-                {
-                    Ok(queue) => queues.push((id, queue)),
-                    Err(error) => (answers.entry(id).or_default().error, is_last) = (Some(error), true),
-                }
-            }
+            let queues = find_queues(call, parts, session, partitions, answers);
             // Before looking for records, so that no change in between is missed.
             let waiters: Vec<_> =
                 queues.iter().filter(|_| may_wait).map(|(_, queue)| queue.wait(notify)).collect();
+            // An error ends the wait, once the other partitions can answer too.
+            is_last |=
+                queues.len() < partitions.len() && !queues.iter().any(|(_, queue)| queue.is_starting());
             is_last |= bytes_min > 1
                 && queues.iter().map(|(_, queue)| queue.available_bytes(settings, bytes_min)).sum::<u64>()
                     >= bytes_min;
@@ -240,6 +233,26 @@ impl Fetch {
         response.throttle_time_ms = call.throttle_ms();
         encode(call, &response, records)
     }
+}
+
+/// Returns the queues of partitions, and sets the errors of the others. All queues start at once, so that `latest` means
+/// the same moment in all partitions.
+fn find_queues(
+    call: &Call,
+    parts: &Parts<'_>,
+    session: &Session,
+    partitions: &[PartitionId],
+    answers: &mut BTreeMap<PartitionId, Answer>,
+) -> Vec<(PartitionId, Arc<Queue>)> {
+    answers.values_mut().for_each(|answer| answer.error = None);
+    let (user, mut queues) = (&call.context.connection.usage().user, Vec::with_capacity(partitions.len()));
+    for &id in partitions {
+        match find(call, parts, id).and_then(|partition| parts.shares.queue(session, &partition, user)) {
+            Ok(queue) => queues.push((id, queue)),
+            Err(error) => answers.entry(id).or_default().error = Some(error),
+        }
+    }
+    queues
 }
 
 fn read_failure(parts: &Parts<'_>, queue: &Queue, error: &ReadError) -> Failure {

@@ -17,7 +17,7 @@ pub enum ShareRequest {
     Heartbeat(Box<ShareHeartbeat>),
     /// ShareGroupDescribe.
     Describe,
-    /// DescribeShareGroupOffsets. A group that does not exist has none.
+    /// DescribeShareGroupOffsets. A group that does not exist or has another type has none.
     Offsets,
     /// AlterShareGroupOffsets. The group must be empty, and is created if necessary.
     AlterOffsets(Vec<StartOffsets>),

@@ -164,10 +164,10 @@ impl GroupShard {
     ) -> Decision<Self> {
         let outcome = match (request, self.group_type(group_id)) {
             (ShareRequest::State(request), _) => self.change_share_state(group_id, request),
+            (ShareRequest::Offsets, _) => Ok((Vec::new(), self.share_offsets(group_id))),
             (_, Some(other)) if other != GroupType::Share => Err(GroupError::WrongType(other)),
             (ShareRequest::Heartbeat(request), _) => self.share_heartbeat(group_id, &request),
             (ShareRequest::Describe, _) => self.describe_share_group(group_id),
-            (ShareRequest::Offsets, _) => Ok((Vec::new(), self.share_offsets(group_id))),
             (ShareRequest::AlterOffsets(topics), _) => self.alter_share_offsets(group_id, &topics),
             (ShareRequest::DeleteOffsets(topics), _) => self.delete_share_offsets(group_id, topics),
         };
