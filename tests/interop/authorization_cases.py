@@ -156,11 +156,11 @@ def describe_share_offsets(r: Resources, topics: list[Message] | None) -> Messag
     return {"groups": named("group_id", [r.share_group(), "other"], topics=topics)}
 
 
-def share_fetch(r: Resources) -> Message:
+def share_fetch(r: Resources, topic: str = "mine") -> Message:
     group = r.share_group()
-    # For an unknown topic id, Kafka fails with UNKNOWN_SERVER_ERROR.
-    topics = [{"topic_id": r.ids[name], "partitions": [{}]} for name in EXISTING]
-    limits = {"max_wait_ms": 5000, "min_bytes": 1, "max_records": 1, "batch_size": 1}
+    # Only one topic: after an error in another, a broker may respond before it has records.
+    topics = [{"topic_id": r.ids[topic], "partitions": [{}]}]
+    limits = {"max_wait_ms": 30_000, "min_bytes": 1, "max_records": 1, "batch_size": 1}
     return {"group_id": group, "member_id": member_id(), "topics": topics, **limits}
 
 
@@ -168,7 +168,7 @@ def share_acknowledge(r: Resources) -> Message:
     """Accepts the first record, in a session that the user has opened if it may."""
     request = share_fetch(r)
     member = {name: request[name] for name in ("group_id", "member_id")}
-    r.connection.call("ShareFetch", 1, **request | {"topics": request["topics"][:1]})
+    r.connection.call("ShareFetch", 1, **request)
     partitions = [{"acknowledgement_batches": [{"acknowledge_types": [1]}]}]
     topics = [{"topic_id": r.ids[name], "partitions": partitions} for name in EXISTING]
     return {**member, "share_session_epoch": 1, "topics": topics}
@@ -335,6 +335,7 @@ CASES = [
     Case("ShareGroupHeartbeat", "", "Read-Group Describe-Topic", lambda r: heartbeat(r, "share", "mine-missing")),
     Case("ShareGroupDescribe", "", "Describe-Group Describe-Topic", lambda r: describe(r, "share")),
     Case("ShareFetch", "", "Read-Group Read-Topic", share_fetch),
+    Case("ShareFetch", "another topic", "Read-Group Read-Topic", lambda r: share_fetch(r, "other")),
     Case("ShareAcknowledge", "", "Read-Group Read-Topic", share_acknowledge),
     Case("DescribeShareGroupOffsets", "", "Describe-Group Describe-Topic",
          lambda r: describe_share_offsets(r, named("topic_name", partitions=[0]))),

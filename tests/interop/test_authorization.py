@@ -108,6 +108,9 @@ def responses(case: Case, resources: Resources) -> str:
             first, *later = group
             versions = f"v{first}-{later[-1]}" if later else f"v{first}"
             lines.append(f"  {user.replace('_', ' + ')}, {versions}: {'; '.join(summary) or 'ok'}")
+    if case.api == "AlterShareGroupOffsets" and resources.server.kind == "kafka":
+        # Kafka reveals the ids of topics that the user may not see. Headwater does not.
+        lines = [re.sub(r"=id\(\w+\)(?=\[0] TOPIC_AUTH)", "", line) for line in lines]
     return "\n".join(lines)
 
 
