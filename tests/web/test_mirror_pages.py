@@ -49,6 +49,7 @@ def test_describe_and_rest_show_the_state_and_the_lag(target):
         assert (mirror["state"], mirror["source_topic"], mirror["lag"]) == ("mirroring", "t", 2)
         assert mirror["report_age_ms"] >= 0
     assert [one["first_offset"] for one in listed["promoted"]["partitions"][0]["aborted"]] == [3]
+    assert listed["stopped"]["lag"] is None
     assert rest.get(f"topics/{rest.topic()}")["mirror"] is None
     rejected = rest.send("POST", "topics/behind/records", {"records": [{"value": "x"}]})
     assert 400 <= rejected.status_code < 500

@@ -66,7 +66,11 @@ impl MirrorDescription {
                 start: log.map(|log| log.start),
                 end,
                 source_end,
-                lag: source_end.zip(end).map(|(source_end, end)| source_end.saturating_sub(end).max(0)),
+                // The reports end with a stop, and the last one may say that nothing is missing.
+                lag: source_end
+                    .zip(end)
+                    .filter(|_| state.stopped.is_none())
+                    .map(|(source_end, end)| source_end.saturating_sub(end).max(0)),
                 report_age_ms: log.and_then(|log| log.report_age_ms),
                 stopped: state.stopped.clone(),
                 gaps: state.gaps.iter().cloned().map(gap).collect(),
@@ -154,7 +158,7 @@ pub struct PartitionStatus {
     pub end: Option<i64>,
     /// The end of the source in the copier's last report.
     pub source_end: Option<i64>,
-    /// The number of offsets from `end` to `source_end`. After a promotion, they are never copied.
+    /// The number of offsets from `end` to `source_end`; unknown after a stop. A promotion gives them up.
     pub lag: Option<i64>,
     /// The age of that report.
     pub report_age_ms: Option<i64>,

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headwater_client::Admin;
 use headwater_client::mirror::{MirrorDescription, MirrorState};
+use headwater_client::{Admin, Explanation};
 
 use crate::Severity::{Error, Warning};
 use crate::{Finding, Report, counted, named};
@@ -42,11 +42,12 @@ fn problem(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
     }
     if let Some(reason) = mirror.partitions.iter().find_map(|one| one.stopped.as_ref()) {
         let stopped = named(partitions().filter(|(_, one)| one.stopped.is_some()).map(|(name, _)| name));
+        let Explanation { message, hint } = Explanation::new(reason, None);
+        let remedy = hint.as_deref().unwrap_or("run the copy again with `--recopy`");
         return Some(Error.finding(
             "mirror_stopped",
-            format!("copying to {stopped} has stopped: {reason}"),
-            "run the copy again, with `--recopy` to start these partitions over, or with `--on-data-loss warn` to \
-             accept a gap",
+            format!("copying to {stopped} has stopped: {message}"),
+            remedy,
         ));
     }
     if mirror.is_continuous {

@@ -135,7 +135,7 @@ fn mirrors(node: &Node, out: &mut Exposition) {
             let leads = node.session_expiry.still_leads(&mirror.topic, index);
             let Some(replica) = table.replica(mirror.topic_id, index).filter(|_| leads) else { continue };
             stopped.push((replica_labels(replica), u8::from(state.stopped.is_some())));
-            let report = replica.report(state);
+            let report = replica.report(state).filter(|_| state.stopped.is_none());
             let lag = report.map(|report| (report.source_end - replica.log().high_watermark()).max(0));
             lags.extend(lag.map(|lag| (replica_labels(replica), lag)));
             if mirror.is_continuous {
