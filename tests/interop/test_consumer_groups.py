@@ -105,7 +105,9 @@ def test_a_client_reads_alone_and_then_with_others(group: Group, first: str, oth
 @pytest.mark.parametrize(
     "clients",
     [
-        pytest.param(["headwater", "confluent", "java", "kafka_python", "aiokafka"], marks=SLOW, id="eager"),
+        pytest.param(["headwater", "java"], marks=SLOW, id="range"),
+        pytest.param(["kafka_python", "aiokafka"], marks=pytest.mark.slow, id="roundrobin"),
+        pytest.param(["confluent"], marks=pytest.mark.slow, id="librdkafka"),
         pytest.param(["franz_go"], marks=pytest.mark.external, id="cooperative"),
     ],
 )
@@ -225,7 +227,7 @@ def test_a_group_is_described_and_deleted(member: Member) -> None:
     call, name = member.connection.call, member.topic
     (found,) = call("ConsumerGroupDescribe", 1, group_ids=[name])["groups"]
     fields = ("group_state", "group_epoch", "assignor_name", "member_type", "regex", "instance_id")
-    assert [values(found, field)[0] for field in fields] == ["Stable", 2, "uniform", 1, "", None]
+    assert [values(found, field)[0] for field in fields] == ["Stable", member.epoch, "uniform", 1, "", None]
     assert values(call("DescribeGroups", 5, groups=[name]), "group_state") == ["Dead"]
     listed = {"group_id": name, "protocol_type": "consumer", "group_state": "Stable", "group_type": "consumer"}
     assert listed in call("ListGroups", 5, types_filter=["consumer"])["groups"]
