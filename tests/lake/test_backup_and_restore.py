@@ -230,6 +230,7 @@ def test_mistakes(source: headwater.Broker, tmp_path: Path) -> None:
     headwater.backup(tmp_path, source)
     cases: dict[str, dict[str, Any]] = {
         "no topic `typo`": {"topics": "typo"},
+        "no topic to restore": {"topics": "typo*"},
         "is empty": {"topics": []},
         "keeps its names": {"prefix": "x"},
         "no manifest 99": {"at": 99},

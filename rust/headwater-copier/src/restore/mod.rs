@@ -8,13 +8,14 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use headwater_bucket::{At, Bucket};
 use headwater_client::Admin;
+use headwater_client::mirror::MirrorState;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
 use self::cut::Cut;
 use self::source::BackupSource;
 use crate::backup::administration::{self, Administration};
-use crate::backup::entries::REPLACED_SUFFIX;
+use crate::backup::entries::{REPLACED_SUFFIX, is_complete};
 use crate::backup::{RETRY_PAUSE, store, unless_stopped};
 use crate::copy::copy_from;
 use crate::error::{Error, Result};
@@ -68,16 +69,14 @@ pub fn restore<'a>(
         let planning =
             async { Ok((backup.cluster_id().await?, Cut::at(&backup, at, &options.topics, job).await?)) };
         let (cluster_id, cut) = unless_stopped(job, planning).await?;
-        if let Some(name) = options.topics.names().find(|name| !cut.topics.contains_key(*name)) {
+        let missing = options.topics.names().find(|name| !cut.topics.contains_key(*name));
+        let is_empty_cluster = is_whole && is_complete(&cut.state) && !matches!(at, At::Time(_));
+        if missing.is_some() || (cut.topics.is_empty() && !is_empty_cluster) {
+            let which = missing.map_or("to restore".into(), |name| format!("`{name}`"));
             let when = if at == At::Latest { "" } else { " at that time" };
             return Err(Error::Conflict(format!(
-                "the backup has no topic `{name}`{when}; `headwater backup describe` lists its topics"
+                "the backup has no topic {which}{when}; `headwater backup describe` lists its topics"
             )));
-        }
-        if cut.topics.is_empty() && matches!(at, At::Time(_)) {
-            return Err(Error::Conflict(
-                "the backup has no selected topic at that time; choose a later one".into(),
-            ));
         }
         unless_stopped(job, check_target(target, &cut, &options, job)).await?;
         for topic in cut.topics.keys().filter(|_| !is_whole) {
@@ -116,6 +115,8 @@ async fn check_target(target: &Admin, cut: &Cut, options: &Options, job: &Job) -
         for ((log, stored), status) in logs.iter().zip(&found.mirror.partitions).zip(&found.logs) {
             let end = match &stored.promotion {
                 Some(promotion) => promotion.end,
+                // The log may already end with the markers of an interrupted promotion.
+                None if found.mirror.state == MirrorState::Promoting => continue,
                 None => status.map_or(0, |status| status.end).max(log.state.end),
             };
             if end != log.state.end {

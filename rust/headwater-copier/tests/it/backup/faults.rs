@@ -2,6 +2,7 @@
 
 use headwater_bucket::{Bucket, Faults, bucket_at};
 use headwater_client::admin::NewTopic;
+use headwater_client::mirror::MirrorState;
 use headwater_copier::describe_backup;
 use headwater_env::TaskHandle;
 
@@ -186,5 +187,28 @@ fn a_stalled_broker_holds_back_only_its_own_partitions() {
         until("two partitions are stored", async || stored().await == Some((4, false))).await;
         source.machines[2].resume();
         until("all are stored", async || stored().await == Some((6, true))).await;
+    });
+}
+
+#[test]
+fn a_restore_continues_an_interrupted_promotion() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.source.write("t", 0, 0..2).await;
+        sites.back_up().await.unwrap();
+        let admin = sites.target.admin.clone();
+        for delay_ms in 0..12 {
+            sites.restore_with(At::Latest, Options { read_only: true, ..Options::default() }).await.unwrap();
+            let is_mirroring = async || {
+                admin.describe_mirrors(None).await.unwrap()["t"].mirror.state == MirrorState::Mirroring
+            };
+            while is_mirroring().await {
+                tokio::time::timeout(Duration::from_millis(2), admin.promote_mirror("t")).await.ok();
+            }
+            sleep(Duration::from_millis(delay_ms)).await;
+            sites.restore().await.unwrap();
+            assert_same(&sites.source, &sites.target, "t").await;
+            sites.target.delete("t").await;
+        }
     });
 }
