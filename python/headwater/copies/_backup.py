@@ -149,7 +149,7 @@ def backup(
         rate: the limit in bytes per second, such as `"50MB"`; default: none.
         on_data_loss: if the cluster has removed records before their backup, "fail" stops the partition, and "warn"
             records the gap and continues.
-        recopy: copy topics with a stopped partition again. A restore of an earlier time still has their old copies.
+        recopy: copy topics with a stopped partition or a missing object again. Earlier manifests keep the old copies.
         config: client settings.
         timeout: how long to wait; default: no limit. An outage is retried for a minute.
         progress: True shows the progress in terminals and notebooks. A function is called with it instead.

@@ -70,7 +70,7 @@ pub(crate) struct Backup {
     /// the gap and continues
     #[arg(long, value_name = "HOW", default_value = "fail")]
     on_data_loss: OnDataLoss,
-    /// Copy topics with a stopped partition again; `restore --at` still reaches their old copies
+    /// Copy topics with a stopped partition or a missing object again; `restore --at` still reaches their old copies
     #[arg(long)]
     recopy: bool,
     #[command(flatten)]

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use headwater_bucket::{At, Backup, Bucket, Error, State, StoredLog};
+use headwater_bucket::{At, Backup, Bucket, Error, Object, Span, State, StoredLog};
 use headwater_record::{Uuid, batches};
 use serde::Serialize;
 
@@ -168,9 +168,7 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
         }
         check.problems.extend(entries::stopped(&state, &Selection::of(&["*"])));
         let logs = Vec::from_iter(state.topics.keys().flat_map(|id| state.logs(*id)));
-        let sizes = BTreeMap::from_iter(
-            backup.data_objects().await?.into_iter().map(|entry| (entry.key, entry.size)),
-        );
+        let sizes = sizes(&backup).await?;
         check.listing(&state, &logs, &sizes, job);
         if is_full {
             let lag =
@@ -234,21 +232,7 @@ impl BackupCheck {
             for offsets in log.holes() {
                 self.problems.push(Error::Gap { partition: partition.clone(), offsets }.to_string());
             }
-            for (object, span) in log.spans() {
-                let key = object.key.clone();
-                let cause = Box::new(match sizes.get(&key) {
-                    Some(size) if *size == object.size => continue,
-                    Some(size) => Error::Damaged {
-                        key,
-                        reason: format!("it has {size} bytes instead of {}", object.size),
-                    },
-                    None => Error::Missing { key },
-                });
-                self.problems.push(
-                    Error::Records { partition: partition.clone(), offsets: span.offsets.clone(), cause }
-                        .to_string(),
-                );
-            }
+            self.problems.extend(log.spans().filter_map(|(object, span)| unlisted(log, object, span, sizes)));
         }
     }
 
@@ -306,4 +290,29 @@ impl BackupCheck {
             other => Ok(Some(other?)),
         }
     }
+}
+
+/// Returns the size of each data object in the bucket.
+pub(super) async fn sizes(backup: &Backup) -> Result<BTreeMap<String, u64>> {
+    Ok(backup.data_objects().await?.into_iter().map(|entry| (entry.key, entry.size)).collect())
+}
+
+/// Describes the loss of a span if its object is missing or has another size.
+pub(super) fn unlisted(
+    log: &StoredLog,
+    object: &Object,
+    span: &Span,
+    sizes: &BTreeMap<String, u64>,
+) -> Option<String> {
+    let key = object.key.clone();
+    let cause = Box::new(match sizes.get(&key) {
+        Some(size) if *size == object.size => return None,
+        Some(size) => {
+            Error::Damaged { key, reason: format!("it has {size} bytes instead of {}", object.size) }
+        }
+        None => Error::Missing { key },
+    });
+    Some(
+        Error::Records { partition: log.partition.clone(), offsets: span.offsets.clone(), cause }.to_string(),
+    )
 }

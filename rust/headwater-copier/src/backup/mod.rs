@@ -28,6 +28,7 @@ use headwater_registry::Registry;
 pub use inspect::{
     BackupCheck, BackupDescription, StoredPartition, StoredTopic, check_backup, describe_backup,
 };
+use tokio::time::Instant;
 
 use crate::cluster::{ClusterSource, check_found};
 use crate::error::{Error, Result};
@@ -53,7 +54,7 @@ pub struct BackupOptions {
     pub rate: Option<u64>,
     /// Whether to record a gap and continue if the cluster has removed records first.
     pub accepts_loss: bool,
-    /// Whether to copy a topic again if one of its partitions has stopped.
+    /// Whether to copy a topic again if one of its partitions has stopped, or one of its objects is missing.
     pub recopies: bool,
 }
 
@@ -114,6 +115,10 @@ struct Run<'a> {
     cluster_id: String,
     writer: Writer,
     schemas: Schemas,
+    /// For each topic with objects that were missing or had another size at the start: one key, and the problem.
+    damaged: BTreeMap<Uuid, (String, String)>,
+    /// When the last attempt to copy a topic again has failed.
+    failed_recopies: BTreeMap<Uuid, Instant>,
     /// The state of the next manifest.
     next: State,
     /// Whether the current round has skipped nothing so far.
@@ -153,8 +158,32 @@ impl<'a> Run<'a> {
         let writer = Writer::start(backup, &cluster_id).await?;
         let next = writer.state().clone();
         writer.delete_strays().await?;
-        let schemas = entries::schemas(&next);
-        Ok(Self { admin, source, options, job, cluster_id, writer, schemas, next, is_complete: false })
+        let (sizes, mut damaged) = (inspect::sizes(writer.backup()).await?, BTreeMap::new());
+        for (id, _) in next
+            .topics
+            .iter()
+            .filter(|(_, topic)| topic.deleted_ms.is_none() && options.topics.matches(&topic.name))
+        {
+            for log in next.logs(*id) {
+                damaged.extend(log.spans().filter_map(|(object, span)| {
+                    Some((*id, (object.key.clone(), inspect::unlisted(&log, object, span, &sizes)?)))
+                }));
+            }
+        }
+        let (schemas, failed_recopies) = (entries::schemas(&next), BTreeMap::new());
+        Ok(Self {
+            admin,
+            source,
+            options,
+            job,
+            cluster_id,
+            writer,
+            schemas,
+            damaged,
+            failed_recopies,
+            next,
+            is_complete: false,
+        })
     }
 
     async fn rounds(&mut self) -> Result<()> {
@@ -167,7 +196,7 @@ impl<'a> Run<'a> {
                 continue;
             }
             self.delete_manifests(&mut pruned).await?;
-            let stopped = entries::stopped(&self.next, &self.options.topics);
+            let stopped = self.problems();
             job.update(|progress| progress.stopped.clone_from(&stopped));
             if !job.follows() {
                 return match &stopped[..] {
@@ -176,7 +205,7 @@ impl<'a> Run<'a> {
                     [first, others @ ..] => {
                         others.iter().for_each(|reason| job.warn(reason.clone()));
                         let count = counted(stopped.len(), "partition");
-                        Err(Error::Incomplete(format!("{count} have stopped, among them {first}")))
+                        Err(Error::Incomplete(format!("{count} lack records, among them {first}")))
                     }
                 };
             }
@@ -185,6 +214,17 @@ impl<'a> Run<'a> {
             job.pause(self.options.interval.saturating_sub(job.env().now() - began)).await;
         }
         Err(Error::Interrupted)
+    }
+
+    /// Returns why the backup lacks records, without the losses that the user accepts.
+    fn problems(&mut self) -> Vec<String> {
+        let mut problems = entries::stopped(&self.next, &self.options.topics);
+        self.damaged.retain(|_, (key, _)| self.next.objects.contains_key(key));
+        for (_, problem) in self.damaged.values() {
+            let problem = format!("{problem}; put the object back, or copy the topic again with `--recopy`");
+            if self.options.accepts_loss { self.job.warn(problem) } else { problems.push(problem) }
+        }
+        problems
     }
 
     async fn round(&mut self) -> Result<()> {

@@ -28,6 +28,8 @@ const UPLOADS_MAX: usize = 16;
 /// The time between checkpoints doubles up to the maximum, so that even a process that is killed often makes progress.
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// The time after which a new copy that has stopped is tried again. Each attempt may upload the whole topic.
+const RECOPY_PAUSE: Duration = Duration::from_secs(3600);
 const UNKNOWN_EPOCH: i32 = -1;
 
 /// One pass over some partitions.
@@ -60,14 +62,17 @@ impl Drop for Upload {
 
 impl Run<'_> {
     pub(super) async fn copy_records(&mut self, plan: &Plan) -> Result<()> {
-        let Transfer { outdated, stopped, .. } = self.transfer(plan, None).await?;
+        let Transfer { outdated, mut stopped, .. } = self.transfer(plan, None).await?;
+        stopped.extend(self.damaged.keys().filter(|_| self.options.recopies));
+        let now = self.job.env().now();
+        self.failed_recopies.retain(|_, failed| now - *failed < RECOPY_PAUSE);
         for id in plan.topics.keys() {
             let is_due = if stopped.contains(id) {
                 self.options.recopies
             } else {
                 outdated.contains_key(id) || self.has_old_copy(*id)
             };
-            if is_due && self.recopy(plan, *id).await? {
+            if is_due && !self.failed_recopies.contains_key(id) && self.recopy(plan, *id).await? {
                 let name = &plan.topics[id].name;
                 if let Some(stop) = outdated.get(id) {
                     self.job.warn(format!("copied topic `{name}` again: {stop}"));
@@ -95,11 +100,13 @@ impl Run<'_> {
         let Transfer { outdated, stopped, is_complete, .. } = self.transfer(plan, Some(id)).await?;
         let is_whole = is_complete && outdated.is_empty() && stopped.is_empty();
         if is_whole {
+            self.damaged.remove(&id);
             for partition in plan.topics[&id].partition_names() {
                 let end = self.partition(id, &partition).end;
                 Note::Recopied.set(&mut self.next, id, partition.partition, Some(end.into()));
             }
         } else {
+            self.failed_recopies.extend(is_complete.then_some((id, self.job.env().now())));
             let mut failed = std::mem::replace(&mut self.next, self.writer.state().clone());
             self.next
                 .expired

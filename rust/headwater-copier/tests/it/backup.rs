@@ -289,3 +289,20 @@ fn a_restore_leaves_other_data_alone_and_asks_before_retention_deletes() {
         assert!(sites.source.offsets("t", 0).await.is_empty());
     });
 }
+
+#[test]
+fn a_backup_reports_a_missing_object_until_its_topic_is_copied_again() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.source.write("t", 0, 0..2).await;
+        sites.back_up().await.unwrap();
+        sites.bucket.replace(&sites.keys("data")[0], None);
+        sites.source.write("t", 0, 2..3).await;
+        assert_says(&sites.back_up().await.unwrap_err(), "t-0: cannot read offsets 0 to 1");
+        assert_eq!(sites.check(false).await.backup.unwrap().topics[0].partitions[0].end, 3);
+        sites.options.recopies = true;
+        sites.back_up().await.unwrap();
+        sites.restore().await.unwrap();
+        assert_same(&sites.source, &sites.target, "t").await;
+    });
+}
