@@ -189,6 +189,22 @@ def test_a_truncated_cluster_stops_its_backup_until_it_is_copied_again(tmp_path:
         assert log(broker, "lost") == lost
 
 
+def test_a_queue_continues_at_its_start(source: headwater.Broker, target: headwater.Broker, tmp_path: Path) -> None:
+    with headwater.Producer(source) as producer:
+        for value in "abc":
+            producer.produce("t", value, partition=0)
+    with headwater.Admin(source) as admin:
+        admin.alter_group_config("workers", {"share.auto.offset.reset": "earliest"})
+        with headwater.ShareConsumer(source, "t", group="workers") as consumer:
+            next(iter(consumer))
+        admin.alter_group_offsets("workers", {("t", 0): 2})
+    headwater.backup(tmp_path, source)
+    assert headwater.restore(tmp_path, target).warnings == ()
+    with headwater.Admin(target) as admin, headwater.ShareConsumer(target, "t", group="workers") as consumer:
+        assert next(iter(consumer)).value == b"c"
+        assert admin.describe_group_config("workers")["share.auto.offset.reset"].value == "earliest"
+
+
 def test_a_backup_in_the_background(source: headwater.Broker, tmp_path: Path) -> None:
     with headwater.Backup(tmp_path, source, interval="1h").start() as backup:
         backup.catch_up()

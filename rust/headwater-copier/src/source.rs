@@ -46,7 +46,7 @@ pub(crate) trait Source: Send + Sync {
     fn read<'a>(&'a self, request: &'a ReadRequest) -> Answer<'a, Each<Fetched>>;
 
     /// Returns the committed offsets of the selected groups.
-    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, GroupOffsets>>;
+    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>>;
 
     fn registry(&self) -> Registry;
 
@@ -54,6 +54,13 @@ pub(crate) trait Source: Send + Sync {
     fn admin(&self) -> Option<&Admin> {
         None
     }
+}
+
+#[derive(Default)]
+pub(crate) struct SourceGroup {
+    /// Whether the offsets are the start offsets of a share group.
+    pub(crate) is_share: bool,
+    pub(crate) offsets: GroupOffsets,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::error::{Error, Result};
 use crate::schemas::Schemas;
 use crate::selection::Selection;
-use crate::source::{GroupOffsets, SourceTopic};
+use crate::source::{SourceGroup, SourceTopic};
 
 /// Ends the name of the subject that holds the replaced versions of another one.
 pub(crate) const REPLACED_SUFFIX: &str = ".replaced";
@@ -79,16 +79,20 @@ pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<String> {
 pub(crate) fn set_groups(
     state: &mut State,
     topics: &BTreeMap<Uuid, SourceTopic>,
-    groups: &BTreeMap<String, GroupOffsets>,
+    groups: &BTreeMap<String, SourceGroup>,
 ) {
     let prefixes =
         BTreeMap::from_iter(topics.iter().map(|(id, topic)| (topic.name.as_str(), groups_prefix(*id))));
     prefixes.values().for_each(|prefix| remove_under(state, prefix));
-    for (group, offsets) in groups {
+    for (group, SourceGroup { is_share, offsets }) in groups {
         for (partition, committed) in offsets {
             if let Some(prefix) = prefixes.get(&*partition.topic) {
-                state.cluster.entry(format!("{prefix}{group}")).or_default()
-                    [partition.partition.to_string()] = json!([committed.offset, committed.metadata]);
+                let entry = state
+                    .cluster
+                    .entry(format!("{prefix}{group}"))
+                    .or_insert_with(|| json!({"share": is_share}));
+                entry["offsets"][partition.partition.to_string()] =
+                    json!([committed.offset, committed.metadata]);
             }
         }
     }
@@ -99,7 +103,7 @@ pub(crate) fn read_groups(
     state: &State,
     id: Uuid,
     name: &str,
-    groups: &mut BTreeMap<String, GroupOffsets>,
+    groups: &mut BTreeMap<String, SourceGroup>,
 ) -> Result<()> {
     let read = |(partition, committed): (&String, &Value)| {
         let (offset, metadata) = (committed[0].as_i64()?, committed[1].as_str()?.to_owned());
@@ -108,12 +112,14 @@ pub(crate) fn read_groups(
             OffsetAndMetadata { offset, leader_epoch: None, metadata },
         ))
     };
-    for (group, offsets) in under(state, groups_prefix(id)) {
+    for (group, entry) in under(state, groups_prefix(id)) {
         let offsets: Option<Vec<_>> =
-            offsets.as_object().and_then(|offsets| offsets.iter().map(read).collect());
+            entry["offsets"].as_object().and_then(|offsets| offsets.iter().map(read).collect());
         let invalid =
             || Error::Conflict(format!("manifest {} has invalid offsets of group `{group}`", state.number));
-        groups.entry(group.to_owned()).or_default().extend(offsets.ok_or_else(invalid)?);
+        let known = groups.entry(group.to_owned()).or_default();
+        known.is_share = entry["share"] == true;
+        known.offsets.extend(offsets.ok_or_else(invalid)?);
     }
     Ok(())
 }

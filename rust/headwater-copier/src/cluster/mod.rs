@@ -16,7 +16,7 @@ use tokio::sync::OnceCell;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::selection::{Selection, matches};
-use crate::source::{Answer, Each, Fetched, GroupOffsets, ReadRequest, Settings, Source, SourceTopic};
+use crate::source::{Answer, Each, Fetched, ReadRequest, Settings, Source, SourceGroup, SourceTopic};
 
 const METADATA_WAIT: Duration = Duration::from_secs(10);
 const GROUPS_IN_FLIGHT_MAX: usize = 32;
@@ -88,7 +88,7 @@ impl ClusterSource {
         unlimited.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
 
-    async fn find_groups(&self, selection: &Selection) -> Result<BTreeMap<String, GroupOffsets>> {
+    async fn find_groups(&self, selection: &Selection) -> Result<BTreeMap<String, SourceGroup>> {
         let mut found = BTreeMap::new();
         if selection.include.is_empty() {
             return Ok(found);
@@ -98,24 +98,18 @@ impl ClusterSource {
             Err(error) if error.is_authorization() => Vec::new(),
             listed => listed.map_err(Error::Source)?,
         };
-        for group in listed.into_iter().filter(|group| selection.matches(&group.group_id)) {
-            if group.is_share() {
-                names.remove(&group.group_id);
-                self.job.warn(format!(
-                    "`{}` is a share group, whose state is not copied; set its start with `headwater group reset`",
-                    group.group_id
-                ));
-            } else {
-                names.insert(group.group_id);
-            }
-        }
+        let shared = BTreeSet::from_iter(
+            listed.iter().filter(|group| group.is_share()).map(|group| group.group_id.clone()),
+        );
+        names.extend(listed.into_iter().map(|group| group.group_id).filter(|name| selection.matches(name)));
         for names in Vec::from_iter(names).chunks(GROUPS_IN_FLIGHT_MAX) {
             let calls = Vec::from_iter(names.iter().map(|name| self.admin.list_group_offsets(name, None)));
             for (outcome, name) in join_all(calls).await.into_iter().zip(names) {
                 match outcome {
                     Ok(offsets) => {
                         let committed = offsets.into_iter().filter_map(|(partition, one)| Some((partition, one?)));
-                        found.insert(name.clone(), committed.collect());
+                        let group = SourceGroup { is_share: shared.contains(name), offsets: committed.collect() };
+                        found.insert(name.clone(), group);
                     }
                     Err(error) if error.is_authorization() => self.job.warn(format!(
                         "the source denies reading the offsets of the group `{name}`; allow Describe on the group"
@@ -166,7 +160,7 @@ impl Source for ClusterSource {
         Box::pin(self.fetch(request))
     }
 
-    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, GroupOffsets>> {
+    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>> {
         Box::pin(self.find_groups(selection))
     }
 

@@ -11,7 +11,7 @@ use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
 use super::Context;
 use crate::error::{Error, Result};
 use crate::selection::matches;
-use crate::source::GroupOffsets;
+use crate::source::{GroupOffsets, SourceGroup};
 
 #[derive(Default)]
 pub(super) struct Groups(BTreeMap<String, Group>);
@@ -23,6 +23,7 @@ struct Group {
     /// Whether a commit has failed, which may still have been applied.
     is_uncertain: bool,
     is_in_use: bool,
+    is_share: bool,
 }
 
 impl Groups {
@@ -35,7 +36,8 @@ impl Groups {
     pub(super) async fn copy(&mut self, context: &Context<'_>, reversed: &BTreeSet<String>) -> Result<()> {
         let Context { source, options, job, .. } = context;
         let mut found = source.groups(&options.groups).await?;
-        found.retain(|_, offsets| offsets.keys().any(|name| context.partitions.lock().contains_key(name)));
+        found
+            .retain(|_, group| group.offsets.keys().any(|name| context.partitions.lock().contains_key(name)));
         for pattern in &options.groups.include {
             if !found.keys().any(|name| matches(pattern, name))
                 && (pattern != "*" || source.admin().is_some())
@@ -45,8 +47,16 @@ impl Groups {
         }
         self.0.retain(|name, _| found.contains_key(name));
         let mut outcome = Ok(());
-        for (name, offsets) in found {
+        for (name, SourceGroup { is_share, offsets }) in found {
+            // The target does not show whether a share group has had members, which a later copy would need to know.
+            if is_share && source.admin().is_some() {
+                job.warn(format!(
+                    "`{name}` is a share group, whose state is not copied; set its start with `headwater group reset`"
+                ));
+                continue;
+            }
             let (wanted, group) = (limited(context, &name, offsets), self.0.entry(name.clone()).or_default());
+            group.is_share = is_share;
             let is_current =
                 wanted.iter().all(|(partition, offset)| group.written.get(partition) == Some(offset));
             if is_current || (group.is_in_use && reversed.is_empty()) {
@@ -95,7 +105,12 @@ impl Group {
         }
         if !self.is_in_use {
             self.is_uncertain = true;
-            target.alter_group_offsets(name, &wanted).await?.into_values().try_for_each(|outcome| outcome)?;
+            let outcomes = if self.is_share {
+                target.alter_share_group_offsets(name, &wanted).await
+            } else {
+                target.alter_group_offsets(name, &wanted).await
+            };
+            outcomes?.into_values().try_for_each(|outcome| outcome)?;
             (self.written, self.is_uncertain) = (wanted, false);
         }
         Ok(())

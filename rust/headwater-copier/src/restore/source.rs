@@ -17,7 +17,7 @@ use super::cut::Cut;
 use crate::backup::entries::{self, Note};
 use crate::error::{Cause, Error, Result};
 use crate::selection::Selection;
-use crate::source::{Answer, Each, Fetched, GroupOffsets, Position, ReadRequest, Source, SourceTopic};
+use crate::source::{Answer, Each, Fetched, Position, ReadRequest, Source, SourceGroup, SourceTopic};
 
 const QUEUES: u32 = 4;
 /// A smaller piece counts as this size, which limits the number of requests for one read.
@@ -124,7 +124,7 @@ impl Source for BackupSource {
         })
     }
 
-    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, GroupOffsets>> {
+    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>> {
         Box::pin(async move {
             let mut groups = BTreeMap::new();
             for (name, (id, _)) in &self.cut.topics {
