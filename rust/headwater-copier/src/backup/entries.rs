@@ -75,7 +75,7 @@ pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<String> {
     reasons.filter_map(|(_, reason)| reason.as_str().map(str::to_owned)).collect()
 }
 
-/// Replaces the offsets in `topics`. Those in deleted topics stay, although the cluster has removed them.
+/// Stores the offsets that `groups` have in `topics`.
 pub(crate) fn set_groups(
     state: &mut State,
     topics: &BTreeMap<Uuid, SourceTopic>,
@@ -83,19 +83,22 @@ pub(crate) fn set_groups(
 ) {
     let prefixes =
         BTreeMap::from_iter(topics.iter().map(|(id, topic)| (topic.name.as_str(), groups_prefix(*id))));
-    prefixes.values().for_each(|prefix| remove_under(state, prefix));
+    let mut entries = BTreeMap::<String, Value>::new();
     for (group, SourceGroup { is_share, offsets }) in groups {
         for (partition, committed) in offsets {
             if let Some(prefix) = prefixes.get(&*partition.topic) {
-                let entry = state
-                    .cluster
-                    .entry(format!("{prefix}{group}"))
-                    .or_insert_with(|| json!({"share": is_share}));
+                let entry =
+                    entries.entry(format!("{prefix}{group}")).or_insert_with(|| json!({"share": is_share}));
                 entry["offsets"][partition.partition.to_string()] =
                     json!([committed.offset, committed.metadata]);
             }
         }
     }
+    state.cluster.extend(entries);
+}
+
+pub(crate) fn remove_groups(state: &mut State, topic: Uuid) {
+    remove_under(state, &groups_prefix(topic));
 }
 
 /// Adds the offsets of all groups in one topic to `groups`.

@@ -245,13 +245,16 @@ impl<'a> Run<'a> {
         let Some(found) = self.unless_unavailable("topics", found)? else { return Ok(None) };
         let topics = self.update_topics(found);
         let groups = self.source.groups(&Selection::of(&["*"])).await;
-        if let Some(groups) = self.unless_unavailable("groups", groups)? {
-            entries::set_groups(&mut self.next, &topics, &groups);
-        }
+        let groups = self.unless_unavailable("groups", groups)?.unwrap_or_default();
         let saved = administration::save(self.admin, &mut self.next, self.job).await;
         self.unless_unavailable("administration", saved)?;
         let ranges = self.ranges(&topics).await?;
         self.next.time_ms = self.next.time_ms.max(self.job.env().wall_ms());
+        // During an outage, a group may only be unlisted because its coordinator is down.
+        if self.is_complete {
+            topics.keys().for_each(|id| entries::remove_groups(&mut self.next, *id));
+        }
+        entries::set_groups(&mut self.next, &topics, &groups);
         Ok(Some(Plan { topics, ranges }))
     }
 

@@ -111,7 +111,9 @@ fn later_rounds_add_records_topics_partitions_and_offsets() {
         sites.source.create("empty", 3, &[]).await;
         only(sites.source.admin.create_partitions(&[("t".into(), 4.into())].into(), false).await);
         sites.source.write("t", 2, 0..3).await;
+        sites.source.commit("deleted", "t", 2, 1).await;
         assert_eq!(sites.back_up().await.unwrap().topics[1].records, 9);
+        only(sites.source.admin.delete_groups(&["deleted"]).await);
         sites.source.commit("reader", "t", 2, 2).await;
         sites.source.commit("ahead", "t", 2, 50).await;
         assert_eq!((sites.back_up().await.unwrap().objects, &*sites.warnings), (2, ""));

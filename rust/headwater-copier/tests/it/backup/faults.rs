@@ -212,3 +212,33 @@ fn a_restore_continues_an_interrupted_promotion() {
         }
     });
 }
+
+#[test]
+fn a_group_stays_in_the_backup_while_its_coordinator_is_down() {
+    sim::run(0, |env| async move {
+        let (mut source, bucket) = (Cluster::start(&env, 3).await, Arc::new(SimulatedBucket::new(0)));
+        for (name, partitions) in [("t", Some(3)), ("__consumer_offsets", Some(1))] {
+            let topic = NewTopic {
+                name: name.into(),
+                partitions,
+                replication_factor: Some(1),
+                ..NewTopic::default()
+            };
+            only(source.admin.create_topics(&[topic], false).await);
+        }
+        source.commit("g", "t", 0, 0).await;
+        let (job, _) = follow(&env, &source, bucket.clone());
+        catch_up(&job).await;
+        let host = only(source.admin.describe_groups(&["g"]).await).coordinator.unwrap().host.to_string();
+        source
+            .crash(source.machines.iter().position(|machine| machine.ip().to_string() == host).unwrap())
+            .await;
+        let (stored, fenced_ms) = (
+            async || describe_backup(bucket.clone(), At::Latest, &job).await.unwrap(),
+            env.wall_ms() + 90_000,
+        );
+        sleep(90 * SECOND).await;
+        until("a round has begun after the crash", async || stored().await.time_ms > fenced_ms).await;
+        assert_eq!(stored().await.groups, ["g"]);
+    });
+}
