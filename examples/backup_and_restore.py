@@ -2,7 +2,7 @@
 
 Prints:
 
-    the backup has 3 records and 0 problems
+    3 records, 0 problems
     0 b'10 EUR'
     1 b'25 EUR'
 """
@@ -25,9 +25,7 @@ with (
     producer.flush()
     latest = headwater.backup(location, broker)  # adds only the new record
     problems = headwater.check_backup(location, full=True).problems
-    print(
-        f"the backup has {latest.topics[0].records} records and {len(problems)} problems"
-    )
+    print(f"{latest.topics[0].records} records, {len(problems)} problems")
 
     # `at` also takes a time.
     headwater.restore(
