@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 const EPOCHS_MAX: usize = 64;
 /// The number of gaps that are kept apart. Beyond it, the oldest two become one.
 const GAPS_MAX: usize = 16;
+/// The reason of such a merged gap.
+const MERGED: &str = "several gaps";
 /// The length to which the reason for a stop or a gap is shortened, in bytes.
 const REASON_BYTES_MAX: usize = 1024;
 /// The number of aborted transactions that the report of one partition lists.
@@ -127,6 +129,12 @@ impl MirrorPartition {
         self.gaps.iter().fold(offset.max(self.start.unwrap_or(0)), skip)
     }
 
+    /// Returns whether a gap may begin at `offset`.
+    pub fn has_gap_from(&self, offset: i64) -> bool {
+        let is_inside_merged = |gap: &Gap| gap.reason == MERGED && gap.offsets.contains(&offset);
+        self.gaps.iter().any(|gap| gap.offsets.start == offset || is_inside_merged(gap))
+    }
+
     /// Applies a change that arrived at `now_ms`.
     ///
     /// # Errors
@@ -166,7 +174,7 @@ impl MirrorPartition {
         if self.gaps.len() > GAPS_MAX {
             let (first, second) = (self.gaps.remove(0).offsets, self.gaps[0].offsets.clone());
             let offsets = first.start.min(second.start)..first.end.max(second.end);
-            self.gaps[0] = Gap { offsets, reason: "several gaps".into() };
+            self.gaps[0] = Gap { offsets, reason: MERGED.into() };
         }
         self.stopped = None;
         Ok(())

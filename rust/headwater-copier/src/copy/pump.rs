@@ -8,14 +8,15 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_client::ClientError;
 use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange};
+use headwater_client::{ClientError, ErrorCode};
 use headwater_record::{BatchHeader, TopicPartition};
 
 use super::Context;
 use super::partition::{Goal, Partition, Phase, progress};
 use crate::error::{Cause, Error, Result, Stop};
 use crate::reader::{Event, Read, Reader};
+use crate::status::describe;
 
 /// How often an idle partition reports the start and the end of its source.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,6 +63,12 @@ impl Pump<'_> {
             match context.partition(&name) {
                 Some(partition) => {
                     let event = self.checked(&name, &partition, event);
+                    if let Event::Stopped { stop, resume: Some(_) } = &event
+                        && stop.cause == Cause::Tombstones
+                        && !Box::pin(self.admits_lost_markers(stop, &partition)).await?
+                    {
+                        continue;
+                    }
                     by_topic.entry(Arc::clone(&name.topic)).or_default().push(Step {
                         name,
                         partition,
@@ -81,7 +88,7 @@ impl Pump<'_> {
                         context.job.warn(format!("{stop}; the gap is recorded, and the copy continues"));
                         self.reader.assign(name, position);
                     }
-                    (_, Event::Stopped { stop, resume: None }) => self.stop(&stop),
+                    (_, Event::Stopped { stop, resume: None }) => self.stop(&name, with_remedy(&stop)),
                     (_, Event::Read(read)) if self.is_idle(&partition, &read) => {
                         context.change(&name, &mut |partition| partition.copied = Some(read.next));
                     }
@@ -97,6 +104,14 @@ impl Pump<'_> {
             match outcomes.remove(&target) {
                 Some(Ok(log)) if log.is_accepted && log.high_watermark >= read.next.offset => {
                     self.appended(&name, &read, log)
+                }
+                Some(Err(ClientError::Rejected { code: ErrorCode::InvalidRecord, message, .. })) => {
+                    let reason = format!(
+                        "{name}: the target rejects the copy: {}; run again with `--recopy`, if necessary with a later \
+                         start",
+                        message.unwrap_or_default()
+                    );
+                    Box::pin(self.store_stop(&name, reason)).await?;
                 }
                 outcome => self.detach(&name, outcome.and_then(|outcome| outcome.err()))?,
             }
@@ -127,6 +142,26 @@ impl Pump<'_> {
                 _ => Event::Read(read),
             },
         }
+    }
+
+    /// Returns whether the copy has no open transaction, and stops the partition if it has one. Compaction may have
+    /// removed that transaction's marker, so both aborting it and waiting for its producer's next marker could be wrong.
+    async fn admits_lost_markers(&mut self, stop: &Stop, partition: &Partition) -> Result<bool> {
+        let topic = &partition.mirror.topic;
+        let described = describe(self.context.target, std::slice::from_ref(topic)).await.unwrap_or_default();
+        match described.get(topic).and_then(|one| *one.logs.get(partition.target.partition as usize)?) {
+            Some(log) if log.last_stable == log.end => return Ok(true),
+            Some(log) if log.high_watermark == log.end => {
+                let reason = format!(
+                    "{stop}; this gap cannot be accepted, because the outcome of the transaction at offset {} may be \
+                     lost; run again with `--recopy` to replace the partition",
+                    log.last_stable
+                );
+                self.store_stop(&stop.partition, reason).await?;
+            }
+            _ => self.detach(&stop.partition, None)?,
+        }
+        Ok(false)
     }
 
     fn is_idle(&self, partition: &Partition, read: &Read) -> bool {
@@ -163,11 +198,21 @@ impl Pump<'_> {
         }
     }
 
-    fn stop(&mut self, stop: &Stop) {
-        self.reader.remove(&stop.partition);
-        self.context
-            .change(&stop.partition, &mut |partition| partition.phase = Phase::Stopped(with_remedy(stop)));
-        self.context.job.unblocked(&stop.partition.to_string());
+    async fn store_stop(&mut self, name: &TopicPartition, reason: String) -> Result<()> {
+        let Some(partition) = self.context.partition(name) else { return Ok(()) };
+        let changes = vec![(name.partition, PartitionChange::Stop { reason: reason.clone() })];
+        let stored = self.context.target.alter_mirror(&partition.mirror, Change::Partitions(changes)).await;
+        match stored {
+            Ok(_) => self.stop(name, reason),
+            Err(error) => self.detach(name, Some(error))?,
+        }
+        Ok(())
+    }
+
+    fn stop(&mut self, name: &TopicPartition, reason: String) {
+        self.reader.remove(name);
+        self.context.change(name, &mut |partition| partition.phase = Phase::Stopped(reason.clone()));
+        self.context.job.unblocked(&name.to_string());
         self.context.job.wake();
     }
 }

@@ -374,3 +374,50 @@ fn kills_second_copiers_lost_answers_and_outages_leave_an_exact_copy() {
         });
     }
 }
+
+#[test]
+fn an_accepted_gap_leaves_no_transaction_open() {
+    for has_room in [true, false] {
+        sim::run(11, async |env| {
+            let sites = Sites::start(env, 1, &[]).await;
+            let Sites { source, target, .. } = &sites;
+            let producers = [source.transaction("first").await, source.transaction("second").await];
+            for producer in &producers[usize::from(has_room)..] {
+                send(producer, "t", 0, "key", Some("value")).await;
+            }
+            sites.copy(everything()).await.unwrap();
+            producers[1].abort_transaction(None).await.unwrap();
+            sleep(Duration::from_secs(1)).await;
+            let end = source.range("t", 0).await.end;
+            source.delete_before("t", 0, end).await;
+            let outcome = sites.copy(Options { accepts_loss: true, ..everything() }).await;
+            if !has_room {
+                assert_fails(outcome, "too few offsets to abort");
+            }
+            source.write("t", 0, 0..1).await;
+            sites.copy(Options { recopies: !has_room, ..everything() }).await.unwrap();
+            assert_eq!(target.offsets("t", 0).await, [end]);
+        });
+    }
+}
+
+#[test]
+fn a_gap_from_compaction_is_not_accepted_while_a_transaction_is_open() {
+    sim::run(12, async |env| {
+        let sites = Sites::start(env, 1, COMPACTED).await;
+        let (source, producer) = (&sites.source, sites.source.producer(&[]));
+        let open = source.transaction("open").await;
+        send(&open, "t", 0, "kept", Some("value")).await;
+        sites.copy(everything()).await.unwrap();
+        send(&producer, "t", 0, "deleted", None).await;
+        open.commit_transaction(None).await.unwrap();
+        for _ in 0..15 {
+            send(&producer, "t", 0, "other", Some("value")).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        let outcome = sites.copy(Options { accepts_loss: true, ..everything() }).await;
+        assert_fails(outcome, "the outcome of the transaction at offset 0");
+        sites.copy(Options { recopies: true, ..everything() }).await.unwrap();
+        assert_eq!(sites.target.offsets("t", 0).await[0], 0);
+    });
+}

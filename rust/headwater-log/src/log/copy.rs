@@ -31,6 +31,8 @@ pub struct CheckedCopy {
     leader_epoch: i32,
     /// From the first offset to the new log end; `None` without batches.
     offsets: Option<Range<i64>>,
+    /// Whether there is only the empty batch that moves the log end.
+    is_filler: bool,
     /// The number of records, without markers.
     pub records: u64,
     /// The producers whose last transaction in these batches has no marker.
@@ -49,7 +51,9 @@ impl CheckedCopy {
         leader_epoch: i32,
         decompressed_size_max: Option<usize>,
     ) -> Result<CheckedCopy, String> {
-        let mut copy = CheckedCopy { bytes, leader_epoch, offsets: None, records: 0, open: BTreeSet::new() };
+        let is_filler = bytes.is_empty();
+        let mut copy =
+            CheckedCopy { bytes, leader_epoch, offsets: None, is_filler, records: 0, open: BTreeSet::new() };
         let (mut position, mut end) = (0, offsets.start.max(0));
         while position < copy.bytes.len() || end < offsets.end {
             if position == copy.bytes.len() {
@@ -118,16 +122,19 @@ pub struct CopyEnd {
 
 impl Log {
     /// Appends copied batches. If the offsets before them are `lost`, markers may be among them. Open transactions are
-    /// then aborted at these offsets, the oldest first, as far as there is room. Blocking.
+    /// then aborted at these offsets, or a later marker could commit records that the source has aborted. Blocking.
     ///
     /// # Errors
-    /// [`AppendError`]. The first batches may have been appended.
+    /// [`AppendError`], also if the lost offsets are too few for that. The first batches may have been appended.
     pub fn append_copy(&self, copy: &CheckedCopy, lost: bool) -> Result<(), AppendError> {
         let Some(offsets) = &copy.offsets else { return Ok(()) };
-        if lost {
-            self.abort_transactions(offsets.start, copy.leader_epoch)?;
+        let gap_end = if copy.is_filler { offsets.end } else { offsets.start };
+        if lost && gap_end > self.log_end() {
+            self.abort_transactions(gap_end, copy.leader_epoch)?;
         }
-        self.append_at(offsets.start, &copy.bytes, copy.leader_epoch)?;
+        if self.log_end() < offsets.end {
+            self.append_at(offsets.start, &copy.bytes, copy.leader_epoch)?;
+        }
         // No producer of a copy will ever retry here, and a long history has many of them.
         self.0.state().producers.remove_idle();
         Ok(())
@@ -195,10 +202,14 @@ impl Log {
         self.append_as_follower(batches).map(drop)
     }
 
-    /// Appends an abort marker for each open transaction, but none at `limit` or above.
+    /// Appends an abort marker for each open transaction. Fails unless they all fit below `limit`.
     fn abort_transactions(&self, limit: i64, leader_epoch: i32) -> Result<(), AppendError> {
         let mut open = self.producers();
         open.retain(|producer| producer.current_transaction_first_offset >= 0);
+        if open.len() as i64 > limit - self.log_end() {
+            let reason = "the gap before it has too few offsets to abort the open transactions";
+            return Err(AppendError::Invalid { reason });
+        }
         open.sort_by_key(|producer| producer.current_transaction_first_offset);
         let mut markers = Vec::new();
         for (offset, one) in (self.log_end()..limit).zip(open) {

@@ -203,8 +203,9 @@ fn check_continuation(state: &MirrorPartition, requested: &MirrorAppend) -> Resu
         );
         return Err((ErrorCode::OffsetOutOfRange, message));
     }
-    // The source's start can be inside its first batch.
-    Ok(needed > end && first.map_or(next_offset >= needed, |first| first.last_offset() >= needed))
+    // The source's start can be inside its first batch. A log that ends inside a gap has records from there, so the gap
+    // only lacks what compaction has removed. That never includes the marker of a transaction with records.
+    Ok(state.has_gap_from(end) && first.map_or(next_offset >= needed, |first| first.last_offset() >= needed))
 }
 
 async fn committed(target: &Target, deadline: Instant) -> Result<(), ErrorCode> {
