@@ -47,6 +47,11 @@ def read(broker: Broker, topic: str = "orders") -> list[tuple[Any, ...]]:
     return [(one.offset, one.timestamp, one.key, one.value, one.headers) for one in records]
 
 
+def consume(broker: Broker, topic: str = "orders") -> int:
+    with headwater.Consumer(broker, [topic], group_id="billing", auto_offset_reset="earliest") as consumer:
+        return consumer.poll(timeout=60, max_records=1)[0].offset
+
+
 def setting(broker: Broker, name: str, topic: str = "orders") -> str | None:
     return Admin(broker).describe_config(topic)[name].value
 
@@ -115,10 +120,6 @@ def test_a_mirror_copies_changed_settings_and_keeps_chosen_ones(source: Broker, 
 
 
 def test_consumers_move_to_the_mirror_and_back(source: Broker, target: Broker) -> None:
-    def consume(broker: Broker) -> int:
-        with headwater.Consumer(broker, ["orders"], group_id="billing", auto_offset_reset="earliest") as consumer:
-            return consumer.poll(timeout=60, max_records=1)[0].offset
-
     assert consume(source) == 0
     for offset, (old, new) in enumerate([(source, target), (target, source)], 1):
         with headwater.Mirror("orders", new, source=old, groups="bill*") as mirror:
@@ -128,6 +129,30 @@ def test_consumers_move_to_the_mirror_and_back(source: Broker, target: Broker) -
     assert copies.status("*", target)["orders"].state == "read_only"
     assert copies.unlock("orders", target) == ["orders"]
     write(target, 1)
+
+
+@pytest.mark.parametrize("moves_first", [False, True])
+def test_a_group_repeats_nothing_on_the_way_back(source: Broker, target: Broker, moves_first: bool) -> None:
+    consume(source)
+    headwater.Mirror("*", target, source=source, groups="*").catch_up()
+    copies.promote("*", target, source=source)
+    write(target, 5, "new")
+    consume(target, "new")
+    headwater.Mirror("*", source, source=target, groups="*").catch_up()
+    broker, topic = (source, "orders") if moves_first else (target, "new")
+    assert consume(broker, topic) == 1
+    copies.promote("*", source, source=target)
+    assert consume(source, topic) == 2
+
+
+def test_a_promotion_keeps_the_commits_of_a_consumer_that_is_no_member(source: Broker, target: Broker) -> None:
+    consume(source)
+    headwater.Mirror("orders", target, source=source, groups="*").catch_up()
+    with headwater.Consumer(target, group_id="billing") as consumer:
+        consumer.assign([("orders", 0)])
+        assert consumer.poll(timeout=60, max_records=1)[0].offset == 1
+    assert "has been used in the target" in str(copies.promote("orders", target, source=source).warnings)
+    assert consume(target) == 2
 
 
 def test_a_group_that_had_members_in_the_target_is_left_alone(source: Broker, target: Broker) -> None:

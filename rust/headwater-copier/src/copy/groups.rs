@@ -5,13 +5,18 @@
 //! epochs and a consumer would assume a truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
+use tokio::time::Instant;
 
 use super::Context;
 use crate::error::{Error, Result};
 use crate::selection::matches;
 use crate::source::{GroupOffsets, SourceGroup};
+
+/// How often unchanged offsets are written again. They would expire in the target, where their group has no members.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Groups(BTreeMap<String, Group>);
@@ -20,6 +25,7 @@ pub(super) struct Groups(BTreeMap<String, Group>);
 struct Group {
     /// What this run has written. Any other offset in these partitions comes from a consumer.
     written: GroupOffsets,
+    written_at: Option<Instant>,
     /// Whether a commit has failed, which may still have been applied.
     is_uncertain: bool,
     is_in_use: bool,
@@ -59,7 +65,8 @@ impl Groups {
             group.is_share = is_share;
             let is_current =
                 wanted.iter().all(|(partition, offset)| group.written.get(partition) == Some(offset));
-            if is_current || (group.is_in_use && reversed.is_empty()) {
+            let is_due = group.written_at.is_some_and(|time| job.env().now() - time >= RENEWAL_INTERVAL);
+            if (is_current && !is_due) || (group.is_in_use && reversed.is_empty()) {
                 continue;
             }
             match group.commit(context, &name, wanted, reversed).await {
@@ -95,12 +102,15 @@ impl Group {
         self.is_in_use = has_members;
         for (partition, offset) in &wanted {
             let Some(Some(stored)) = stored.get(partition) else { continue };
-            if reversed.contains(&*partition.topic) || stored.offset == offset.offset {
+            let is_from_before_the_switch =
+                reversed.contains(&*partition.topic) && stored.offset < offset.offset;
+            if is_from_before_the_switch || stored.offset == offset.offset {
                 continue;
             }
             self.is_in_use |= match self.written.get(partition) {
                 Some(written) if !self.is_uncertain => written.offset != stored.offset,
-                _ => had_members,
+                // Only a consumer commits a leader epoch. One that assigns its partitions itself is never a member.
+                _ => stored.leader_epoch.is_some() || (had_members && reversed.is_empty()),
             };
         }
         if !self.is_in_use {
@@ -112,6 +122,7 @@ impl Group {
             };
             outcomes?.into_values().try_for_each(|outcome| outcome)?;
             (self.written, self.is_uncertain) = (wanted, false);
+            self.written_at = Some(context.job.env().now());
         }
         Ok(())
     }

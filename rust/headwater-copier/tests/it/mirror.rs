@@ -421,3 +421,16 @@ fn a_gap_from_compaction_is_not_accepted_while_a_transaction_is_open() {
         assert_eq!(sites.target.offsets("t", 0).await[0], 0);
     });
 }
+
+#[test]
+fn unchanged_group_offsets_are_renewed() {
+    sim::run(13, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        sites.source.commit("g", "t", 0, 0).await;
+        let mut mirror = sites.mirror(&sites.env, everything());
+        mirror.catch_up().await;
+        let before = sites.target.range("__consumer_offsets", 0).await.end;
+        sleep(Duration::from_secs(620)).await;
+        assert_eq!(sites.target.range("__consumer_offsets", 0).await.end, before + 1);
+    });
+}
