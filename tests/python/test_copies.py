@@ -268,3 +268,15 @@ def test_ctrl_c_ends_a_clone_and_the_same_command_continues(source: Broker, targ
     done = json.loads(command(*arguments, "--json").stdout)
     assert (done["records"], done["warnings"], done["topics"][0]["state"]) == (5, [], "promoted")
     assert read(target) == read(source)
+
+
+@pytest.mark.parametrize("prefixes", [("", ""), ("east.", "west.")])
+def test_sites_that_mirror_each_other_make_no_copies_of_copies(
+    source: Broker, target: Broker, prefixes: tuple[str, str]
+) -> None:
+    write(target, 1, "returns")
+    for _ in range(2):
+        headwater.Mirror("*", target, source=source, prefix=prefixes[0]).catch_up()
+        done = headwater.Mirror("*", source, source=target, prefix=prefixes[1]).catch_up()
+    assert sorted(Admin(source).list_topics()) == ["orders", f"{prefixes[1]}returns"]
+    assert "in a circle" in done.warnings[0]

@@ -329,6 +329,7 @@ impl<'a> Rounds<'a> {
             None => !self.promoted.contains(&topic.name),
         });
         let existing = self.mirrors_of(found.iter().map(|topic| &topic.name).collect()).await?;
+        let circular = Box::pin(topic::circular(context, &ids, &found)).await?;
         self.refused.clear();
         for topic in found {
             let (name, existing) = (topic.name.clone(), existing.get(&options.target_name(&topic.name)));
@@ -342,6 +343,12 @@ impl<'a> Rounds<'a> {
                     mirror.topic
                 ));
                 self.promoted.insert(name);
+                continue;
+            }
+            if circular.contains(&name) {
+                job.warn(format!(
+                    "`{name}` is left out, because it is a mirror that would be copied in a circle; name it to copy it"
+                ));
                 continue;
             }
             match Box::pin(Topic::claim(context, &ids, topic, existing, is_first)).await {

@@ -1,6 +1,6 @@
 //! Creates or takes over a mirror in the target, and keeps its partitions and settings up to date.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic};
 use headwater_client::mirror::{Change, Mirror, MirrorDescription, MirrorState, Source, Start};
@@ -173,6 +173,27 @@ impl Topic {
         }
         Ok(())
     }
+}
+
+/// Returns the topics that only match a pattern, and are mirrors of the target or have already got this copier's prefix.
+/// Sites that mirror each other would otherwise create copies of copies without end.
+pub(super) async fn circular(
+    context: &Context<'_>,
+    ids: &ClusterIds,
+    topics: &[SourceTopic],
+) -> Result<BTreeSet<String>> {
+    let (selection, prefix) = (&context.options.topics, context.options.prefix.as_str());
+    let matched = topics.iter().filter(|topic| !selection.include.contains(&topic.name));
+    let names = Vec::from_iter(matched.map(|topic| topic.name.as_str()));
+    let Some(source) = context.source.admin().filter(|_| !names.is_empty()) else {
+        return Ok(BTreeSet::new());
+    };
+    let mut described = source.describe_mirrors(Some(&names)).await.map_err(Error::Source)?;
+    described.retain(|name, one| {
+        let has_prefix = !prefix.is_empty() && name.contains(prefix);
+        one.mirror.state.is_copy() && (one.mirror.source.cluster_id == ids.target || has_prefix)
+    });
+    Ok(described.into_keys().collect())
 }
 
 fn check_existing(context: &Context<'_>, origin: &Source, existing: &MirrorDescription) -> Result<()> {
