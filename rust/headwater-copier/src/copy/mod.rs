@@ -271,11 +271,14 @@ impl<'a> Rounds<'a> {
 
     /// Gives up the topics that were promoted, and fails if another copier has taken over.
     async fn check_mirrors(&mut self) -> Result<()> {
-        let (context, mut promoted) = (self.context, Vec::new());
+        let (context, mut promoted, mut deleted) = (self.context, Vec::new(), Vec::new());
         let described = self.mirrors_of(self.topics.keys().collect()).await?;
         for (name, Topic { mirror: own, .. }) in &self.topics {
+            let has_stopped = || context.partitions_where(Some(name), &|one| !one.is_stopped()).is_empty();
             match described.get(&own.topic).map(|one| &one.mirror).filter(|one| one.topic_id == own.topic_id)
             {
+                // This is the remedy for a source that was deleted or recreated.
+                None if context.job.follows() && has_stopped() => deleted.push(name.clone()),
                 None => {
                     return Err(Error::Conflict(format!(
                         "`{}` was deleted in the target; run again for a new copy",
@@ -290,19 +293,24 @@ impl<'a> Rounds<'a> {
                 }
             }
         }
+        deleted.iter().for_each(|name| self.forget(name));
         for name in promoted {
             // An import may have overlapped with the promotion.
             if self.subjects.count() > 0 {
                 subjects::release(&self.registry, &context.options.target_name(&name), context.job).await?;
             }
-            for partition in context.partitions_where(Some(&name), &|_| true).keys() {
-                context.partitions.lock().remove(partition);
-                context.job.unblocked(&partition.to_string());
-            }
-            self.topics.remove(&name);
+            self.forget(&name);
             self.promoted.insert(name);
         }
         Ok(())
+    }
+
+    fn forget(&mut self, topic: &str) {
+        for partition in self.context.partitions_where(Some(topic), &|_| true).keys() {
+            self.context.partitions.lock().remove(partition);
+            self.context.job.unblocked(&partition.to_string());
+        }
+        self.topics.remove(topic);
     }
 
     async fn find_topics(&mut self) -> Result<()> {
@@ -314,10 +322,7 @@ impl<'a> Rounds<'a> {
             None => check_start(context, &found).await?,
         };
         if ids.source == ids.target && source.admin().is_some() {
-            // Within one cluster, a pattern can match the copies themselves.
-            let renamed = found.iter().map(|topic| (options.target_name(&topic.name), &topic.name));
-            let copies = BTreeSet::from_iter(renamed.filter(|(new, old)| new != *old).map(|(new, _)| new));
-            found.retain(|topic| !copies.contains(&topic.name));
+            remove_own_copies(&mut found, options);
         }
         found.retain(|topic| match self.topics.get_mut(&topic.name) {
             // The reader reports a recreated topic.
@@ -351,8 +356,12 @@ impl<'a> Rounds<'a> {
                 ));
                 continue;
             }
+            // A recreated topic must not keep a restarted mirror from copying the others.
+            let is_restart =
+                job.follows() && existing.is_some_and(|one| one.mirror.source.cluster_id == ids.source);
             match Box::pin(Topic::claim(context, &ids, topic, existing, is_first)).await {
                 Ok(topic) => drop(self.topics.insert(name, topic)),
+                Err(Error::Conflict(reason)) if is_restart => drop(self.refused.insert(name, reason)),
                 Err(error) if is_first || error.is_temporary() => return Err(error),
                 Err(error) => drop(self.refused.insert(name, error.to_string())),
             }
@@ -410,7 +419,14 @@ impl<'a> Rounds<'a> {
             }
         }
         job.update(|progress| progress.stopped.clone_from(&reasons));
-        let fails = !reasons.is_empty() && (is_last || partitions.values().all(Partition::is_stopped));
+        let is_stuck = |topic: &Topic| {
+            topic
+                .source
+                .partition_names()
+                .all(|name| partitions.get(&name).is_some_and(Partition::is_stopped))
+        };
+        let fails =
+            !reasons.is_empty() && (is_last || (self.ids.is_some() && self.topics.values().all(is_stuck)));
         let failure = fails.then(|| Error::Incomplete(reasons.remove(0)));
         if fails || job.follows() {
             reasons.into_iter().for_each(|reason| job.warn(reason));
@@ -432,6 +448,13 @@ impl<'a> Rounds<'a> {
         let mirrors = self.mirrors_of(self.topics.keys().chain(&self.promoted).collect()).await?;
         Ok(Report { groups: self.groups.copied(), schemas: self.subjects.count(), ..Report::of(&mirrors) })
     }
+}
+
+/// Within one cluster, a pattern can match the copies themselves.
+fn remove_own_copies(found: &mut Vec<SourceTopic>, options: &Options) {
+    let renamed = found.iter().map(|topic| (options.target_name(&topic.name), &topic.name));
+    let copies = BTreeSet::from_iter(renamed.filter(|(new, old)| new != *old).map(|(new, _)| new));
+    found.retain(|topic| !copies.contains(&topic.name));
 }
 
 /// Checks the options and the target before anything is changed.

@@ -434,3 +434,30 @@ fn unchanged_group_offsets_are_renewed() {
         assert_eq!(sites.target.range("__consumer_offsets", 0).await.end, before + 1);
     });
 }
+
+#[test]
+fn a_recreated_topic_does_not_end_the_mirror_of_the_others() {
+    for restarts in [false, true] {
+        sim::run(14, async |env| {
+            let sites = Sites::start(env, 1, &[]).await;
+            let Sites { env, source, target } = &sites;
+            source.create("other", 1, &[]).await;
+            let mut mirror = sites.mirror(env, everything());
+            mirror.catch_up().await;
+            source.delete("t").await;
+            source.create("t", 1, &[]).await;
+            source.write("t", 0, 0..2).await;
+            if restarts {
+                mirror.job.stop();
+                mirror = sites.mirror(env, everything());
+            }
+            source.write("other", 0, 0..2).await;
+            sleep(Duration::from_secs(20)).await;
+            assert!(mirror.job.progress().stopped[0].contains("recreated"));
+            assert_same(source, target, "other").await;
+            target.delete("t").await;
+            mirror.catch_up().await;
+            assert_same(source, target, "t").await;
+        });
+    }
+}
