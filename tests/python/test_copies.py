@@ -280,3 +280,11 @@ def test_sites_that_mirror_each_other_make_no_copies_of_copies(
         done = headwater.Mirror("*", source, source=target, prefix=prefixes[1]).catch_up()
     assert sorted(Admin(source).list_topics()) == ["orders", f"{prefixes[1]}returns"]
     assert "in a circle" in done.warnings[0]
+
+
+def test_a_planned_promotion_names_the_topics_that_have_no_mirror(source: Broker, target: Broker) -> None:
+    headwater.Mirror("orders*", target, source=source).catch_up()
+    for topic in ("orders-new", "unrelated"):
+        write(source, 1, topic)
+    (warning,) = copies.promote("orders*", target, source=source).warnings
+    assert "`orders-new` has no mirror" in warning

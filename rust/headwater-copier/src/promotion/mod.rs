@@ -65,6 +65,7 @@ pub fn promote<'a>(
         let options = Options { topic_config, ..Options::default() };
         let copied = match &plan {
             Some(plan) if !pending.is_empty() => {
+                Box::pin(planned::warn_of_uncopied(&plan.source, target, topics, &mirrors, job)).await?;
                 Box::pin(planned::drain(plan, target, &pending, &options, job)).await?
             }
             _ => Report::default(),

@@ -67,6 +67,28 @@ pub(super) async fn drain(
     outcome
 }
 
+/// A topic that is newer than the copier's last round has no mirror, so a pattern would silently leave it behind.
+pub(super) async fn warn_of_uncopied(
+    source: &Admin,
+    target: &Admin,
+    topics: &Selection,
+    mirrors: &Mirrors,
+    job: &Job,
+) -> Result<()> {
+    let existing = target.list_topics(false).await.map_err(Error::Target)?;
+    let mut known = BTreeSet::from_iter(existing.into_iter().map(|topic| topic.name));
+    known.extend(mirrors.values().map(|one| one.mirror.source.topic.clone()));
+    for topic in source.list_topics(false).await.map_err(Error::Source)? {
+        let name = topic.name;
+        if topics.matches(&name) && !known.contains(&name) && name != headwater_registry::TOPIC {
+            job.warn(format!(
+                "`{name}` has no mirror, so it stays in the source; `headwater clone` copies it"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the options with which the mirrors were last copied.
 fn options_of(plan: &Plan, mirrors: &Mirrors, given: &Options) -> Result<Options> {
     let mut options = Options { read_only: true, skips_schemas: true, ..given.clone() };
