@@ -93,6 +93,8 @@ pub struct LogConfig {
     /// `headwater.verify.reads`: whether the CRC of data written by an earlier process is checked on the first read, so
     /// that bit rot is reported instead of served. Default true.
     pub verify_reads: bool,
+    /// Compaction reports a batch as damaged if it expands to more bytes than this. Default 1 GiB.
+    pub decompressed_size_max: usize,
 }
 
 impl LogConfig {
@@ -124,6 +126,7 @@ impl Default for LogConfig {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             verify_reads: true,
+            decompressed_size_max: 1 << 30,
         }
     }
 }

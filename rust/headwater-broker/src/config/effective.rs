@@ -41,7 +41,13 @@ impl BrokerConfig {
     pub(crate) fn topic_settings(&self, image: &MetadataImage, topic: &str) -> TopicSettings {
         let set = image.configs.of(ConfigResourceKind::Topic, topic);
         let mut settings = TopicSettings::resolve(self, &self.layers_in(image), set.map(AsRef::as_ref));
-        if image.topics.by_name(topic).is_some_and(|topic| image.mirrors.is_copy(topic.id)) {
+        let mirror = image.topics.by_name(topic).and_then(|topic| image.mirrors.get(topic.id));
+        if mirror.is_some_and(|mirror| mirror.generation != 0) {
+            // Batches that were copied while compaction was off have an unchecked size. The factor leaves room for
+            // valid ones, whose timestamps take more bytes once they have a delete horizon.
+            settings.log.decompressed_size_max = 2 * settings.rules.decompressed_size_max;
+        }
+        if mirror.is_some_and(|mirror| mirror.state.is_copy()) {
             // A mirror follows the log start of its source. Its own retention would delete old records on arrival.
             (settings.log.retention_ms, settings.log.retention_bytes) = (-1, -1);
         }

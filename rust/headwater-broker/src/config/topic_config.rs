@@ -102,6 +102,7 @@ impl TopicSettings {
             flush_messages,
             flush_ms,
             verify_reads: values.text("headwater.verify.reads") != "false",
+            ..LogConfig::default()
         };
         let rules = ProduceRules {
             batch_size_max: values.number("max.message.bytes"),

@@ -11,7 +11,7 @@ use headwater_record::{
 
 use super::files::CleanedFiles;
 use super::keys::OffsetMap;
-use super::{BATCH_SIZE_MAX, Failure, Scope, for_each_batch};
+use super::{Failure, Scope, for_each_batch};
 use crate::context::Context;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
@@ -117,7 +117,7 @@ impl<'a> SegmentFilter<'a> {
             true => Filtered::Nothing,
             false => {
                 let keep = |record: &RecordView<'_>| self.keeps(header, record);
-                filter_records(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, keep)?
+                filter_records(view, buffer, self.scope.decompressed_size_max, self.horizon_ms, keep)?
             }
         };
         let filtered = match filtered {
@@ -145,7 +145,7 @@ impl<'a> SegmentFilter<'a> {
         if self.forgets(header) {
             return Ok(Filtered::Nothing);
         }
-        Ok(filter_records(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, |_| true)?)
+        Ok(filter_records(view, buffer, self.scope.decompressed_size_max, self.horizon_ms, |_| true)?)
     }
 
     fn keeps(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {

@@ -8,7 +8,7 @@ use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use super::{BATCH_SIZE_MAX, Scope, for_each_batch};
+use super::{Scope, for_each_batch};
 use crate::error::StorageError;
 use crate::log::Log;
 
@@ -34,7 +34,7 @@ impl OffsetMap {
                     return Ok(false);
                 }
                 if !header.is_control() && !scope.aborted.contains(header) {
-                    for record in view.records(buffer, BATCH_SIZE_MAX)? {
+                    for record in view.records(buffer, scope.decompressed_size_max)? {
                         let record = record?;
                         if let Some(key) = record.key {
                             newest.offsets.insert(hash(&newest.seed, key), record.offset);

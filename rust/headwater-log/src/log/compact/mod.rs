@@ -37,9 +37,6 @@ use crate::error::{Damage, StorageError};
 use crate::scan::{Found, Walk, check_batch, read_batch};
 use crate::segment::Segment;
 
-/// Largest decompressed size of a batch. Batches within `max.message.bytes` stay far below this.
-const BATCH_SIZE_MAX: usize = 1 << 30;
-
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
@@ -55,6 +52,7 @@ struct Scope {
     segments: Vec<Arc<Segment>>,
     dirty_from: i64,
     aborted: Aborted,
+    decompressed_size_max: usize,
     /// Changes when the log is truncated, which invalidates this scope.
     generation: u64,
 }
@@ -196,6 +194,7 @@ impl Log {
             segments: all[..count].to_vec(),
             dirty_from,
             aborted,
+            decompressed_size_max: config.decompressed_size_max,
             generation: published.generation,
         }))
     }
