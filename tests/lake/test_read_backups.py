@@ -170,6 +170,26 @@ def test_only_the_needed_objects_and_ranges_are_read(saved: Saved) -> None:
         headwater.sql('SELECT min(n) FROM t WHERE "offset" >= 5', saved.location, tables=tables)
 
 
+def test_an_end_time_skips_objects_but_no_late_record(saved: Saved) -> None:
+    saved.save(range(4))
+    old = saved.objects()
+    saved.save(range(10, 14))
+    [new] = saved.objects() - old
+    # The header of this batch does not show that it has an old record.
+    with headwater.Producer(saved.broker, compression_type="lz4", linger_ms=10_000) as producer:
+        for n in (20, 4, 21):
+            producer.produce(saved.topic, json.dumps({"n": n}), partition=0, timestamp=TIME_MS + n)
+    saved.save()
+    new.unlink()
+    assert saved.read(end=f"@{TIME_MS + 10}") == list(range(5))
+    saved.assert_same(end=f"@{TIME_MS + 10}")
+    tables = {"t": headwater.scan(saved.topic, saved.location, value_format="json", value_schema="n long")}
+    query = "SELECT sum(n) FROM t WHERE timestamp < '2026-03-01 00:00:00.008Z'"
+    assert headwater.sql(query, saved.location, tables=tables).fetchall() == [(10,)]
+    with pytest.raises(headwater.StorageError, match="is missing"):
+        saved.read(end=f"@{TIME_MS + 11}")
+
+
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")
 def test_a_gap_is_an_error_unless_it_is_accepted(saved: Saved, tmp_path: Path) -> None:
     saved.save(range(2))

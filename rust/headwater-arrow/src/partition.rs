@@ -31,6 +31,7 @@ impl PartitionScan {
     ) -> PartitionScan {
         if !range.is_empty() {
             source.announce(range.clone());
+            source.skip_after(*plan.times().end());
         }
         PartitionScan {
             source,

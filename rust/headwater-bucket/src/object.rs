@@ -15,7 +15,8 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use headwater_record::control::ControlType;
 use headwater_record::{
-    BatchError, BatchHeader, BatchView, DecompressBuffer, NO_TIMESTAMP, TopicPartition, Uuid, crc32c,
+    BatchError, BatchHeader, BatchView, DecompressBuffer, NO_TIMESTAMP, TimestampType, TopicPartition, Uuid,
+    crc32c,
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ pub const OBJECT_BYTES: usize = 32 << 20;
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 /// The most decompressed bytes of a control batch, which has one small record.
 const CONTROL_BYTES_MAX: usize = 64 << 10;
+/// The most bytes of a batch that are decompressed to find its smallest timestamp.
+const INSPECTED_BYTES_MAX: usize = 16 << 20;
 const INDEX_VERSION: u32 = 1;
 pub(crate) const DATA_FOLDER: &str = "data";
 
@@ -63,7 +66,7 @@ pub struct Span {
     pub crc: Option<u32>,
     /// The number of records, with aborted ones and without markers.
     pub records: u64,
-    /// The smallest maximum timestamp of a batch, in ms; -1 without timestamps. Single records may be older.
+    /// No record or marker has a smaller timestamp, in ms. It is `i64::MIN` if that is unknown.
     pub timestamp_min: i64,
     /// The largest timestamp, in ms; -1 without timestamps.
     pub timestamp_max: i64,
@@ -211,13 +214,29 @@ impl ObjectBuilder {
         let key = last
             .filter(|(_, open)| open.span.offsets.end == offset)
             .map_or((partition, offset), |(key, _)| *key);
-        let (offsets, timestamp_min, timestamp_max) = (offset..offset, NO_TIMESTAMP, NO_TIMESTAMP);
+        let (offsets, timestamp_min, timestamp_max) = (offset..offset, i64::MIN, NO_TIMESTAMP);
         self.spans.entry(key).or_insert_with(|| OpenSpan {
             span: Span { partition, offsets, timestamp_min, timestamp_max, ..Span::default() },
             parts: Vec::new(),
             pieces: Vec::new(),
             digest: Digest::new(CrcAlgorithm::Crc32Iscsi),
         })
+    }
+
+    /// Returns the work that finds the smallest timestamp of each span. It blocks, because it decompresses the batches.
+    pub(crate) fn smallest_timestamps(&self) -> impl FnOnce() -> Vec<i64> + Send + use<> {
+        let spans =
+            Vec::from_iter(self.spans.values().map(|open| (open.parts.clone(), open.span.timestamp_max)));
+        move || {
+            let (mut buffer, mut all) = (DecompressBuffer::new(), Vec::new());
+            for (parts, mut smallest) in spans {
+                for batch in parts.iter().flat_map(|part| headwater_record::batches(part)).flatten() {
+                    smallest = smallest.min(smallest_timestamp(&batch, &mut buffer).unwrap_or(i64::MIN));
+                }
+                all.push(smallest);
+            }
+            all
+        }
     }
 
     /// Returns the description and the content.
@@ -260,9 +279,6 @@ impl OpenSpan {
         span.size += size;
         span.offsets.end = header.next_offset();
         span.timestamp_max = span.timestamp_max.max(header.max_timestamp);
-        if header.max_timestamp >= 0 && !(0..header.max_timestamp).contains(&span.timestamp_min) {
-            span.timestamp_min = header.max_timestamp;
-        }
         if !header.is_control() {
             span.records += u64::try_from(header.record_count).unwrap_or(0);
         }
@@ -305,6 +321,15 @@ fn advance(state: &mut Partition, batch: &BatchView<'_>) -> std::result::Result<
     };
     state.open.remove(&producer_id);
     Ok(aborted)
+}
+
+/// Returns `None` if the records cannot be read. The header only has the first timestamp and the largest one.
+fn smallest_timestamp(batch: &BatchView<'_>, buffer: &mut DecompressBuffer) -> Option<i64> {
+    if batch.header().timestamp_type() == TimestampType::LogAppendTime {
+        return Some(batch.header().max_timestamp);
+    }
+    let mut records = batch.records(buffer, INSPECTED_BYTES_MAX).ok()?;
+    records.try_fold(i64::MAX, |smallest, record| Some(smallest.min(record.ok()?.timestamp)))
 }
 
 fn control_type(batch: &BatchView<'_>) -> std::result::Result<Option<ControlType>, BatchError> {

@@ -13,7 +13,7 @@ use headwater_record::{
 };
 
 use crate::object::Piece;
-use crate::{Answer, Backup, Error, Result, StoredLog};
+use crate::{Answer, Backup, Error, Result, Span, StoredLog};
 
 /// The most pieces that a reader fetches at a time.
 const FETCHES_MAX: usize = 6;
@@ -104,8 +104,13 @@ impl LogReader {
     pub fn offset_for_timestamp(&mut self, timestamp: i64) -> Answer<'_, Option<i64>> {
         Box::pin(async move {
             for span in 0..self.log.spans.len() {
-                if self.log.spans[span].span().timestamp_max < timestamp {
+                let Span { ref offsets, records, timestamp_min, timestamp_max, .. } =
+                    *self.log.spans[span].span();
+                if timestamp_max < timestamp {
                     continue;
+                }
+                if timestamp_min >= timestamp && records == offsets.end.abs_diff(offsets.start) {
+                    return Ok(Some(offsets.start.max(self.log.state.start)));
                 }
                 for piece in self.pieces(span).await? {
                     let first = piece.offsets.start.max(self.log.state.start);

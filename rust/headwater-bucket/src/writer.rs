@@ -4,6 +4,7 @@
 //! becomes its generation. The previous writer then finds its own next number taken, and stops. So the objects that
 //! earlier generations have not committed will never be committed, and can be deleted.
 
+use futures_util::future::join;
 use headwater_record::Uuid;
 
 use crate::bucket::READ_BYTES_MAX;
@@ -70,9 +71,14 @@ impl Writer {
         let key =
             format!("{}{}-{}", Object::prefix(builder.topic), self.state.generation, random_id(&backup));
         Box::pin(async move {
-            let (object, parts) = builder.finish(key, backup.env.wall_ms());
+            let timestamps = backup.env.blocking(builder.smallest_timestamps());
+            let (mut object, parts) = builder.finish(key, backup.env.wall_ms());
+            let (created, timestamps) = join(backup.create(&object.key, &parts), timestamps).await;
             // The key is random, so only an earlier attempt can have taken it.
-            backup.create(&object.key, &parts).await?;
+            created?;
+            for (span, timestamp) in object.spans.iter_mut().zip(timestamps) {
+                span.timestamp_min = timestamp;
+            }
             Ok(object)
         })
     }

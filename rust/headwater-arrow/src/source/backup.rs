@@ -20,6 +20,8 @@ pub struct BackupSource {
     shortfall: Option<&'static str>,
     /// Nothing is fetched ahead beyond this offset.
     announced_end: i64,
+    /// The spans whose records are all too new for the scan, in order.
+    skipped: Vec<Range<i64>>,
 }
 
 impl BackupSource {
@@ -35,7 +37,15 @@ impl BackupSource {
         let source = |log: StoredLog| -> Box<dyn PartitionSource> {
             let shortfall = state.shortfall(topic_id, log.partition.partition);
             let (reader, runtime) = (backup.reader(log), runtime.clone());
-            Box::new(BackupSource { reader, topic_id, isolation, runtime, shortfall, announced_end: 0 })
+            Box::new(BackupSource {
+                reader,
+                topic_id,
+                isolation,
+                runtime,
+                shortfall,
+                announced_end: 0,
+                skipped: Vec::new(),
+            })
         };
         Some(state.logs(topic_id).into_iter().map(source).collect())
     }
@@ -92,6 +102,11 @@ impl PartitionSource for BackupSource {
         self.announced_end = range.end;
     }
 
+    fn skip_after(&mut self, timestamp: i64) {
+        let later = self.reader.log().spans().filter(|(_, span)| span.timestamp_min > timestamp);
+        self.skipped = later.map(|(_, span)| span.offsets.clone()).collect();
+    }
+
     fn read(&mut self, offset: i64, _: usize, interrupt: &dyn Interrupt) -> Result<RawBatches, SourceError> {
         let Bounds { start, end, .. } = self.bounds(interrupt)?;
         if offset < start {
@@ -100,7 +115,14 @@ impl PartitionSource for BackupSource {
         if let Some(gap) = self.gaps().into_iter().find(|gap| gap.contains(&offset)) {
             return Err(SourceError::Gap(gap));
         }
-        let read = wait(&self.runtime, interrupt, self.reader.read(offset..self.announced_end))?;
+        let ahead = match self.skipped.get(self.skipped.partition_point(|span| span.end <= offset)) {
+            Some(span) if span.contains(&offset) => {
+                return Ok(RawBatches { end_offset: Some(span.end), ..RawBatches::default() });
+            }
+            Some(span) => span.start.min(self.announced_end),
+            None => self.announced_end,
+        };
+        let read = wait(&self.runtime, interrupt, self.reader.read(offset..ahead))?;
         let aborted = match self.isolation {
             IsolationLevel::ReadCommitted => read.aborted,
             IsolationLevel::ReadUncommitted => Vec::new(),

@@ -126,6 +126,11 @@ pub trait PartitionSource: Send {
         let _ = range;
     }
 
+    /// Allows later reads to leave out the records with a timestamp above this one, in ms.
+    fn skip_after(&mut self, timestamp: i64) {
+        let _ = timestamp;
+    }
+
     /// Reads batches, starting with the one that contains `offset` or the next one after a gap: about `bytes_max`
     /// bytes, but at least one whole batch. `offset` is always below the end returned by [`PartitionSource::bounds`].
     ///
