@@ -90,15 +90,6 @@ impl State {
         named.max_by_key(|(_, topic)| topic.deleted_ms.unwrap_or(i64::MAX)).map(|(id, topic)| (*id, topic))
     }
 
-    /// Returns why a partition may lack records that the cluster had at `time_ms`; `None` if it has them all.
-    pub fn shortfall(&self, topic: Uuid, partition: i32) -> Option<&'static str> {
-        if self.cluster.contains_key(&format!("topics/{topic}/stopped/{partition}")) {
-            return Some("the backup has stopped copying them");
-        }
-        let is_unfinished = self.cluster.get("complete") == Some(&Value::Bool(false));
-        is_unfinished.then_some("this round of the backup was not finished")
-    }
-
     /// Adds an uploaded object.
     pub fn add(&mut self, object: Object) {
         self.objects.insert(object.key.clone(), Arc::new(object));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_bucket::State;
+use headwater_bucket::{Note, State};
 use headwater_client::OffsetAndMetadata;
 use headwater_record::{TopicPartition, Uuid};
 use serde_json::{Value, json};
@@ -14,53 +14,6 @@ use crate::source::{SourceGroup, SourceTopic};
 
 /// Ends the name of the subject that holds the replaced versions of another one.
 pub(crate) const REPLACED_SUFFIX: &str = ".replaced";
-const COMPLETE: &str = "complete";
-
-/// A fact about one partition.
-#[derive(Clone, Copy)]
-pub(crate) enum Note {
-    /// Why it has stopped, and what to do.
-    Stopped,
-    /// [`Position::forgotten`](crate::source::Position::forgotten).
-    Forgotten,
-    /// Its end when it was last copied again. Below it, an earlier copy may lack tombstones.
-    Recopied,
-}
-
-impl Note {
-    fn key(self, topic: Uuid, partition: i32) -> String {
-        let name = match self {
-            Self::Stopped => "stopped",
-            Self::Forgotten => "forgotten",
-            Self::Recopied => "recopied",
-        };
-        format!("topics/{topic}/{name}/{partition}")
-    }
-
-    pub(crate) fn text(self, state: &State, topic: Uuid, partition: i32) -> Option<&str> {
-        state.cluster.get(&self.key(topic, partition))?.as_str()
-    }
-
-    pub(crate) fn offset(self, state: &State, topic: Uuid, partition: i32) -> i64 {
-        state.cluster.get(&self.key(topic, partition)).and_then(Value::as_i64).unwrap_or(0)
-    }
-
-    pub(crate) fn set(self, state: &mut State, topic: Uuid, partition: i32, value: Option<Value>) {
-        match value {
-            Some(value) => state.cluster.insert(self.key(topic, partition), value),
-            None => state.cluster.remove(&self.key(topic, partition)),
-        };
-    }
-}
-
-/// Returns whether the manifest ends a round that reached all parts of the cluster.
-pub(crate) fn is_complete(state: &State) -> bool {
-    state.cluster.get(COMPLETE) == Some(&Value::Bool(true))
-}
-
-pub(crate) fn set_complete(state: &mut State, is_complete: bool) {
-    state.cluster.insert(COMPLETE.into(), is_complete.into());
-}
 
 /// Returns the entry that marks an object as part of a replaced copy, which restores of earlier times still need.
 pub(crate) fn replaced(object: &str) -> String {
@@ -71,8 +24,9 @@ pub(crate) fn replaced(object: &str) -> String {
 pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<String> {
     let topics =
         state.topics.iter().filter(|(_, topic)| topic.deleted_ms.is_none() && selection.matches(&topic.name));
-    let reasons = topics.flat_map(|(id, _)| under(state, format!("topics/{id}/stopped/")));
-    reasons.filter_map(|(_, reason)| reason.as_str().map(str::to_owned)).collect()
+    let partitions =
+        topics.flat_map(|(id, topic)| (0..topic.partitions.len() as i32).map(move |index| (*id, index)));
+    partitions.filter_map(|(id, index)| Note::Stopped.text(state, id, index)).map(str::to_owned).collect()
 }
 
 /// Stores the offsets that `groups` have in `topics`.

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use headwater_bucket::{At, Backup, Bucket, Error, Object, Span, State, StoredLog};
+use headwater_bucket::{At, Backup, Bucket, Error, Note, Object, Span, State, StoredLog};
 use headwater_record::{Uuid, batches};
 use serde::Serialize;
 
 use super::administration::{ACLS, QUOTAS, items};
-use super::entries::{self, Note};
+use super::entries;
 use super::retention::MANIFESTS_PER_BASE;
 use super::{store, unless_stopped};
 use crate::error::{Result, offsets_text};
@@ -102,7 +102,7 @@ impl BackupDescription {
             cluster_id: cluster_id.into(),
             manifest: state.number,
             time_ms: state.time_ms,
-            complete: entries::is_complete(state),
+            complete: state.is_complete(),
             objects: state.objects.len(),
             size_bytes: state.objects.values().map(|object| object.size).fold(0, u64::saturating_add),
             topics,
@@ -161,7 +161,7 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
         check.manifests(&backup, is_full).await?;
         let Some(state) = check.unless_damaged(backup.state(At::Latest).await)? else { return Ok(check) };
         check.backup = Some(BackupDescription::of(backup.location(), &cluster_id, &state));
-        if !entries::is_complete(&state) {
+        if !state.is_complete() {
             job.warn(
                 "the last round is still running or was interrupted, so the backup lacks records".into(),
             );

@@ -322,7 +322,7 @@ impl<'a> Run<'a> {
             let saved = administration::save_compatibility(&registry, &mut self.next, self.job).await;
             self.unless_unavailable("compatibility", saved)?;
         }
-        entries::set_complete(&mut self.next, ends_round && self.is_complete);
+        self.next.set_complete(ends_round && self.is_complete);
         Ok(self.writer.commit(self.next.clone()).await?)
     }
 

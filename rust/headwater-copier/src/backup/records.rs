@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_bucket::{OBJECT_BYTES, Object, ObjectBuilder, Partition};
+use headwater_bucket::{Note, OBJECT_BYTES, Object, ObjectBuilder, Partition};
 use headwater_env::TaskHandle;
 use headwater_record::{
     BatchHeader, CURRENT_MAGIC, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TopicPartition,
     Uuid, without_records,
 };
 
-use super::entries::{self, Note};
+use super::entries;
 use super::{Plan, Run, retention};
 use crate::error::{Cause, Error, Result, Stop, TRUNCATED};
 use crate::reader::{Event, Read, Reader};

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use headwater_bucket::{At, Error, State, Topic};
+use headwater_bucket::{At, Error, Note, State, Topic};
 use headwater_record::Uuid;
 
-use super::entries::{self, Note};
+use super::entries;
 use super::{Plan, Run};
 use crate::error::Result;
 

@@ -9,10 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_bucket::{At, Backup, Partition, State, StoredLog, Topic};
+use headwater_bucket::{At, Backup, Note, Partition, State, StoredLog, Topic};
 use headwater_record::{Uuid, batches};
 
-use crate::backup::entries::{self, Note};
 use crate::backup::retention::{MANIFESTS_PER_BASE, may_be_compacted};
 use crate::error::{Error, Result, offsets_text};
 use crate::job::Job;
@@ -33,7 +32,7 @@ impl Cut {
             At::Time(time_ms) => around(backup, time_ms, job).await?,
             _ => backup.state(at).await.map(|state| (state.topics.clone(), state))?,
         };
-        if !entries::is_complete(&state) {
+        if !state.is_complete() {
             job.warn(format!(
                 "the round at manifest {} is still running or was interrupted, so the backup lacks records",
                 state.number
@@ -100,8 +99,7 @@ async fn around(backup: &Backup, time_ms: i64, job: &Job) -> Result<(BTreeMap<Uu
     let (earlier, is_before_first_round) = (state.topics.clone(), state.cluster.is_empty());
     for _ in 0..LATER_MANIFESTS_MAX {
         extend(&mut state, &later);
-        if numbers.last() <= Some(&later.number) || (later.time_ms > time_ms && entries::is_complete(&later))
-        {
+        if numbers.last() <= Some(&later.number) || (later.time_ms > time_ms && later.is_complete()) {
             break;
         }
         later = backup.next_state(later).await?;
@@ -112,7 +110,7 @@ async fn around(backup: &Backup, time_ms: i64, job: &Job) -> Result<(BTreeMap<Uu
             time_ms.abs_diff(later.time_ms).div_ceil(1000)
         ));
     }
-    entries::set_complete(&mut state, entries::is_complete(&later));
+    state.set_complete(later.is_complete());
     if is_before_first_round {
         job.warn(
             "the requested time is before the oldest round of the backup: groups get no offsets, settings are those of \

@@ -15,7 +15,7 @@ use serde::Serialize;
 use self::cut::Cut;
 use self::source::BackupSource;
 use crate::backup::administration::{self, Administration};
-use crate::backup::entries::{REPLACED_SUFFIX, is_complete};
+use crate::backup::entries::REPLACED_SUFFIX;
 use crate::backup::{RETRY_PAUSE, store, unless_stopped};
 use crate::copy::copy_from;
 use crate::error::{Error, Result};
@@ -70,7 +70,7 @@ pub fn restore<'a>(
             async { Ok((backup.cluster_id().await?, Cut::at(&backup, at, &options.topics, job).await?)) };
         let (cluster_id, cut) = unless_stopped(job, planning).await?;
         let missing = options.topics.names().find(|name| !cut.topics.contains_key(*name));
-        let is_empty_cluster = is_whole && is_complete(&cut.state) && !matches!(at, At::Time(_));
+        let is_empty_cluster = is_whole && cut.state.is_complete() && !matches!(at, At::Time(_));
         if missing.is_some() || (cut.topics.is_empty() && !is_empty_cluster) {
             let which = missing.map_or("to restore".into(), |name| format!("`{name}`"));
             let when = if at == At::Latest { "" } else { " at that time" };

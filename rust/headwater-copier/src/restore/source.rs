@@ -8,13 +8,13 @@ use std::future::ready;
 use std::ops::Range;
 
 use bytes::Bytes;
-use headwater_bucket::{Backup, Error as BucketError, LogReader, StoredLog};
+use headwater_bucket::{Backup, Error as BucketError, LogReader, Note, StoredLog};
 use headwater_env::sync::Mutex;
 use headwater_record::{TopicPartition, Uuid, batches, crc32c};
 use headwater_registry::Registry;
 
 use super::cut::Cut;
-use crate::backup::entries::{self, Note};
+use crate::backup::entries;
 use crate::error::{Cause, Error, Result};
 use crate::selection::Selection;
 use crate::source::{Answer, Each, Fetched, Position, ReadRequest, Source, SourceGroup, SourceTopic};
