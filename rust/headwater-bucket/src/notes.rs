@@ -63,6 +63,9 @@ impl State {
         if Note::Stopped.text(self, topic, partition).is_some() {
             return Some("the backup has stopped copying them");
         }
+        if self.topics.get(&topic).is_some_and(|topic| topic.unselected) {
+            return Some("the last round of the backup has left the topic out");
+        }
         (!self.is_complete()).then_some("this round of the backup was not finished")
     }
 }

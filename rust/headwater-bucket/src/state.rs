@@ -42,6 +42,9 @@ pub struct Topic {
     pub settings: BTreeMap<String, String>,
     /// When the backup noticed that the source no longer has it, in ms since 1970.
     pub deleted_ms: Option<i64>,
+    /// Whether the last round has left it out, so that it is older than the manifest.
+    #[serde(default)]
+    pub unselected: bool,
     /// Its partitions, by number.
     pub partitions: Vec<Partition>,
 }

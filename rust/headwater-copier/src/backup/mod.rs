@@ -294,6 +294,7 @@ impl<'a> Run<'a> {
             let stored = self.next.topics.entry(id).or_default();
             (stored.name, stored.settings) = (topic.name.clone(), topic.settings.clone());
             (stored.replication_factor, stored.deleted_ms) = (topic.replication_factor, None);
+            stored.unselected = false;
             let count = stored.partitions.len().max(topic.partitions as usize);
             stored.partitions.resize_with(count, Partition::default);
             topics.insert(id, topic);
@@ -307,6 +308,7 @@ impl<'a> Run<'a> {
                 stored.deleted_ms = Some(env.wall_ms());
                 self.job.warn(format!("the cluster no longer lists topic `{name}` with the id {id}: it stays in the backup until it expires"));
             } else {
+                stored.unselected = true;
                 self.job.warn(format!("topic `{name}` is not selected: it stays in the backup as it is"));
             }
         }

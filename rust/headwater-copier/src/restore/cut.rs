@@ -51,6 +51,9 @@ impl Cut {
                 job.warn(format!("leaving out topic `{name}`, which was deleted; name it to restore it"));
                 continue;
             }
+            if topic.unselected {
+                job.warn(format!("the last round of the backup has left out topic `{name}`, so its newer records are missing"));
+            }
             let mut logs = state.logs(id);
             for (index, log) in logs.iter_mut().enumerate() {
                 let before =
@@ -59,6 +62,12 @@ impl Cut {
                 if let At::Time(time_ms) = at {
                     let from = before.map_or(0, |before| before.end).max(log.state.start);
                     log.state.end = end_at(backup, log, from, time_ms).await?;
+                    if let Some(gap) = log.state.gaps.iter().find(|gap| gap.offsets.start == log.state.end) {
+                        job.warn(format!(
+                            "{}: records from before the requested time may be missing, because the backup has a gap at {}",
+                            log.partition, offsets_text(&gap.offsets)
+                        ));
+                    }
                 }
                 if Note::Stopped.text(&state, id, log.partition.partition).is_some() {
                     job.warn(format!(
@@ -135,6 +144,7 @@ fn extend(state: &mut State, later: &State) {
             .all(|(old, new)| [0, new.copied_ms].contains(&old.copied_ms))
         {
             known.partitions.clone_from(&topic.partitions);
+            known.unselected = topic.unselected;
             continued.insert(Some(*id));
             for partition in 0..topic.partitions.len() as i32 {
                 Note::Stopped.set(

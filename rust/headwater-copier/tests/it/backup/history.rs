@@ -146,3 +146,26 @@ fn a_continuous_backup_deletes_its_old_manifests() {
         assert_eq!(sites.check(true).await.problems, [""; 0]);
     });
 }
+
+#[test]
+fn a_restore_warns_if_a_topic_may_end_too_early() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.options.accepts_loss = true;
+        sites.source.write("t", 0, 0..1).await;
+        sites.back_up().await.unwrap();
+        sites.source.write("t", 0, 1..3).await;
+        let at = sites.moment().await;
+        sites.source.write("t", 0, 3..4).await;
+        sites.source.delete_before("t", 0, 3).await;
+        sites.back_up().await.unwrap();
+        sites.restore_as("early", at).await.unwrap();
+        assert_says(&sites.warnings, "a gap at offsets 1 to 2");
+
+        sites.source.create("other", 1, &[]).await;
+        sites.options.topics = Selection::of(&["other"]);
+        sites.back_up().await.unwrap();
+        sites.restore_with(At::Latest, Options { accepts_loss: true, ..Options::default() }).await.unwrap();
+        assert_says(&sites.warnings, "has left out topic `t`");
+    });
+}
