@@ -296,7 +296,17 @@ impl<'a> Run<'a> {
             (stored.replication_factor, stored.deleted_ms) = (topic.replication_factor, None);
             stored.unselected = false;
             let count = stored.partitions.len().max(topic.partitions as usize);
-            stored.partitions.resize_with(count, Partition::default);
+            // All records of a partition that was added since the last round belong to the backup.
+            let added = if stored.partitions.iter().any(|partition| partition.copied_ms != 0) {
+                Partition {
+                    copied_ms: env.wall_ms(),
+                    caught_up_ms: self.next.time_ms,
+                    ..Partition::default()
+                }
+            } else {
+                Partition::default()
+            };
+            stored.partitions.resize(count, added);
             topics.insert(id, topic);
         }
         for (id, stored) in &mut self.next.topics {

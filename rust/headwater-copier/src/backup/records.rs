@@ -186,6 +186,16 @@ impl Run<'_> {
                 } else if let Some(range) = plan.ranges.get(&partition) {
                     let mut position =
                         self.position(id, topic, &partition).unwrap_or(Position::new(topic, range.start));
+                    if position.is_new
+                        && range.start > 0
+                        && !transfer.is_recopy
+                        && self.writer.state().is_complete()
+                    {
+                        self.job.warn(format!(
+                            "{partition} is new in the backup and begins at offset {}, because the cluster has removed the earlier records",
+                            range.start
+                        ));
+                    }
                     position.end = range.end.max(position.offset);
                     transfer
                         .partitions

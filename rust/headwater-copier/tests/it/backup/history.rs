@@ -169,3 +169,19 @@ fn a_restore_warns_if_a_topic_may_end_too_early() {
         assert_says(&sites.warnings, "has left out topic `t`");
     });
 }
+
+#[test]
+fn records_that_new_partitions_lose_before_their_first_round_are_reported() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.back_up().await.unwrap();
+        only(sites.source.admin.create_partitions(&[("t".into(), 2.into())].into(), false).await);
+        sites.source.create("new", 2, &[]).await;
+        for topic in ["t", "new"] {
+            sites.source.write(topic, 1, 0..3).await;
+            sites.source.delete_before(topic, 1, 2).await;
+        }
+        assert_says(&sites.back_up().await.unwrap_err(), "t-1: the source removed offsets 0 to 1");
+        assert_says(&sites.warnings, "new-1 is new in the backup and begins at offset 2");
+    });
+}
