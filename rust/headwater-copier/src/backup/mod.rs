@@ -40,6 +40,7 @@ use crate::source::{Source, SourceTopic};
 /// How long a backup that is asked to stop may take to commit what it has read.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 /// What a backup stores, and for how long.
 #[derive(Clone, Debug)]
@@ -127,6 +128,8 @@ struct Run<'a> {
 
 /// What a round copies.
 struct Plan {
+    /// The time by this machine's clock. That of the manifest is later if a clock has ever been ahead.
+    time_ms: i64,
     /// By their ids in the backup.
     topics: BTreeMap<Uuid, SourceTopic>,
     /// The logs whose leaders have answered.
@@ -249,13 +252,17 @@ impl<'a> Run<'a> {
         let saved = administration::save(self.admin, &mut self.next, self.job).await;
         self.unless_unavailable("administration", saved)?;
         let ranges = self.ranges(&topics).await?;
-        self.next.time_ms = self.next.time_ms.max(self.job.env().wall_ms());
+        let time_ms = self.job.env().wall_ms();
+        if self.next.time_ms.saturating_sub(time_ms) > CLOCK_SKEW_MS_MAX {
+            self.job.warn("the backup has a time in the future, so a clock is or was wrong; select its states by manifest, not by time".into());
+        }
+        self.next.time_ms = self.next.time_ms.max(time_ms);
         // During an outage, a group may only be unlisted because its coordinator is down.
         if self.is_complete {
             topics.keys().for_each(|id| entries::remove_groups(&mut self.next, *id));
         }
         entries::set_groups(&mut self.next, &topics, &groups);
-        Ok(Some(Plan { topics, ranges }))
+        Ok(Some(Plan { time_ms, topics, ranges }))
     }
 
     /// Asks each leader separately, because one that does not answer fails the whole call.

@@ -70,7 +70,7 @@ impl Run<'_> {
             let is_due = if stopped.contains(id) {
                 self.options.recopies
             } else {
-                outdated.contains_key(id) || self.has_old_copy(*id)
+                outdated.contains_key(id) || self.has_old_copy(plan, *id)
             };
             if is_due && !self.failed_recopies.contains_key(id) && self.recopy(plan, *id).await? {
                 let name = &plan.topics[id].name;

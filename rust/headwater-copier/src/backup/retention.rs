@@ -25,18 +25,18 @@ pub(crate) fn may_be_compacted(topic: &Topic) -> bool {
 
 impl Run<'_> {
     /// Returns whether a compacted topic should be copied again, which drops its overwritten values.
-    pub(super) fn has_old_copy(&self, id: Uuid) -> bool {
+    pub(super) fn has_old_copy(&self, plan: &Plan, id: Uuid) -> bool {
         let (Some(retention), Some(topic)) = (self.options.retention, self.next.topics.get(&id)) else {
             return false;
         };
-        let old = 1..before(self.next.time_ms, retention);
+        let old = 1..before(plan.time_ms, retention);
         may_be_compacted(topic) && topic.partitions.iter().any(|partition| old.contains(&partition.copied_ms))
     }
 
     /// Takes the expired topics and objects out of the next manifest.
     pub(super) fn expire(&mut self, plan: &Plan, retention: Duration) {
         // The time of the round, so that a long round does not expire its own objects.
-        let (limit_ms, now_ms) = (before(self.next.time_ms, retention), self.job.env().wall_ms());
+        let (limit_ms, now_ms) = (before(plan.time_ms, retention), self.job.env().wall_ms());
         for id in Vec::from_iter(self.next.topics.keys().copied()) {
             let topic = &self.next.topics[&id];
             if topic.deleted_ms.is_some_and(|deleted_ms| deleted_ms < limit_ms) {
@@ -108,7 +108,10 @@ impl Run<'_> {
         if base == 0 || last.replace(base) == Some(base) {
             return Ok(());
         }
-        let limit_ms = before(before(self.next.time_ms, retention), READER_DELAY.min(retention));
+        let limit_ms = before(
+            before(self.next.time_ms.min(self.job.env().wall_ms()), retention),
+            READER_DELAY.min(retention),
+        );
         match self.writer.backup().state(At::Time(limit_ms)).await {
             Ok(oldest) => self.writer.delete_manifests_before(oldest.number).await?,
             // The backup is younger.

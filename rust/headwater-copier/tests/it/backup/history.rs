@@ -1,5 +1,7 @@
 //! Earlier times, deleted topics and the retention of a backup.
 
+use headwater_bucket::{Backup, State, Writer};
+
 use super::*;
 
 #[test]
@@ -183,5 +185,21 @@ fn records_that_new_partitions_lose_before_their_first_round_are_reported() {
         }
         assert_says(&sites.back_up().await.unwrap_err(), "t-1: the source removed offsets 0 to 1");
         assert_says(&sites.warnings, "new-1 is new in the backup and begins at offset 2");
+    });
+}
+
+#[test]
+fn a_clock_that_was_ahead_once_does_not_expire_new_records() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        let first = sites.back_up().await.unwrap();
+        let stored = Backup::new(&sites.env, Arc::new(sites.bucket.clone()), SECOND);
+        let mut writer = Writer::start(stored, &first.cluster_id).await.unwrap();
+        let ahead = State { time_ms: first.time_ms + 86_400_000, ..writer.state().clone() };
+        writer.commit(ahead).await.unwrap();
+        sites.options.retention = Some(3600 * SECOND);
+        sites.source.write("t", 0, 0..2).await;
+        assert_eq!(sites.back_up().await.unwrap().topics[0].records, 2);
+        assert_says(&sites.warnings, "a clock is or was wrong");
     });
 }
