@@ -40,6 +40,8 @@ use crate::source::{Source, SourceTopic};
 /// How long a backup that is asked to stop may take to commit what it has read.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// How often in a row a round is repeated because compaction may have overtaken it.
+const REPEATS_MAX: usize = 3;
 const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 /// What a backup stores, and for how long.
@@ -124,6 +126,9 @@ struct Run<'a> {
     next: State,
     /// Whether the current round has skipped nothing so far.
     is_complete: bool,
+    /// A topic that has grown during the round, and whose copy has holes. Compaction may have removed the value of a key
+    /// in favor of one after the round's end, so that the backup has neither.
+    overtaken: Option<Arc<str>>,
 }
 
 /// What a round copies.
@@ -186,6 +191,7 @@ impl<'a> Run<'a> {
             failed_recopies,
             next,
             is_complete: false,
+            overtaken: None,
         })
     }
 
@@ -234,8 +240,20 @@ impl<'a> Run<'a> {
         self.is_complete = true;
         // Deleting comes first, because a full store can take no records.
         self.delete_objects().await?;
-        let Some(plan) = self.plan().await? else { return Ok(()) };
-        self.copy_records(&plan).await?;
+        let mut repeats = 0;
+        let plan = loop {
+            let Some(plan) = self.plan().await? else { return Ok(()) };
+            self.copy_records(&plan).await?;
+            let Some(topic) = self.overtaken.take().filter(|_| self.is_complete) else { break plan };
+            if repeats == REPEATS_MAX {
+                self.job.warn(format!(
+                    "topic `{topic}` is compacted faster than it is backed up, so keys that change often may be missing; raise its `min.compaction.lag.ms`"
+                ));
+                break plan;
+            }
+            repeats += 1;
+            self.commit(false).await?;
+        };
         if let Some(retention) = self.options.retention {
             self.expire(&plan, retention);
         }

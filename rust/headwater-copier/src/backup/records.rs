@@ -224,7 +224,13 @@ impl Run<'_> {
 
     fn store(&mut self, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
         let Some((id, lag)) = transfer.partitions.get_mut(partition) else { return };
-        let (id, job, Read { from, next, batches, records, .. }) = (*id, self.job, read);
+        let (id, job, Read { from, next, batches, records, log, .. }) = (*id, self.job, read);
+        if log.end > next.end
+            && has_holes(&batches, next.offset - from.offset)
+            && self.next.topics.get(&id).is_some_and(retention::may_be_compacted)
+        {
+            self.overtaken = Some(partition.topic.clone());
+        }
         *lag = (next.end - next.offset).max(0) as u64;
         let (stored, size) = (self.partition(id, partition), batches.len());
         if from.is_new {
@@ -353,6 +359,13 @@ impl Run<'_> {
     fn partition(&mut self, id: Uuid, partition: &TopicPartition) -> &mut Partition {
         &mut self.next.topics.entry(id).or_default().partitions[partition.partition as usize]
     }
+}
+
+/// Returns whether the batches have fewer records and markers than offsets.
+fn has_holes(batches: &[u8], offsets: i64) -> bool {
+    let counts =
+        headwater_record::batches(batches).flatten().map(|batch| i64::from(batch.header().record_count));
+    counts.sum::<i64>() < offsets
 }
 
 /// Records that the epoch at the end is unknown. With the last known one, the source could report a false truncation.

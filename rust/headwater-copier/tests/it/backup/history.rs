@@ -203,3 +203,32 @@ fn a_clock_that_was_ahead_once_does_not_expire_new_records() {
         assert_says(&sites.warnings, "a clock is or was wrong");
     });
 }
+
+#[test]
+fn a_key_that_is_overwritten_and_compacted_during_a_round_is_not_lost() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, COMPACTED).await;
+        let producer = sites.source.producer(&[]);
+        for key in ["a", "b", "c", "d", "hot"] {
+            send(&producer, "t", 0, key, Some(&"old".repeat(1000))).await;
+        }
+        let (options, job) =
+            (BackupOptions { rate: Some(500), ..BackupOptions::default() }, Job::new(&sites.env, false));
+        let (stored, ()) = tokio::join!(
+            backup(&sites.source.admin, None, Arc::new(sites.bucket.clone()), &options, &job),
+            async {
+                until("the old value is gone", async || {
+                    sleep(SECOND).await;
+                    send(&producer, "t", 0, "hot", Some("new")).await;
+                    !sites.source.offsets("t", 0).await.contains(&4)
+                })
+                .await;
+                assert!(job.progress().records < 4, "the backup was too fast");
+            }
+        );
+        assert!(stored.unwrap().complete);
+        sites.restore().await.unwrap();
+        let records = sites.target.read("t", 0, IsolationLevel::ReadCommitted).await;
+        assert_eq!(records.last().unwrap().1.as_deref(), Some("hot"));
+    });
+}
