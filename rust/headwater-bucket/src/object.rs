@@ -98,6 +98,11 @@ impl Object {
         parse_key(&self.key).map(|(topic, _)| topic)
     }
 
+    /// Returns the generation of the writer that has uploaded the object with this key.
+    pub fn generation_of(key: &str) -> Option<u64> {
+        parse_key(key).map(|(_, generation)| generation)
+    }
+
     pub(crate) fn prefix(topic: Uuid) -> String {
         format!("{DATA_FOLDER}/{topic}/")
     }

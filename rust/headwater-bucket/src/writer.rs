@@ -127,7 +127,7 @@ impl Writer {
         Box::pin(async move {
             let mut strays = self.backup.data_objects().await?;
             strays.retain(|Entry { key, .. }| {
-                parse_key(key).is_some_and(|(_, generation)| generation < self.state.generation)
+                Object::generation_of(key).is_some_and(|generation| generation < self.state.generation)
                     && !self.state.objects.contains_key(key)
                     && !self.state.expired.contains_key(key)
             });
@@ -170,8 +170,26 @@ impl Writer {
                 found => return Manifest::decode(next.number, &found?).map(Some),
             }
         }
+        self.check_history(next.number).await.map(|()| None)
+    }
+
+    /// Checks that a new manifest is the last one, and that those which it continues still exist.
+    async fn check_history(&self, number: u64) -> Result<()> {
+        let base = manifest::base_of(self.state.number);
+        let listed =
+            self.backup.manifests_after(&base.checked_sub(1).map(manifest::key).unwrap_or_default()).await?;
         // The number may only have been free because a later writer has deleted its old manifests.
-        if self.backup.manifests_after(&key).await?.is_empty() { Ok(None) } else { Err(self.superseded()) }
+        if listed.last() > Some(&number) {
+            return Err(self.superseded());
+        }
+        match (base..number).find(|earlier| !listed.contains(earlier)) {
+            Some(lost) => Err(Error::Failed(format!(
+                "something has deleted `{}` from the backup in `{}`; bring it back, or choose another location",
+                manifest::key(lost),
+                self.backup.location()
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn superseded(&self) -> Error {

@@ -169,6 +169,14 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
         check.problems.extend(entries::stopped(&state, &Selection::of(&["*"])));
         let logs = Vec::from_iter(state.topics.keys().flat_map(|id| state.logs(*id)));
         let sizes = sizes(&backup).await?;
+        // A writer creates a manifest before its first object. It may have started during this check.
+        let generation = sizes.keys().filter_map(|key| Object::generation_of(key)).max();
+        if generation > Some(state.number) && generation > backup.manifests().await?.pop() {
+            check.problems.push(format!(
+                "the manifests after {} are missing, and with them the newest records",
+                state.number
+            ));
+        }
         check.listing(&state, &logs, &sizes, job);
         if is_full {
             let lag =

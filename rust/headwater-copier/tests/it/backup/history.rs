@@ -232,3 +232,21 @@ fn a_key_that_is_overwritten_and_compacted_during_a_round_is_not_lost() {
         assert_eq!(records.last().unwrap().1.as_deref(), Some("hot"));
     });
 }
+
+#[test]
+fn lost_manifests_are_noticed_by_a_check_and_by_a_running_writer() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        let first = sites.back_up().await.unwrap();
+        sites.source.write("t", 0, 0..2).await;
+        sites.back_up().await.unwrap();
+        let stored = Backup::new(&sites.env, Arc::new(sites.bucket.clone()), SECOND);
+        let mut writer = Writer::start(stored, &first.cluster_id).await.unwrap();
+        for key in &sites.keys("manifests")[2..] {
+            sites.bucket.replace(key, None);
+        }
+        assert_says(&sites.check(false).await.problems[0], "the manifests after 1 are missing");
+        let next = writer.state().clone();
+        assert_says(&writer.commit(next).await.unwrap_err(), "something has deleted `manifests/");
+    });
+}
