@@ -281,3 +281,13 @@ def test_a_flaky_server_with_its_own_ca(saved: Saved, s3: str, tmp_path: Path, m
         finally:
             proxy.shutdown()
     assert min(attempts.values()) >= 3
+
+
+def test_other_files_in_the_directory_stay(saved: Saved) -> None:
+    files = [Path(saved.location, folder, "mine.json") for folder in ("", ".incomplete", "data/x", "manifests")]
+    for file in files:
+        file.parent.mkdir(parents=True)
+        file.touch()
+    saved.save(range(2))
+    assert saved.read() == [0, 1]
+    assert all(file.exists() for file in files)

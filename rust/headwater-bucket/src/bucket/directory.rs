@@ -17,6 +17,7 @@ use super::{Answer, Bucket, Entry, READ_BYTES_MAX, within};
 use crate::Error;
 
 const INCOMPLETE_FOLDER: &str = ".incomplete";
+const INCOMPLETE_PREFIX: &str = "headwater-object-";
 const LOCK_FILE: &str = ".lock";
 /// Unused buffers that are kept for later reads, because the page faults of a new buffer cost more than the read.
 const RECYCLED_BYTES_MAX: usize = 8 << 20;
@@ -94,7 +95,8 @@ impl Files {
     /// Returns whether the key was free.
     fn create(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
         let (disk, path) = (self.env.disk(), self.root.join(key));
-        let temporary = self.incomplete_folder()?.join(format!("{:016x}", self.env.random_u64()));
+        let temporary =
+            self.incomplete_folder()?.join(format!("{INCOMPLETE_PREFIX}{:016x}", self.env.random_u64()));
         disk.create_dir_all(crashsafe::parent(&path))?;
         let outcome = self.write(&temporary, parts).and_then(|()| self.publish(&temporary, &path));
         if !matches!(outcome, Ok(true)) {
@@ -115,7 +117,10 @@ impl Files {
         if !*is_prepared {
             crashsafe::create_dir_all(disk, &folder)?;
             for entry in disk.read_dir(&folder)? {
-                if_found(disk.remove_file(&folder.join(entry.name)))?;
+                // Other programs use a folder with this name too.
+                if entry.name.starts_with(INCOMPLETE_PREFIX) {
+                    if_found(disk.remove_file(&folder.join(entry.name)))?;
+                }
             }
             *is_prepared = true;
         }
