@@ -224,6 +224,8 @@ def test_mistakes(saved: Saved, tmp_path: Path) -> None:
         (lambda: headwater.Snapshot(saved.location, at="soon"), "expects a time"),
         (lambda: headwater.scan(f"{saved.topic}x", snapshot).count(), "has no topic .*did you mean"),
         (lambda: headwater.Topic(saved.topic, saved.location).describe(), "needs a running broker"),
+        (lambda: copies.backup(Path("s3://bucket/backup"), saved.broker), "expected a local directory"),
+        (lambda: copies.backup("https://user:secret@host/bucket", saved.broker), "got `https://…`"),
         (lambda: headwater.Admin("s3://bucket/backup"), "restore the backup"),
     ]:
         with pytest.raises(headwater.HeadwaterError, match=message):

@@ -60,9 +60,14 @@ pub fn bucket_at(env: &Env, location: &str) -> Result<Arc<dyn Bucket>> {
         return Ok(Arc::new(s3::S3::new(env, path.trim_end_matches('/'))?));
     }
     let path = location.strip_prefix("file://").unwrap_or(location);
-    if path.is_empty() || path.contains("://") {
+    // Libraries for paths turn `s3://` into `s3:/`, which must not become a local directory.
+    if path.is_empty() || path.contains("://") || path.starts_with("s3:") {
+        // The rest of a URL may contain credentials.
+        let end = path.find("://").map_or(path.len().min(3), |scheme| scheme + 3);
+        let rest = if end < path.len() { "…" } else { "" };
         return Err(Error::Invalid(format!(
-            "expected a local directory or `s3://BUCKET/PREFIX`, got `{location}`"
+            "expected a local directory or `s3://BUCKET/PREFIX`, got `{}{rest}`",
+            &path[..end]
         )));
     }
     Ok(Arc::new(directory::Directory::new(env, path)))
