@@ -234,6 +234,7 @@ bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with A
 ifeq ($(findstring --tls,$(BENCH_ARGS)),)
 	@$(PY) benches/compare_apache_kafka.py --tls $(BENCH_ARGS)
 	@$(PY) benches/compare_apache_kafka.py --nodes 3 $(BENCH_ARGS)
+	$(if $(findstring --only,$(BENCH_ARGS)),,@$(PY) benches/compare_mirror_maker.py $(filter --quick,$(BENCH_ARGS)))
 	@$(MAKE) --no-print-directory bench-backup BENCH_ARGS=$(if $(BENCH_ARGS),--no-write)
 endif
 
@@ -241,6 +242,11 @@ endif
 bench-backup: .venv/release.stamp ## compare a backup and a restore with cp and sync; part of bench-kafka
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
 	@$(PY) benches/backup.py $(BENCH_ARGS)
+
+.PHONY: bench-mirror
+bench-mirror: .venv/tools.stamp kafka-jars ## compare a mirror with MirrorMaker 2; part of bench-kafka
+	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
+	@$(PY) benches/compare_mirror_maker.py $(BENCH_ARGS)
 
 .PHONY: bench-acls
 bench-acls: .venv/tools.stamp .venv/dev.stamp ## measure what 10,000 ACLs add to a produce request
