@@ -145,7 +145,10 @@ nav:
       - Secure a cluster: guides/security.md
       - Start and secure the HTTP port: guides/http.md
       - Run a cluster across three sites: guides/sites.md
-      - Copy topics from and to Apache Kafka: guides/mirror-maker.md
+      - Clone topics: guides/clone.md
+      - Move from Kafka to Headwater: guides/move-from-kafka.md
+      - A second site: guides/second-site.md
+      - Use MirrorMaker 2: guides/mirror-maker.md
       - Back up and restore: guides/backup.md
       - Check the health of a cluster: guides/health.md
       - Find the cause of a problem: guides/doctor.md
@@ -163,6 +166,7 @@ nav:
           - pytest: reference/python/testing.md
           - Topics and Arrow: reference/python/arrow.md
           - Exports: reference/python/lake.md
+          - Clones and mirrors: reference/python/copies.md
           - Streams: reference/python/streams.md
           - Connect: reference/python/connect.md
           - Result types: reference/python/types.md

@@ -6,7 +6,8 @@ In a page, these blocks run in order, with the same variables, in an empty direc
 - ```` ```console ````: commands after `$ `, each followed by its expected output.
 
 `...` in an expected output stands for any text. The addresses `localhost:9092` and `127.0.0.1:9092` are replaced with
-that of a running server, and those with the port 8082 with its HTTP address. Blocks in other languages (`sh`, `text`)
+that of a running server, and those with the port 8082 with its HTTP address. `localhost:19092` is a second cluster. A
+command that ends with `&` runs in the background until the end of the page. Blocks in other languages (`sh`, `text`)
 are not run.
 """
 
@@ -71,17 +72,20 @@ def needs_spark(file: Path) -> bool:
     return re.search(r"pyspark|spark\.read", file.read_text()) is not None
 
 
-def run_page(page: Path, bootstrap: str = "", variables: dict[str, Any] | None = None, http: str = "") -> None:
+def run_page(
+    page: Path, bootstrap: str = "", variables: dict[str, Any] | None = None, http: str = "", second: str = ""
+) -> None:
     """Runs all blocks of a page in the current directory, against the server at `bootstrap` if it needs one."""
     variables = {"__name__": "__main__", **(variables or {})}
+    background: list[subprocess.Popen[bytes]] = []
     try:
         for snippet in snippets(page):
             code = re.sub(r"(localhost|127\.0\.0\.1):9092", bootstrap, snippet.code)
-            code = re.sub(r"(localhost|127\.0\.0\.1):8082\b", http, code)
+            code = re.sub(r"(localhost|127\.0\.0\.1):8082\b", http, code).replace("localhost:19092", second)
             where = f"{page.relative_to(ROOT)}:{snippet.line}"
             if snippet.language == "console":
                 for command, expected in _commands(code):
-                    compare(expected, _run_command(command, bootstrap), where)
+                    compare(expected, _run_command(command, bootstrap, background), where)
                 continue
             # Empty lines in front make tracebacks show the line of the page.
             compiled = compile("\n" * snippet.line + code, str(page), "exec")
@@ -90,6 +94,9 @@ def run_page(page: Path, bootstrap: str = "", variables: dict[str, Any] | None =
             if snippet.output is not None:
                 compare(snippet.output, printed.getvalue(), where)
     finally:
+        for process in background:
+            process.kill()
+            process.wait()
         # A page may leave its objects open, as an interactive session does.
         for value in reversed(variables.values()):
             if type(value).__module__.startswith("headwater"):
@@ -124,11 +131,15 @@ def _commands(code: str) -> Iterator[tuple[str, str]]:
         yield command[0], part[command.end() :]
 
 
-def _run_command(command: str, bootstrap: str) -> str:
+def _run_command(command: str, bootstrap: str, background: list[subprocess.Popen[bytes]]) -> str:
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    env = {**os.environ, "PATH": path, "HEADWATER_BOOTSTRAP": bootstrap, "PYTHONWARNINGS": "ignore"}
+    if command.endswith(" &\n"):
+        background.append(subprocess.Popen(["bash", "-c", "exec " + command.removesuffix(" &\n")], env=env))
+        return ""
     done = subprocess.run(
         ["bash", "-euo", "pipefail", "-c", command],
-        env={**os.environ, "PATH": path, "HEADWATER_BOOTSTRAP": bootstrap, "PYTHONWARNINGS": "ignore"},
+        env=env,
         capture_output=True,
         text=True,
         timeout=COMMAND_SECONDS_MAX,

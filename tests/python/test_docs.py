@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -48,9 +49,15 @@ def test_page(page: Path) -> None:
     if not any(port in page.read_text() for port in (":9092", ":8082")):
         run_page(page)
         return
-    with headwater.Broker() as server:
+    with headwater.Broker() as server, ExitStack() as stack:
+        second = stack.enter_context(headwater.Broker()) if ":19092" in page.read_text() else server
         assert server.bootstrap_servers is not None
-        run_page(page, server.bootstrap_servers, http=server.console().url.removeprefix("http://"))
+        run_page(
+            page,
+            server.bootstrap_servers,
+            http=server.console().url.removeprefix("http://"),
+            second=str(second.bootstrap_servers),
+        )
 
 
 # tests/streams/test_nexmark.py runs the same jobs in the gate.

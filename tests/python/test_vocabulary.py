@@ -16,11 +16,11 @@ from typing import Any
 import headwater
 import pytest
 import yaml
-from headwater import _headwater, connect, lake, streams
+from headwater import _headwater, connect, copies, lake, streams
 
 ROOT = Path(__file__).parents[2]
 CLIENTS = ("Producer", "Consumer", "ShareConsumer", "Admin")
-RUNNABLES = (streams.Job, connect.Runner, lake.Exporter)
+RUNNABLES = (streams.Job, connect.Runner, lake.Exporter, copies.Mirror)
 WITHOUT_SUBJECT = {*CLIENTS, "Topics", "connect.status"}
 DURATION = re.compile(r"(.*_)?(timeout|interval|duration|age|delay|grace|gap|within|every|stable_for|observe|watch)")
 # Other names for things that the table has a name for.
@@ -60,7 +60,13 @@ def native_calls() -> Iterator[tuple[str, dict[str, str]]]:
 
 
 def public_functions() -> Iterator[tuple[str, Any]]:
-    for prefix, module in {"": headwater, "streams.": streams, "connect.": connect, "lake.": lake}.items():
+    for prefix, module in {
+        "": headwater,
+        "streams.": streams,
+        "connect.": connect,
+        "lake.": lake,
+        "copies.": copies,
+    }.items():
         for name in module.__all__:
             item = getattr(module, name)
             if inspect.isfunction(item):
@@ -155,6 +161,12 @@ def test_durations(python: Calls, cli: Calls, rest: Calls) -> None:
 def test_every_call_to_a_cluster_takes_client_settings(python: Calls, cli: Calls) -> None:
     assert lacking(python, "target", words("Client settings", "Python")) == []
     assert lacking(cli, "bootstrap", words("Client settings", "Command line")) == []
+
+
+def test_the_source_of_a_copy_has_its_own_settings(python: Calls, cli: Calls) -> None:
+    for call in ("clone", "Mirror", "copies.promote"):
+        assert words("A second cluster", "Python") <= python[call].keys()
+    assert lacking(cli, "source", words("A second cluster", "Command line")) == []
 
 
 def test_positions(python: Calls, cli: Calls, rest: Calls) -> None:
