@@ -287,7 +287,7 @@ FAILED_AT := { echo "failed at commit $$(git describe --always --dirty)" >&2; ex
 sim: ## test whole clusters under simulated faults, with SEEDS=n seeds
 	@$(SIM) -p headwater-broker --test chaos -- --nocapture || $(FAILED_AT)
 sim-parts: ## the same for the log, the controller, mirrors and a single node
-	@$(SIM) -p headwater-log -p headwater-controller -p headwater-broker --test it -- invariants:: crash:: any_faults simulated:: mirrors:: || $(FAILED_AT)
+	@$(SIM) -p headwater-log -p headwater-controller -p headwater-broker -p headwater-copier --test it -- invariants:: crash:: any_faults simulated:: mirrors:: an_exact_copy || $(FAILED_AT)
 
 .PHONY: fuzz
 fuzz: ## fuzz all decoders, for SECONDS=n each

@@ -1,4 +1,4 @@
-"""Mirrors a topic to a second broker and promotes it. A consumer group continues there at its offset.
+"""Mirrors a topic and promotes the copy, where a group continues at its offset.
 
 Prints:
 

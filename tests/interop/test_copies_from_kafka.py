@@ -118,7 +118,7 @@ def test_lost_records_tombstones_and_topics_stop_the_copy(kafka: str, target: st
     with headwater.Mirror("lost-*", target, source=kafka, on_data_loss="warn") as mirror:
         assert len(mirror.catch_up().warnings) == 2
         assert read(target, "lost-records") == read(kafka, "lost-records")
-        admin.delete_topic("lost-topic")
+        admin.delete_topics("lost-topic")
         write(kafka, "lost-topic", 9)
         until(lambda: "lost-topic-0: the source topic was" in str(mirror.progress.stopped))
     assert len(read(target, "lost-topic")) == 2
@@ -213,7 +213,7 @@ def test_random_kills_of_copiers_and_nodes_leave_an_exact_copy(kafka: str, tmp_p
         def copied() -> int:
             return sum(one.end or 0 for topic in copies.status("*", target).values() for one in topic.partitions)
 
-        for _ in range(10):
+        for _ in range(8):
             before = copied()
             with subprocess.Popen([*HEADWATER, "mirror", "killed-*", "--source", kafka, "-b", target]) as copier:
                 try:

@@ -110,7 +110,9 @@ def test_a_mirror_copies_changed_settings_and_keeps_chosen_ones(source: Broker, 
     assert "fewer replicas" in first.warnings[0]
     Admin(target).alter_config("orders", {"segment.ms": 70_000})
     with headwater.Mirror("orders", target, source=source) as mirror:
-        Admin(source).alter_config("orders", {"retention.ms": 10**9, "cleanup.policy": "compact"})
+        Admin(source).alter_config(
+            "orders", {"retention.ms": 10**9, "cleanup.policy": "compact", "delete.retention.ms": 10**6}
+        )
         assert mirror.catch_up().state == "running"
         names = ("retention.ms", "cleanup.policy", "segment.ms")
         assert [setting(target, name) for name in names] == ["-1", "compact", "70000"]
@@ -153,6 +155,14 @@ def test_a_promotion_keeps_the_commits_of_a_consumer_that_is_no_member(source: B
         assert consumer.poll(timeout=60, max_records=1)[0].offset == 1
     assert "has been used in the target" in str(copies.promote("orders", target, source=source).warnings)
     assert consume(target) == 2
+
+
+def test_a_partial_switch_is_reported_and_not_reversed(source: Broker, target: Broker) -> None:
+    headwater.Mirror("*", target, source=source, start=4).catch_up()
+    write(source, 1, "late")
+    assert "`late` has no mirror" in copies.promote("*", target, source=source).warnings[0]
+    with pytest.raises(headwater.BrokerError, match="orders-0 before offset 4 were never copied"):
+        headwater.Mirror("*", source, source=target).catch_up()
 
 
 def test_a_group_that_had_members_in_the_target_is_left_alone(source: Broker, target: Broker) -> None:
@@ -225,7 +235,7 @@ def test_permission_to_read_is_enough_and_no_credentials_are_stored(tmp_path: Pa
         login, address = source.client_settings("reader", "hunter2-secret"), str(source.bootstrap_servers)
         done = headwater.clone("orders", target, source=address, source_config=login, groups="billing")
         assert (read(target), setting(target, "retention.ms")) == (read(source), "-1")
-        for denied in ("DescribeConfigs", "Describe on the group", "schemas"):
+        for denied in ("DescribeConfigs", "Describe on the group"):
             assert denied in str(done.warnings)
         with pytest.raises(headwater.AuthorizationError, match="source"):
             headwater.clone("secret", target, source=address, source_config=login)

@@ -80,7 +80,7 @@ class _Watcher(Worker):
 
 
 class Copier(Runnable[_Watcher, Progress]):
-    """Work of the copier. `begin` starts a job, and is told whether that should follow its source."""
+    """Work of the copier. `begin` starts a job; its argument says whether to follow the source."""
 
     def __init__(self, label: str, begin: Callable[[bool], CopyJob]) -> None:
         super().__init__(label)

@@ -69,6 +69,8 @@ struct Slot {
     suspected_since: Option<Instant>,
     /// An end of the source and its time. Reaching it counts as catching up, because a busy source always has more.
     milestone: Option<(i64, i64)>,
+    /// The end of the source when the copy began, if that was in this run; otherwise 0.
+    initial_end: i64,
 }
 
 struct Response {
@@ -87,8 +89,10 @@ impl Reader {
     /// Adds a partition. It leaves when it stops or reaches its end, but is read at least once.
     pub(crate) fn assign(&mut self, name: TopicPartition, position: Position) {
         let retry_at = self.job.env().now();
-        self.slots
-            .insert(name, Slot { position, served: 0, retry_at, suspected_since: None, milestone: None });
+        self.slots.insert(
+            name,
+            Slot { position, served: 0, retry_at, suspected_since: None, milestone: None, initial_end: 0 },
+        );
     }
 
     pub(crate) fn remove(&mut self, name: &TopicPartition) {
@@ -179,8 +183,14 @@ impl Reader {
     ) -> Result<Option<Event>> {
         let restarted =
             Position { caught_up_ms: during_ms.start, forgotten: fetched.forgotten.unwrap_or(0), ..from };
+        let Some(slot) = self.slots.get_mut(name) else { return Ok(None) };
         if from.is_new {
-            from = restarted;
+            (from, slot.initial_end) = (restarted, fetched.log.end);
+        }
+        let is_late = during_ms.end.saturating_sub(from.caught_up_ms) > from.delete_retention_ms;
+        // A tombstone outlives the records that it deletes by `delete.retention.ms`. A younger copy never had them.
+        if !is_late && restarted.forgotten <= slot.initial_end {
+            from.forgotten = from.forgotten.max(restarted.forgotten);
         }
         let (mut read, first_missing) = match verified(name, from, fetched) {
             Ok(verified) => verified,
@@ -188,9 +198,7 @@ impl Reader {
         };
         let unsafe_end = match fetched.forgotten {
             Some(forgotten) if forgotten > from.forgotten => forgotten,
-            None if during_ms.end.saturating_sub(from.caught_up_ms) > from.delete_retention_ms => {
-                fetched.log.end
-            }
+            None if is_late => fetched.log.end,
             _ => 0,
         };
         if let Some(first) = first_missing.filter(|first| *first < unsafe_end && !from.is_new) {
@@ -217,13 +225,17 @@ impl Reader {
         if read.next.offset >= from.end {
             self.slots.remove(name);
         }
+        self.charge(read.batches.len());
+        Ok(Some(Event::Read(read)))
+    }
+
+    fn charge(&mut self, bytes: usize) {
         if let Some(rate) = self.rate {
             // Time that was not used counts for a moment, so that the duration of a request does not lower the rate.
             let now = self.job.env().now();
             self.allowed = self.allowed.max(now.checked_sub(RETRY_PAUSE).unwrap_or(now))
-                + Duration::from_secs_f64(read.batches.len() as f64 / rate.max(1) as f64);
+                + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
         }
-        Ok(Some(Event::Read(read)))
     }
 
     fn failed(&mut self, name: &TopicPartition, error: Error) -> Result<Option<Event>> {

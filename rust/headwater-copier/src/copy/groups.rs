@@ -10,7 +10,7 @@ use std::time::Duration;
 use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
 use tokio::time::Instant;
 
-use super::Context;
+use super::{Context, Role};
 use crate::error::{Error, Result};
 use crate::selection::matches;
 use crate::source::{GroupOffsets, SourceGroup};
@@ -44,10 +44,10 @@ impl Groups {
         let mut found = source.groups(&options.groups).await?;
         found
             .retain(|_, group| group.offsets.keys().any(|name| context.partitions.lock().contains_key(name)));
+        // A cluster does not list the groups that the user may not describe.
+        let may_be_hidden = source.admin().is_some() && context.role != Role::Promoter;
         for pattern in &options.groups.include {
-            if !found.keys().any(|name| matches(pattern, name))
-                && (pattern != "*" || source.admin().is_some())
-            {
+            if !found.keys().any(|name| matches(pattern, name)) && (pattern != "*" || may_be_hidden) {
                 job.warn(format!("found no offsets of a group `{pattern}` in the copied topics"));
             }
         }

@@ -51,6 +51,11 @@ pub async fn copy(
     options: &Options,
     job: &Job,
 ) -> Result<Report> {
+    if !job.follows() {
+        // A source that has never answered is more likely a wrong address than an outage.
+        let answer = job.stopping().run_until_cancelled(Box::pin(cluster_id(source))).await;
+        answer.ok_or(Error::Interrupted)?.map_err(Error::Source)?;
+    }
     let role = Role::Copier { has_external_registry: registry.is_some() };
     copy_as(role, Arc::new(ClusterSource::new(source.clone(), registry, job)), target, options, job).await
 }
@@ -146,8 +151,8 @@ impl Context<'_> {
         }
     }
 
-    fn is_settled(&self) -> bool {
-        self.partitions.lock().values().all(Partition::is_settled)
+    fn has_caught_up(&self) -> bool {
+        self.partitions.lock().values().all(Partition::has_caught_up)
     }
 
     fn publish_lag(&self) {
@@ -184,7 +189,7 @@ struct Rounds<'a> {
     ids: Option<ClusterIds>,
     topics: BTreeMap<String, Topic>,
     promoted: BTreeSet<String>,
-    /// Topics that appeared later and cannot be copied, with the reason. They must not end the copy of the others.
+    /// Topics that a following job cannot copy, with the reason. They must not end the copy of the others.
     refused: BTreeMap<String, String>,
     subjects: Subjects,
     groups: Groups,
@@ -216,15 +221,16 @@ impl<'a> Rounds<'a> {
             }
             let mut is_complete = Box::pin(self.prepare()).await?;
             // Read before the schemas and the groups, so that these are at least as new as the records.
-            let is_settled = is_complete && context.is_settled();
-            if !self.topics.is_empty() && (is_settled || job.follows()) {
+            let has_caught_up = is_complete && context.has_caught_up();
+            if !self.topics.is_empty() && (has_caught_up || job.follows()) {
                 is_complete &= context.succeeded("schemas", Box::pin(self.copy_schemas()).await)?;
                 is_complete &= context.succeeded("groups", Box::pin(self.copy_groups()).await)?;
             }
-            let is_over = !job.follows() || (self.topics.is_empty() && !self.promoted.is_empty());
-            is_complete &= context.succeeded("progress", self.store_progress(is_settled && is_over).await)?;
-            self.publish_stops(is_settled && is_over)?;
-            if is_settled && is_complete {
+            let is_over = !job.follows() || self.is_all_promoted();
+            is_complete &=
+                context.succeeded("progress", self.store_progress(has_caught_up && is_over).await)?;
+            self.publish_stops(has_caught_up && is_over)?;
+            if has_caught_up && is_complete {
                 pursued.take().into_iter().for_each(|goal| job.reach(goal));
                 if is_over && let Some(report) = job.attempted("finish", Box::pin(self.finish()).await)? {
                     return Ok(report);
@@ -238,11 +244,15 @@ impl<'a> Rounds<'a> {
         }
     }
 
+    fn is_all_promoted(&self) -> bool {
+        self.topics.is_empty() && !self.promoted.is_empty()
+    }
+
     /// Gives the pump all partitions that it should have. Returns whether every step has succeeded.
     async fn prepare(&mut self) -> Result<bool> {
         let context = self.context;
         let mut is_complete = context.succeeded("mirrors", self.check_mirrors().await)?;
-        if self.ids.is_none() || context.job.follows() {
+        if self.ids.is_none() || (context.job.follows() && !self.is_all_promoted()) {
             is_complete &= context.succeeded("topics", Box::pin(self.find_topics()).await)?;
         }
         let updated = async {

@@ -47,6 +47,8 @@ pub(super) struct Partition {
     pub(super) mirror: Arc<Mirror>,
     pub(super) phase: Phase,
     pub(super) goal: Goal,
+    /// The current setting of the source.
+    pub(super) delete_retention_ms: i64,
     /// Where a new copy begins.
     start: Option<i64>,
     /// The target's log.
@@ -54,7 +56,7 @@ pub(super) struct Partition {
     /// The position after what the target has committed.
     pub(super) copied: Option<Position>,
     pub(super) source_end: Option<i64>,
-    /// When the target was last told the source's end.
+    /// When the target last received the source's end.
     pub(super) reported: Option<Instant>,
 }
 
@@ -71,6 +73,7 @@ impl Partition {
             mirror: Arc::clone(mirror),
             phase,
             goal: Goal::Unknown,
+            delete_retention_ms: 0,
             start: None,
             log: None,
             copied: None,
@@ -83,7 +86,7 @@ impl Partition {
         matches!(self.phase, Phase::Stopped(_))
     }
 
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn has_caught_up(&self) -> bool {
         self.goal == Goal::Reached || self.is_stopped()
     }
 
@@ -188,7 +191,12 @@ impl Topic {
         let mirror = Arc::new(self.mirror.clone());
         for name in self.source.partition_names() {
             let index = name.partition;
-            context.partitions.lock().entry(name).or_insert_with(|| Partition::new(context, &mirror, index));
+            context
+                .partitions
+                .lock()
+                .entry(name)
+                .or_insert_with(|| Partition::new(context, &mirror, index))
+                .delete_retention_ms = self.source.delete_retention_ms();
         }
         let cleared = context.partitions_where(Some(&self.source.name), &|one| one.phase == Phase::ToClear);
         for name in cleared.keys() {
@@ -232,6 +240,7 @@ impl Topic {
         let index = partition.target.partition;
         let stored = self.mirror.partition(index).cloned().unwrap_or_default();
         let mut position = Position::new(&self.source, partition.start.unwrap_or(0));
+        position.delete_retention_ms = partition.delete_retention_ms;
         if let (Goal::Offset(end), false) = (partition.goal, context.job.follows()) {
             position.end = end;
         }

@@ -57,10 +57,17 @@ impl Pump<'_> {
 
     async fn write(&mut self, events: Vec<(TopicPartition, Event)>) -> Result<()> {
         let context = self.context;
-        let was_settled = context.is_settled();
+        let had_caught_up = context.has_caught_up();
         let mut by_topic = BTreeMap::<Arc<str>, Vec<Step>>::new();
         for (name, event) in events {
             match context.partition(&name) {
+                // The reader must look for missed tombstones with the new setting.
+                Some(partition)
+                    if let Event::Read(read) = &event
+                        && read.from.delete_retention_ms != partition.delete_retention_ms =>
+                {
+                    self.detach(&name, None)?
+                }
                 Some(partition) => {
                     let event = self.checked(&name, &partition, event);
                     if let Event::Stopped { stop, resume: Some(_) } = &event
@@ -117,7 +124,7 @@ impl Pump<'_> {
             }
         }
         context.publish_lag();
-        if !was_settled && context.is_settled() {
+        if !had_caught_up && context.has_caught_up() {
             context.job.wake();
         }
         Ok(())
@@ -243,7 +250,8 @@ fn changes(Step { name, partition, event }: &Step) -> Vec<PartitionChange> {
     let mut changes =
         Vec::from_iter(read.from.is_new.then_some(PartitionChange::Begin { start: read.from.offset }));
     changes.extend(
-        (read.from.is_new || partition.copied.is_none()).then(|| progress(&read.from, Some(read.log.end))),
+        (read.from.is_new || partition.copied.is_none_or(|copied| copied.forgotten != read.from.forgotten))
+            .then(|| progress(&read.from, Some(read.log.end))),
     );
     // Storing an epoch again would remove the later ones, which a delayed append may still need.
     let stored = partition.mirror.partition(name.partition).map_or(&[][..], |stored| &stored.epochs);

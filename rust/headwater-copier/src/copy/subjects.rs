@@ -1,6 +1,6 @@
 //! Imports schemas into the target's registry under their ids.
 //!
-//! The subjects of a mirrored topic stay in IMPORT mode until its promotion, so nobody else adds a version. Other
+//! The subjects of a mirrored topic stay in IMPORT mode until its promotion, so no producer adds a version. Other
 //! subjects may also serve writable topics, and are in that mode only during an import.
 
 use std::collections::{BTreeMap, BTreeSet};

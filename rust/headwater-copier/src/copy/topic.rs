@@ -231,7 +231,7 @@ async fn is_reversal(
     topic: &SourceTopic,
     existing: Option<&MirrorDescription>,
 ) -> Result<bool> {
-    let (Some(source), Some(MirrorDescription { mirror, .. })) = (context.source.admin(), existing) else {
+    let (Some(source), Some(MirrorDescription { mirror, logs })) = (context.source.admin(), existing) else {
         return Ok(false);
     };
     let described = source.describe_mirrors(Some(&[topic.name.as_str()])).await.map_err(Error::Source)?;
@@ -245,7 +245,15 @@ async fn is_reversal(
         return Ok(mirror.state == MirrorState::Mirroring);
     }
     let ends = context.target.make_read_only(&mirror.topic).await.map_err(Error::Target)?;
-    for (index, end) in (0..).zip(ends) {
+    for ((index, end), log) in (0..).zip(ends).zip(logs) {
+        let copied_from = promoted.partition(index).and_then(|one| one.start).unwrap_or(0);
+        if log.map_or(0, |log| log.start) < copied_from {
+            return Err(Error::Conflict(format!(
+                "the records of {}-{index} before offset {copied_from} were never copied, and a mirror would delete \
+                 them; save and delete them first",
+                mirror.topic
+            )));
+        }
         if promoted.partition(index).and_then(|one| Some(one.promotion.as_ref()?.end)) != Some(end) {
             return Err(Error::Conflict(format!(
                 "{}-{index} ends at offset {end}, and its copy was not promoted there; complete a planned promotion, \

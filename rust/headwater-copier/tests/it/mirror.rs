@@ -214,6 +214,37 @@ fn a_missed_tombstone_stops_the_copy_until_it_is_copied_again_or_accepted() {
 }
 
 #[test]
+fn old_tombstones_that_expire_during_a_clone_do_not_stop_it() {
+    sim::run(11, async |env| {
+        let sites = Sites::start(env, 1, &[COMPACTED, &[("delete.retention.ms", "20000")]].concat()).await;
+        let (source, producer) = (&sites.source, sites.source.producer(&[]));
+        source.write("t", 0, 0..14).await;
+        send(&producer, "t", 0, "0", None).await;
+        let keep_writing = async || {
+            send(&producer, "t", 0, "other", Some("value")).await;
+            sleep(Duration::from_secs(1)).await;
+        };
+        while source.offsets("t", 0).await[0] == 0 {
+            keep_writing().await;
+        }
+        sleep(Duration::from_secs(14)).await;
+        assert!(source.offsets("t", 0).await.contains(&14));
+        let clone = Copier::start(
+            &sites.env,
+            source,
+            &sites.target,
+            Options { rate: Some(70), ..everything() },
+            false,
+        );
+        while !clone.task.is_finished() {
+            keep_writing().await;
+        }
+        clone.task.await.unwrap().unwrap();
+        assert!(!sites.target.offsets("t", 0).await.contains(&14));
+    });
+}
+
+#[test]
 fn a_mirror_follows_topics_partitions_and_the_log_start_without_delay() {
     sim::run(6, async |env| {
         let sites = Sites::start(env, 1, &[]).await;
@@ -234,6 +265,14 @@ fn a_mirror_follows_topics_partitions_and_the_log_start_without_delay() {
         for topic in ["t", "new"] {
             assert_same(source, target, topic).await;
         }
+
+        source.delete("new").await;
+        source.create("new", 1, &[]).await;
+        source.write("new", 0, 0..2).await;
+        until("the recreated topic stops", async || mirror.job.progress().stopped.len() == 2).await;
+        target.delete("new").await;
+        mirror.catch_up().await;
+        assert_same(source, target, "new").await;
 
         sites.promote(true).await.unwrap();
         sleep(Duration::from_secs(10)).await;
@@ -313,8 +352,9 @@ fn a_clone_gives_up_after_a_long_outage_and_continues_later() {
         let clone = Copier::start(&sites.env, &sites.source, &sites.target, slow, false);
         until("it has begun", async || clone.job.progress().records > 0).await;
         sites.source.crash(0).await;
+        until("it retries", async || clone.job.progress().state == "retrying").await;
         assert!(matches!(clone.task.await.unwrap(), Err(Error::Source(_))));
-        assert_eq!(clone.job.progress().state, "retrying");
+
         sites.source.restart().await;
         sites.copy(writable).await.unwrap();
         assert_same(&sites.source, &sites.target, "t").await;
@@ -324,7 +364,7 @@ fn a_clone_gives_up_after_a_long_outage_and_continues_later() {
 
 #[test]
 fn kills_second_copiers_lost_answers_and_outages_leave_an_exact_copy() {
-    for seed in sim::seeds(2) {
+    for seed in sim::seeds(1) {
         sim::run(seed, async |env| {
             let mut sites = Sites::start(env.clone(), if seed % 2 == 0 { 3 } else { 1 }, &[]).await;
             let mut machine = env.new_machine();
