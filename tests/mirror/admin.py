@@ -241,7 +241,6 @@ def configs_of_a_broker(kafka: Any, at: Any) -> Any:
 
 @example
 def configs_of_a_group(kafka: Any, at: Any) -> Any:
-    """A broker that does not support group settings returns an error."""
     group = kafka.admin.ConfigResource("group", "configs_of_a_group", {"consumer.session.timeout.ms": "50000"})
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
         answer = admin.alter_configs([group], raise_on_unknown=False)

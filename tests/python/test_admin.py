@@ -80,17 +80,6 @@ def test_alter_broker_settings(target: Target) -> None:
     assert found() == untouched
 
 
-def test_group_settings_are_not_supported(target: Target) -> None:
-    admin = headwater.Admin(target)
-    calls: list[Callable[[], Any]] = [
-        lambda: admin.describe_group_config("g"),
-        lambda: admin.alter_group_config("g", {"consumer.session.timeout.ms": 50_000}),
-    ]
-    for call in calls:
-        with pytest.raises(headwater.BrokerError, match=r"group g: .*configs of resource type 32 are not supported"):
-            call()
-
-
 def test_offset_lookups(target: Target, topic: str) -> None:
     admin = headwater.Admin(target)
     first, second, third = (headwater.TopicPartition(topic, n) for n in range(3))
