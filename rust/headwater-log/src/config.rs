@@ -93,7 +93,7 @@ pub struct LogConfig {
     /// `headwater.verify.reads`: whether the CRC of data written by an earlier process is checked on the first read, so
     /// that bit rot is reported instead of served. Default true.
     pub verify_reads: bool,
-    /// Compaction reports a batch as damaged if it expands to more bytes than this. Default 1 GiB.
+    /// The size in bytes up to which compaction and searches decompress a batch. Default 1 GiB.
     pub decompressed_size_max: usize,
 }
 

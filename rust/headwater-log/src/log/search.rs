@@ -14,9 +14,6 @@ use crate::scan::{Found, Walk, check_batch, read_batch};
 use crate::segment::Segment;
 use crate::types::TimestampOffset;
 
-/// Largest decompressed size of a batch. Batches within `max.message.bytes` stay far below this.
-const BATCH_SIZE_MAX: usize = 1 << 30;
-
 impl Log {
     /// Returns the first record at or above the log start whose timestamp is `timestamp` (ms) or later. Blocking,
     /// because it may decompress a batch.
@@ -132,6 +129,9 @@ fn first_record(
         })
     };
     let view = BatchView::new(&bytes).map_err(damaged)?;
-    let first = view.first_reaching(timestamp, offset, BATCH_SIZE_MAX).map_err(damaged)?;
+    // Invalid records with a correct checksum were copied like this, and no repair can help. The header stands for them.
+    let whole_batch = Some((header.max_timestamp, header.base_offset.max(offset)));
+    let size_max = log.config.load().decompressed_size_max;
+    let first = view.first_reaching(timestamp, offset, size_max).unwrap_or(whole_batch);
     Ok(first.map(|(timestamp, offset)| TimestampOffset { timestamp, offset, leader_epoch }))
 }

@@ -250,7 +250,10 @@ fn for_each_batch(
             Ok(true) => {}
             Ok(false) => break,
             Err(Failure::Storage(error)) => return Err(error),
-            Err(Failure::Damaged(reason)) => return Err(damaged(reason).into()),
+            Err(Failure::Invalid(reason)) => {
+                let reason = format!("the batch at offset {} is invalid: {reason}", found.header.base_offset);
+                return Err(read_failed(&path(), std::io::Error::other(reason)));
+            }
         }
     }
     Ok(())
@@ -259,7 +262,8 @@ fn for_each_batch(
 /// Why a batch could not be processed.
 enum Failure {
     Storage(StorageError),
-    Damaged(String),
+    /// Its checksum is correct, so it was copied like this. That is no damage: all replicas have the same bytes.
+    Invalid(String),
 }
 
 impl From<StorageError> for Failure {
@@ -270,12 +274,12 @@ impl From<StorageError> for Failure {
 
 impl From<BatchError> for Failure {
     fn from(error: BatchError) -> Failure {
-        Failure::Damaged(error.to_string())
+        Failure::Invalid(error.to_string())
     }
 }
 
 impl From<FilterError> for Failure {
     fn from(error: FilterError) -> Failure {
-        Failure::Damaged(error.to_string())
+        Failure::Invalid(error.to_string())
     }
 }

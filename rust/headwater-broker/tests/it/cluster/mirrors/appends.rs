@@ -1,5 +1,6 @@
 //! What a mirror accepts from its copier, and from others.
 
+use headwater_client::admin::{ConfigChange, ConfigResource};
 use headwater_protocol::messages::ApiVersionsRequest;
 
 use super::*;
@@ -211,6 +212,32 @@ fn invalid_batches_leave_the_log_unchanged() {
         );
         assert!(target.send(request).await.unwrap().is_accepted);
     });
+}
+
+#[test]
+fn unchecked_records_cause_no_repair_and_no_unlimited_expansion() {
+    for is_huge in [false, true] {
+        sim::run(1, |env| async move {
+            let target = Target::new(&env, 1, &[("segment.ms", "1")]).await;
+            let mut bad = at(0, record(&env, (0, 0), &"a".repeat(if is_huge { 2_100_000 } else { 1 })));
+            if !is_huge {
+                bad[61] ^= 1;
+                patch::set_producer(&mut bad, -1, -1, -1);
+            }
+            target.append(0, &[bad]).await;
+            sleep(Duration::from_secs(1)).await;
+            target.append(1, &[at(1, record(&env, (0, 1), "b"))]).await;
+            let topic = ConfigResource::Topic(TOPIC.into());
+            let compact = vec![ConfigChange::Set("cleanup.policy".into(), "compact".into())];
+            target.admin.alter_configs(&[(topic, compact)].into(), false).await.unwrap();
+            sleep(Duration::from_secs(1)).await;
+            let log = target.log().await;
+            assert_eq!(log.offset_for_timestamp(0).unwrap().unwrap().offset, 0);
+            let error = log.compact(now_ms(&env), 100).unwrap_err();
+            assert!(error.to_string().contains("the batch at offset 0"), "{error}");
+            assert!(log.damage().is_empty());
+        });
+    }
 }
 
 #[test]
