@@ -56,6 +56,8 @@ pub(super) struct Partition {
     /// The position after what the target has committed.
     pub(super) copied: Option<Position>,
     pub(super) source_end: Option<i64>,
+    /// The source's end at the last read that lacked records. Those that have replaced them are below it.
+    pub(super) replacements_end: i64,
     /// When the target last received the source's end.
     pub(super) reported: Option<Instant>,
 }
@@ -78,6 +80,7 @@ impl Partition {
             log: None,
             copied: None,
             source_end: None,
+            replacements_end: 0,
             reported: None,
         }
     }

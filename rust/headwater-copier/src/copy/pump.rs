@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange};
 use headwater_client::{ClientError, ErrorCode};
-use headwater_record::{BatchHeader, TopicPartition};
+use headwater_record::{BatchHeader, TopicPartition, batches};
 
 use super::Context;
 use super::partition::{Goal, Partition, Phase, progress};
 use crate::error::{Cause, Error, Result, Stop};
 use crate::reader::{Event, Read, Reader};
+use crate::source::Position;
 use crate::status::describe;
 
 /// How often an idle partition reports the start and the end of its source.
@@ -110,6 +111,7 @@ impl Pump<'_> {
         for (name, target, read) in reads {
             match outcomes.remove(&target) {
                 Some(Ok(log)) if log.is_accepted && log.high_watermark >= read.next.offset => {
+                    self.include_replacements(&name, &read);
                     self.appended(&name, &read, log)
                 }
                 Some(Err(ClientError::Rejected { code: ErrorCode::InvalidRecord, message, .. })) => {
@@ -177,6 +179,31 @@ impl Pump<'_> {
             && partition
                 .reported
                 .is_some_and(|reported| self.context.job.env().now() - reported < REPORT_INTERVAL)
+    }
+
+    /// Moves the end of a clone if compaction may have replaced its records by later ones. It would otherwise lack keys
+    /// that the source has had all the time.
+    fn include_replacements(&mut self, name: &TopicPartition, read: &Read) {
+        let Context { source, options, job, .. } = self.context;
+        if job.follows() || source.admin().is_none() {
+            return;
+        }
+        if lacks_records(read) {
+            self.context.change(name, &mut |partition| partition.replacements_end = read.log.end);
+        }
+        let end = self.context.partition(name).map_or(0, |partition| partition.replacements_end);
+        if !(read.next.end..end).contains(&read.next.offset) {
+            return;
+        }
+        if options.end.offset.is_some() || options.end.time_ms.is_some() {
+            job.warn(format!(
+                "`{}` is compacted, so its copy may lack keys that were written again after the chosen end",
+                name.topic
+            ));
+        } else {
+            self.context.change(name, &mut |partition| partition.goal = Goal::Offset(end));
+            self.reader.assign(name.clone(), Position { end, ..read.next });
+        }
     }
 
     fn appended(&self, name: &TopicPartition, read: &Read, log: Appended) {
@@ -258,6 +285,16 @@ fn changes(Step { name, partition, event }: &Step) -> Vec<PartitionChange> {
     let epochs = read.epochs.iter().skip_while(|epoch| stored.contains(epoch));
     changes.extend(epochs.map(|&(epoch, offset)| PartitionChange::Epoch { epoch, offset }));
     changes
+}
+
+/// Returns whether some offsets of a read have no record.
+fn lacks_records(read: &Read) -> bool {
+    let (mut first, mut count) = (read.from.offset, 0);
+    for batch in batches(&read.batches).flatten() {
+        first = first.min(batch.header().base_offset);
+        count += i64::from(batch.header().record_count);
+    }
+    count < read.next.offset - first
 }
 
 fn append(partition: &Partition, read: &Read) -> Append {

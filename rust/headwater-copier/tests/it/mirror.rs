@@ -501,3 +501,21 @@ fn a_recreated_topic_does_not_end_the_mirror_of_the_others() {
         });
     }
 }
+
+#[test]
+fn a_clone_keeps_a_key_that_is_replaced_and_compacted_meanwhile() {
+    sim::run(15, async |env| {
+        let sites = Sites::start(env, 1, COMPACTED).await;
+        let Sites { env, source, target } = &sites;
+        source.write("t", 0, 0..10).await;
+        let clone = Copier::start(env, source, target, Options { rate: Some(10), ..everything() }, false);
+        until("the clone has begun", async || clone.job.progress().records > 0).await;
+        while source.offsets("t", 0).await.contains(&8) {
+            source.write("t", 0, 8..9).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        clone.task.await.unwrap().unwrap();
+        let records = target.read("t", 0, ReadCommitted).await;
+        assert!(records.iter().any(|(offset, key, _)| *offset > 9 && key.as_deref() == Some("8")));
+    });
+}
