@@ -232,3 +232,11 @@ def test_http_entries_have_the_address_of_the_connection(node: Node, password: s
         client.getresponse().read()
     until(lambda: node.lines(entry, "other", "peer=/127.0.0.7", "GET /api/v1/users", 'listener="HTTP"'), entry)
     assert not node.lines("9.9.9.9")
+
+
+def test_the_start_and_the_promotion_of_a_copy_are_audited(node: Node) -> None:
+    node.admin.create_topic("original")
+    login = {"config_file": node.file}
+    headwater.clone("original", node.address, source=node.address, prefix="new.", config=login, source_config=login)
+    entry = ("mirror changed", "User:admin", 'topic="new.original"')
+    until(lambda: all(node.lines(*entry, f'action="{one}"') for one in ("start", "promote")), "the audit entries")
