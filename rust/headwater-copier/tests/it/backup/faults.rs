@@ -66,6 +66,7 @@ fn crashes_of_copiers_nodes_and_stores_leave_an_exact_copy() {
                     assert_says(&task.await.unwrap().unwrap_err(), "another process has taken over");
                 }
                 machine = crash(&machine).await;
+                machine.disk().clear_faults();
                 crash(&rival).await;
             }
             // A late manifest of a dead writer could end the last run, so the store first finishes its writes.
@@ -229,7 +230,7 @@ fn a_group_stays_in_the_backup_while_its_coordinator_is_down() {
         source.commit("g", "t", 0, 0).await;
         let (job, _) = follow(&env, &source, bucket.clone());
         catch_up(&job).await;
-        let host = only(source.admin.describe_groups(&["g"]).await).coordinator.unwrap().host.to_string();
+        let host = only(source.admin.describe_groups(&["g"]).await).coordinator.unwrap().host;
         source
             .crash(source.machines.iter().position(|machine| machine.ip().to_string() == host).unwrap())
             .await;
