@@ -167,6 +167,7 @@ nav:
           - Topics and Arrow: reference/python/arrow.md
           - Exports: reference/python/lake.md
           - Clones and mirrors: reference/python/copies.md
+          - Backups: reference/python/backups.md
           - Streams: reference/python/streams.md
           - Connect: reference/python/connect.md
           - Result types: reference/python/types.md

@@ -20,7 +20,7 @@ from headwater import _headwater, connect, copies, lake, streams
 
 ROOT = Path(__file__).parents[2]
 CLIENTS = ("Producer", "Consumer", "ShareConsumer", "Admin")
-RUNNABLES = (streams.Job, connect.Runner, lake.Exporter, copies.Mirror)
+RUNNABLES = (streams.Job, connect.Runner, lake.Exporter, copies.Mirror, copies.Backup)
 WITHOUT_SUBJECT = {*CLIENTS, "Topics", "connect.status"}
 DURATION = re.compile(r"(.*_)?(timeout|interval|duration|age|delay|grace|gap|within|every|stable_for|observe|watch)")
 # Other names for things that the table has a name for.
