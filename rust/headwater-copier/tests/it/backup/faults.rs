@@ -66,7 +66,7 @@ fn crashes_of_copiers_nodes_and_stores_leave_an_exact_copy() {
                     assert_says(&task.await.unwrap().unwrap_err(), "another process has taken over");
                 }
                 machine = crash(&machine).await;
-                machine.disk().clear_faults();
+                machine.disk().crash_at_op(0);
                 crash(&rival).await;
             }
             // A late manifest of a dead writer could end the last run, so the store first finishes its writes.
