@@ -64,6 +64,16 @@ def test_a_user_without_budget_can_finish_its_records_but_add_nothing(tmp_path: 
         assert session.acknowledge([ACCEPT] * 400) == []
 
 
+def test_a_user_cannot_use_or_end_the_session_of_another(tmp_path: Path) -> None:
+    with shared_node(tmp_path, LONG_LOCKS) as node:
+        node.admin.call("Produce", 9, **produce_request("mine", batch()))
+        session, mallory = Session(node.admin, "mine", start_at_zero(node.admin, "mine", "mine")), node.connect()
+        assert values(session.fetch(), "last_offset") == [0]
+        for epoch, expected in [(1, ["SHARE_SESSION_NOT_FOUND"]), (0, []), (-1, [])]:
+            assert errors(mallory.call("ShareFetch", 2, **session.ids, share_session_epoch=epoch)) == expected
+        assert session.acknowledge([ACCEPT]) == []
+
+
 def test_a_fetch_counts_against_the_consumer_byte_rate(tmp_path: Path) -> None:
     with shared_node(tmp_path) as node:
         node.set_quota({"user": "mallory"}, "consumer_byte_rate", 100)

@@ -1,4 +1,5 @@
-//! Share sessions: one for each group and member on this broker.
+//! Share sessions: one for each group, member and principal on this broker. Member ids are no secret, so a user who
+//! names the member of another user gets a separate session.
 //!
 //! Epoch 0 opens a session, each request adds one, and -1 closes it. So does the end of the connection that has opened
 //! it. Other connections may use it meanwhile: franz-go fetches on one and acknowledges on another.
@@ -27,10 +28,12 @@ pub(crate) const FINAL_EPOCH: i32 = -1;
 const SESSION_BYTES: usize = 2048;
 const PARTITION_BYTES: usize = 128;
 
+/// A group id, a member id and a principal.
+type Key = (Name, Name, Name);
+
 /// All share sessions of a broker.
 pub(crate) struct Sessions {
-    /// By group id and member id.
-    open: Mutex<BTreeMap<(Name, Name), Arc<Session>>>,
+    open: Mutex<BTreeMap<Key, Arc<Session>>>,
     slots: Budget,
     next_holder: AtomicU64,
     metrics: ShareMetrics,
@@ -40,6 +43,7 @@ pub(crate) struct Sessions {
 pub(crate) struct Session {
     pub(crate) group_id: Name,
     member_id: Name,
+    principal: Name,
     pub(crate) holder: Holder,
     connection: Weak<ConnectionContext>,
     /// Set before the records are released. A fetch checks it under the lock of a queue, so it leaves none behind.
@@ -89,9 +93,10 @@ impl Sessions {
     pub(crate) fn begin(
         &self,
         connection: &Arc<ConnectionContext>,
-        key: (Name, Name),
+        (group_id, member_id): (&str, &str),
         epoch: i32,
     ) -> Result<Arc<Session>, Failure> {
+        let key: Key = (group_id.into(), member_id.into(), connection.principal().into());
         let known = self.open.lock().get(&key).cloned();
         let session = match known {
             Some(session) if epoch != 0 || session.belongs_to(connection) => session,
@@ -118,11 +123,7 @@ impl Sessions {
         Ok(session)
     }
 
-    fn create(
-        &self,
-        connection: &Arc<ConnectionContext>,
-        key: (Name, Name),
-    ) -> Result<Arc<Session>, Failure> {
+    fn create(&self, connection: &Arc<ConnectionContext>, key: Key) -> Result<Arc<Session>, Failure> {
         let memory = &connection.usage().user.state;
         let slots = self.slots.share(memory.user());
         let slot = slots
@@ -136,6 +137,7 @@ impl Sessions {
         let session = Arc::new(Session {
             group_id: key.0.clone(),
             member_id: key.1.clone(),
+            principal: key.2.clone(),
             holder: Holder(holder),
             connection: Arc::downgrade(connection),
             is_closed: AtomicBool::new(false),
@@ -164,7 +166,8 @@ impl Sessions {
             return;
         }
         self.metrics.sessions.dec();
-        let (key, mut open) = ((session.group_id.clone(), session.member_id.clone()), self.open.lock());
+        let key = (session.group_id.clone(), session.member_id.clone(), session.principal.clone());
+        let mut open = self.open.lock();
         if open.get(&key).is_some_and(|known| known.holder == session.holder) {
             open.remove(&key);
         }

@@ -110,16 +110,12 @@ impl Exchange {
     pub(super) fn begin(
         call: &Call,
         parts: &Parts<'_>,
-        (group_id, member_id): (&str, &str),
+        member: (&str, &str),
         epoch: i32,
         is_renewal: bool,
         received: Received,
     ) -> Result<Exchange, Failure> {
-        let session = parts.shares.sessions.begin(
-            &call.context.connection,
-            (group_id.into(), member_id.into()),
-            epoch,
-        )?;
+        let session = parts.shares.sessions.begin(&call.context.connection, member, epoch)?;
         let settings = session.settings(parts.config, &parts.cluster.controller.image());
         let (mut applied, mut failed) = (Vec::new(), Vec::new());
         for (id, acknowledgements) in received.0 {
