@@ -199,6 +199,20 @@ fn a_fetch_waits_for_its_minimum_or_for_the_next_request() {
 }
 
 #[test]
+fn a_first_fetch_without_a_wait_gets_the_waiting_records() {
+    run(|env| {
+        Box::pin(async move {
+            let mut it = Fixture::start(env, &[], &[]).await;
+            it.write(&["a"]).await;
+            let mut worker = it.worker("one").await;
+            let request = ShareFetchRequest { max_wait_ms: 0, ..worker.request(&[], 1) };
+            worker.client.send(&request, 2).await;
+            assert_eq!(acquired(&worker.receive().await), ["a1"]);
+        })
+    });
+}
+
+#[test]
 fn sessions_have_epochs_and_a_limit() {
     run(|env| {
         Box::pin(async move {

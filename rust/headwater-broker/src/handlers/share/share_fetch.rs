@@ -31,6 +31,10 @@ use crate::share::{Delivery, FINAL_EPOCH, PartitionId, Queue, Session};
 /// The acquire mode in which `MaxRecords` is exact (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
 
+/// How long a fetch waits for the stored state of a partition, even if it asks for less. An empty response would look
+/// like an empty queue.
+const START_WAIT: Duration = Duration::from_millis(500);
+
 /// What the response says about a partition.
 #[derive(Default)]
 struct Answer {
@@ -150,15 +154,16 @@ impl Fetch {
     ) {
         let Fetch { exchange, partitions, answers, notify } = self;
         let (session, settings) = (&exchange.session, &exchange.settings);
-        let (mut is_last, mut may_wait) = (parts.env.now() >= deadline, false);
+        let (start_deadline, mut may_wait) = (deadline.max(parts.env.now() + START_WAIT), false);
         loop {
             let queues = find_queues(call, parts, session, partitions, answers);
             // Before looking for records, so that no change in between is missed.
             let waiters: Vec<_> =
                 queues.iter().filter(|_| may_wait).map(|(_, queue)| queue.wait(notify)).collect();
+            let is_starting = queues.iter().any(|(_, queue)| queue.is_starting());
+            let until = if is_starting { start_deadline } else { deadline };
             // An error ends the wait, once the other partitions can answer too.
-            is_last |=
-                queues.len() < partitions.len() && !queues.iter().any(|(_, queue)| queue.is_starting());
+            let mut is_last = parts.env.now() >= until || (queues.len() < partitions.len() && !is_starting);
             is_last |= bytes_min > 1
                 && queues.iter().map(|(_, queue)| queue.available_bytes(settings, bytes_min)).sum::<u64>()
                     >= bytes_min;
@@ -189,7 +194,7 @@ impl Fetch {
             }
             // A queue that has reached its limit of work has already notified.
             tokio::task::yield_now().await;
-            is_last = timeout_at(deadline, notify.notified()).await.is_err() || parts.env.now() >= deadline;
+            let _ = timeout_at(until, notify.notified()).await;
             drop(waiters);
             if !session.is_latest(notify) {
                 return;
