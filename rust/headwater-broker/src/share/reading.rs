@@ -58,6 +58,7 @@ impl Reading<'_> {
             if file.is_scarce() && self.demand.has_records {
                 // Keep no more files open for this response.
                 self.demand.records = 0;
+                return Ok(true);
             }
             if offered >= BATCHES_MAX {
                 break;

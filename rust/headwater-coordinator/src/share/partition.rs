@@ -77,6 +77,8 @@ pub struct Acquisition {
     pub acquired: Vec<Acquired>,
     /// The end of the last batch that was offered.
     position: i64,
+    /// The end of a range of records that have failed often. The fetch takes nothing else.
+    isolated_end: Option<i64>,
     is_over: bool,
 }
 
@@ -122,6 +124,8 @@ struct Run {
     end: i64,
     /// Failed deliveries. A delivery in progress is not included.
     failures: i16,
+    /// The number of records that the run had before it was first halved; 0 until then. It is not stored.
+    full_count: i32,
     state: State,
 }
 
@@ -161,7 +165,13 @@ impl SharePartition {
         let mut partition = SharePartition { rules, counts, next_offset, runs, unfinished: 0, version: 0 };
         for Unfinished { offsets, failures, archiving } in &progress.unfinished {
             let state = archiving.map_or(State::Available, State::Archiving);
-            partition.put(Run { start: offsets.start, end: offsets.end, failures: *failures, state });
+            partition.put(Run {
+                start: offsets.start,
+                end: offsets.end,
+                failures: *failures,
+                full_count: 0,
+                state,
+            });
         }
         partition
     }
@@ -184,7 +194,7 @@ impl SharePartition {
     /// Returns what to store, except for [`Progress::last_epoch`].
     pub fn progress(&self) -> Progress {
         let mut unfinished: Vec<Unfinished> = Vec::new();
-        for &Run { start, end, failures, state } in self.runs.values() {
+        for &Run { start, end, failures, state, .. } in self.runs.values() {
             let archiving = if let State::Archiving(cause) = state { Some(cause) } else { None };
             match unfinished.last_mut() {
                 Some(last)
@@ -205,7 +215,7 @@ impl SharePartition {
 
     /// Returns the offset whose batch to [`offer`](Self::offer) next; `None` if the acquisition is complete.
     pub fn wanted(&self, demand: &Demand, acquisition: &Acquisition) -> Option<i64> {
-        let is_open = demand.records > 0 && !acquisition.is_over;
+        let is_open = (demand.records > 0 || acquisition.isolated_end.is_some()) && !acquisition.is_over;
         is_open.then(|| self.available_from(acquisition.position)).flatten().map(|run| run.start)
     }
 
@@ -230,9 +240,17 @@ impl SharePartition {
         let fits = !demand.has_records || batch.bytes <= demand.bytes;
         let mut position = start;
         while !acquisition.is_over
-            && let Some(run) = self.available_from(position).filter(|run| run.start < end)
+            && let Some(mut run) = self.available_from(position).filter(|run| run.start < end)
         {
-            let count = if fits { self.allowance(&run, demand).min(run.end.min(end) - run.start) } else { 0 };
+            if !demand.has_records
+                && let Some(count) = self.halve(&mut run)
+            {
+                let rest_of_batch = if demand.is_record_limit { 0 } else { end - run.start };
+                acquisition.isolated_end = Some(run.start + count.min(demand.records.max(rest_of_batch)));
+            }
+            let allowed =
+                acquisition.isolated_end.map_or_else(|| self.allowance(&run, demand), |end| end - run.start);
+            let count = if fits { allowed.min(run.end.min(end) - run.start) } else { 0 };
             if count <= 0 {
                 break;
             }
@@ -247,12 +265,10 @@ impl SharePartition {
         is_needed
     }
 
-    /// Returns how many records of an available run a fetch may take.
+    /// Returns how many records of an available run a fetch may take together with others.
     fn allowance(&self, run: &Run, demand: &Demand) -> i64 {
         let allowed = match self.halvings(run) {
-            Some(_) if demand.has_records => 0,
-            Some(_) if run.failures >= self.rules.deliveries_max - 1 => 1,
-            Some(halvings) => (run.count() >> halvings).max(1),
+            Some(_) => 0,
             None if run.start < self.next_offset => run.count(),
             None if demand.is_record_limit => self.unfinished_max() - self.unfinished,
             None => UNFINISHED_MAX - self.unfinished,
@@ -267,6 +283,17 @@ impl SharePartition {
         (run.failures >= threshold).then(|| (run.failures - threshold + 1).min(32))
     }
 
+    /// Returns how many records of an available run go out together, if they have failed often enough to be limited.
+    fn halve(&mut self, run: &mut Run) -> Option<i64> {
+        let halvings = self.halvings(run)?;
+        if run.full_count == 0 {
+            run.full_count = run.count() as i32;
+            self.runs.get_mut(&run.end)?.full_count = run.full_count;
+        }
+        let is_last = run.failures >= self.rules.deliveries_max - 1;
+        Some(if is_last { 1 } else { (i64::from(run.full_count) >> halvings).clamp(1, run.count()) })
+    }
+
     fn lock(&mut self, now_ms: i64, run: Run, demand: &mut Demand, acquisition: &mut Acquisition) {
         if run.start < self.next_offset {
             self.take(run.start..run.end, &|_| true);
@@ -274,8 +301,8 @@ impl SharePartition {
         self.put(Run { state: self.lock_of(demand.holder, now_ms), ..run });
         self.next_offset = self.next_offset.max(run.end);
         self.version += 1;
-        acquisition.is_over = self.halvings(&run).is_some();
-        demand.records = if acquisition.is_over { 0 } else { demand.records - run.count() };
+        acquisition.is_over = acquisition.isolated_end == Some(run.end);
+        demand.records = if acquisition.isolated_end.is_some() { 0 } else { demand.records - run.count() };
         demand.has_records = true;
         let delivery_count = run.failures.saturating_add(1);
         match acquisition.acquired.last_mut() {
@@ -370,7 +397,7 @@ impl SharePartition {
 
     /// Returns the records that wait for their dead letters, in ascending order.
     pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
-        let letters = |&Run { start, end, failures, state }: &Run| {
+        let letters = |&Run { start, end, failures, state, .. }: &Run| {
             let State::Archiving(cause) = state else { return None };
             Some((start..end).map(move |offset| DeadLetter { offset, delivery_count: failures, cause }))
         };
@@ -427,7 +454,13 @@ impl SharePartition {
     /// Returns the first available records from `offset` on. Those that were never acquired form an endless run.
     fn available_from(&self, offset: i64) -> Option<Run> {
         let known = self.runs_from(offset).find(|run| run.state == State::Available);
-        let new = Run { start: self.next_offset, end: i64::MAX, failures: 0, state: State::Available };
+        let new = Run {
+            start: self.next_offset,
+            end: i64::MAX,
+            failures: 0,
+            full_count: 0,
+            state: State::Available,
+        };
         let new = (self.unfinished < self.unfinished_max()).then_some(new);
         known.map(|run| Run { start: run.start.max(offset), ..*run }).or(new)
     }
@@ -464,7 +497,7 @@ impl SharePartition {
             && (before.failures, before.state) == (run.failures, run.state)
         {
             self.runs.remove(&before.end);
-            run.start = before.start;
+            (run.start, run.full_count) = (before.start, run.full_count.max(before.full_count));
         }
         self.runs.insert(run.end, run);
     }

@@ -152,6 +152,25 @@ fn a_record_that_crashes_its_consumer_does_not_take_its_neighbours_along() {
     assert_eq!(leader.start_offset(), 64);
 }
 
+/// The sizes are those of Apache Kafka 4.4.
+#[test]
+fn records_that_keep_failing_go_out_in_equal_halves_whatever_their_batches() {
+    let cases: [(&[i64], i16, &[i64]); 3] = [
+        (&[10], 5, &[10, 10, 10, 5, 1, 1, 1, 1, 1, 5, 1]),
+        (&[1; 6], 5, &[6, 6, 6, 3, 1, 1, 1, 3, 1]),
+        (&[32], 10, &[32, 32, 32, 32, 32, 16, 8, 4, 2, 1, 1, 2, 1, 1, 4, 2, 1, 1, 2, 1, 1, 8]),
+    ];
+    for (batches, deliveries_max, sizes) in cases {
+        let mut leader = Leader::new(batches);
+        leader.records.rules.deliveries_max = deliveries_max;
+        for size in sizes {
+            let (offsets, _) = leader.fetch(about(A, 500)).remove(0);
+            assert_eq!(offsets.end - offsets.start, *size, "{offsets:?} of {batches:?}");
+            leader.acknowledge(A, offsets, Release).unwrap();
+        }
+    }
+}
+
 #[test]
 fn an_acquisition_that_is_not_sent_costs_no_delivery() {
     let (mut leader, acquired) = (Leader::new(&[5]), [Acquired { offsets: 0..5, delivery_count: 1 }]);
