@@ -74,6 +74,18 @@ def test_a_user_cannot_use_or_end_the_session_of_another(tmp_path: Path) -> None
         assert session.acknowledge([ACCEPT]) == []
 
 
+def test_the_first_fetch_of_a_group_leaves_partitions_to_other_members(tmp_path: Path) -> None:
+    with shared_node(tmp_path, LONG_LOCKS) as node:
+        node.admin.call_until_ok("CreateTopics", 7, **new_topic("t", 4))
+        data = [{"name": "t", "partition_data": [{"index": index, "records": batch()} for index in range(4)]}]
+        node.admin.call_until_ok("Produce", 9, acks=-1, timeout_ms=600_000, topic_data=data)
+        partitions = [{"partition_index": index} for index in range(4)]
+        topics = [{"topic_id": start_at_zero(node.admin, "g", "t", 4), "partitions": partitions}]
+        limits = {"max_wait_ms": 600_000, "max_records": 500, "min_bytes": 4 * len(batch())}
+        first = node.admin.call("ShareFetch", 2, group_id="g", member_id="m", topics=topics, **limits)
+        assert values(first, "delivery_count") == [1]
+
+
 def test_a_fetch_counts_against_the_consumer_byte_rate(tmp_path: Path) -> None:
     with shared_node(tmp_path) as node:
         node.set_quota({"user": "mallory"}, "consumer_byte_rate", 100)

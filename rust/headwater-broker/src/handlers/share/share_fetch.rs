@@ -155,12 +155,15 @@ impl Fetch {
         let Fetch { exchange, partitions, answers, notify } = self;
         let (session, settings) = (&exchange.session, &exchange.settings);
         let (start_deadline, mut may_wait) = (deadline.max(parts.env.now() + START_WAIT), false);
+        let mut takes_one_partition = false;
         loop {
             let queues = find_queues(call, parts, session, partitions, answers);
             // Before looking for records, so that no change in between is missed.
             let waiters: Vec<_> =
                 queues.iter().filter(|_| may_wait).map(|(_, queue)| queue.wait(notify)).collect();
             let is_starting = queues.iter().any(|(_, queue)| queue.is_starting());
+            // Members that start together should share a small backlog, but all of them are assigned every partition.
+            takes_one_partition |= is_starting && !demand.is_record_limit;
             let until = if is_starting { start_deadline } else { deadline };
             // An error ends the wait, once the other partitions can answer too.
             let mut is_last = parts.env.now() >= until || (queues.len() < partitions.len() && !is_starting);
@@ -168,7 +171,8 @@ impl Fetch {
                 && queues.iter().map(|(_, queue)| queue.available_bytes(settings, bytes_min)).sum::<u64>()
                     >= bytes_min;
             for (id, queue) in &queues {
-                if demand.records <= 0 || (bytes_min > 1 && !is_last) {
+                let has_enough = demand.records <= 0 || (takes_one_partition && demand.has_records);
+                if has_enough || (bytes_min > 1 && !is_last) {
                     break;
                 }
                 match queue.acquire(session, settings, &mut demand, notify) {
