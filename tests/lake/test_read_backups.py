@@ -248,6 +248,33 @@ def test_mistakes_on_s3(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
         assert not raised.value.retriable
 
 
+def test_missing_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
+    class InstanceWithoutRole(BaseHTTPRequestHandler):
+        def do_PUT(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(b"token")
+
+        def do_GET(self) -> None:
+            self.send_error(404)
+
+    def assert_explained() -> None:
+        with pytest.raises(headwater.StorageError, match="found no credentials\nhint: set AWS_ACCESS_KEY_ID"):
+            headwater.scan("t", "s3://bucket/backup")
+
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    with ThreadingHTTPServer(("127.0.0.1", 0), InstanceWithoutRole) as service:
+        monkeypatch.setenv("AWS_METADATA_ENDPOINT", f"http://127.0.0.1:{service.server_port}")
+        threading.Thread(target=service.serve_forever).start()
+        try:
+            assert_explained()
+        finally:
+            service.shutdown()
+    # Outside of EC2, nothing answers.
+    assert_explained()
+
+
 def test_a_flaky_server_with_its_own_ca(saved: Saved, s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     saved.location, real = f"{s3}/{uuid.uuid4()}", os.environ["AWS_ENDPOINT_URL"]
     saved.save(range(4))

@@ -38,8 +38,9 @@ const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 const IDLE_CONNECTIONS_MAX: usize = 16;
 /// Servers and firewalls drop idle connections, sometimes without a notice.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
-/// Where an EC2 instance gets its credentials. The library asks there if it finds no others.
-const INSTANCE_HOST: &str = "169.254.169.254";
+/// What the library requests from the metadata service of EC2 if it finds no other credentials.
+const INSTANCE_TOKEN_PATH: &str = "/latest/api/token";
+const INSTANCE_ROLES_PATH: &str = "/latest/meta-data/iam/security-credentials/";
 const INSTANCE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 type Sender = SendRequest<HttpRequestBody>;
@@ -90,12 +91,16 @@ impl HttpService for Client {
         Self: 'b,
     {
         Box::pin(async move {
-            let response = if request.uri().host() == Some(INSTANCE_HOST)
+            let lists_roles = request.uri().path() == INSTANCE_ROLES_PATH;
+            let response = if request.uri().path() == INSTANCE_TOKEN_PATH
                 && !self.has_succeeded.load(Ordering::Relaxed)
             {
                 self.probe_instance(request).await
             } else {
-                self.exchange(request).await
+                match self.exchange(request).await {
+                    Ok(response) if lists_roles && response.status() == 404 => Err(no_credentials()),
+                    other => other,
+                }
             };
             response.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
         })
@@ -107,9 +112,7 @@ impl Client {
     async fn probe_instance(&self, request: HttpRequest) -> Result<HttpResponse> {
         match timeout(INSTANCE_WAIT_MAX, self.exchange(request)).await {
             Ok(Ok(response)) if response.status().is_success() => Ok(response),
-            _ => Err(Error::Failed(
-                "found no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, because profile files are not read".into(),
-            )),
+            _ => Err(no_credentials()),
         }
     }
 
@@ -230,6 +233,12 @@ fn lost(url: &Uri, reason: &dyn fmt::Display) -> Error {
         "no answer from {}: {reason}; check AWS_ENDPOINT_URL and the network",
         host_header(url)
     ))
+}
+
+fn no_credentials() -> Error {
+    Error::Failed(
+        "found no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, because profile files are not read".into(),
+    )
 }
 
 fn silent(url: &Uri) -> Error {
