@@ -239,3 +239,12 @@ def test_a_group_is_described_and_deleted(member: Member) -> None:
     assert not errors(call("DeleteGroups", 2, groups_names=[name]))
     assert errors(call("ConsumerGroupDescribe", 1, group_ids=[name])) == ["GROUP_ID_NOT_FOUND"]
     assert errors(call("ConsumerGroupDescribe", 1, group_ids=[""])) == ["INVALID_GROUP_ID"]
+
+
+def test_the_protocol_can_be_turned_off() -> None:
+    with (
+        headwater.Broker(config={"group.coordinator.rebalance.protocols": "classic"}) as broker,
+        headwater.Consumer(broker, "topic", group="group", group_protocol="consumer") as consumer,
+        pytest.raises(headwater.HeadwaterError, match="lacks `consumer`"),
+    ):
+        consumer.poll(timeout=60)

@@ -50,6 +50,12 @@ impl GroupCoordinator {
         })
     }
 
+    /// Returns whether the broker's settings allow the consumer protocol (KIP-848).
+    pub(crate) fn offers_consumer_protocol(&self) -> bool {
+        let protocols = self.context.config.text("group.coordinator.rebalance.protocols").unwrap_or_default();
+        protocols.split(',').any(|protocol| protocol.trim().eq_ignore_ascii_case("consumer"))
+    }
+
     /// Returns the current topics and group configs.
     pub(crate) fn catalog(&self) -> Catalog {
         self.catalog_of(self.context.cluster.controller.image())

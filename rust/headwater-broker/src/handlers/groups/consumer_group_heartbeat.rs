@@ -67,6 +67,11 @@ async fn heartbeat(
     groups: &GroupCoordinator,
 ) -> Result<ConsumerHeartbeatReply, Failure> {
     let (group_id, topics) = (request.group_id.as_str(), request.subscribed_topic_names.as_deref());
+    if !groups.offers_consumer_protocol() {
+        let message = "the broker's `group.coordinator.rebalance.protocols` lacks `consumer`; add it, or use \
+                       `group.protocol=classic`";
+        return Err((ErrorCode::UnsupportedVersion, Some(message.to_owned())));
+    }
     check_level(&image, "consumers with `group.protocol=consumer`")?;
     authorize_heartbeat(&call.context, group_id, topics)?;
     let owned: usize = request.topic_partitions.iter().flatten().map(|topic| topic.partitions.len()).sum();
