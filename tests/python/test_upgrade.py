@@ -73,7 +73,7 @@ def test_new_groups_name_the_upgrade_and_work_after_it(old_data: Path) -> None:
             response = connection.call(f"{member.kind.title()}GroupHeartbeat", 1, **member.request())
             assert response["error_code"] == "UNSUPPORTED_VERSION"
             assert "headwater cluster upgrade" in response["error_message"]
-        assert first_message().error()
+        assert "headwater cluster upgrade" in str(first_message().error())
         until(lambda: "headwater cluster upgrade" in "".join(server.log), "no warning")
         with pytest.raises(headwater.HeadwaterError, match="headwater cluster upgrade"):
             admin.alter_group_config("share", {"share.auto.offset.reset": "earliest"})
