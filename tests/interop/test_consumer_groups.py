@@ -149,6 +149,22 @@ def test_a_static_member_with_a_pattern_returns_without_a_new_epoch(group: Group
     assert [assignor for assignor, _ in seen] == ["range"]
 
 
+def test_our_static_member_joins_again_after_it_is_fenced(group: Group) -> None:
+    name = group.name
+    group.admin.alter_group_config(name, {"consumer.assignment.interval.ms": 0})
+    with (
+        headwater.Consumer(group.bootstrap, name, group=name, group_protocol="consumer", group_instance_id="a") as ours,
+        Connection(group.bootstrap) as connection,
+    ):
+        until(lambda: ours.poll(timeout=0.05) or ours.assignment(), "partitions")
+        found = group.stable("consumer", 1)
+        # Raise its epoch without its knowledge.
+        double = Member(connection, "consumer", name, "missing")
+        double.ids["member_id"], double.epoch = found.members[0].member_id, found.epoch or 0
+        assert not double.heartbeat()
+        until(lambda: ours.poll(timeout=0.05) or group.admin.describe_group(name).members[0].assignment, "a new join")
+
+
 @pytest.fixture
 def member(group: Group) -> Iterator[Member]:
     with Connection(group.bootstrap) as connection:

@@ -206,6 +206,13 @@ impl Member {
         let call = self.shared.client.call(&to, Lane::Group, i16::MAX, self.heartbeat_timeout(), |_| request);
         let Some(reply) = self.interruptible(call).await else { return Ok(Duration::ZERO) };
         let response = reply?.body;
+        // After a fenced epoch or a lost response, Apache Kafka refuses a static member its own instance id. Leaving
+        // releases the id, and fails if another member has it.
+        if response.error_code == ErrorCode::UnreleasedInstanceId.code()
+            && self.send_last_heartbeat(&self.member_id).await.is_ok()
+        {
+            return Ok(HEARTBEAT_INTERVAL_MIN);
+        }
         let subject = || format!("heartbeat to group {}", self.group);
         ClientError::check_with(response.error_code, response.error_message.as_deref(), subject)?;
         session.is_reported = true;
