@@ -120,7 +120,7 @@ impl GroupShard {
             }
             GroupRequest::CommitOffsets(commit) => (&commit.group_id, self.commit_growth(commit)),
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
-                (&heartbeat.group_id, self.consumer.growth(heartbeat))
+                (&heartbeat.group_id, self.consumer.growth(heartbeat, self.groups.get(&heartbeat.group_id)))
             }
             GroupRequest::Share(id, request) => return Some((id, self.share_growth(id, request))),
             _ => return None,

@@ -1,9 +1,11 @@
 //! What the rest of the shard asks about consumer groups: who may commit, descriptions, and sizes.
 
+use std::collections::BTreeSet;
+
 use super::ConsumerGroups;
 use super::group::{ConsumerGroup, JOIN_EPOCH, Member};
 use super::message::{ConsumerHeartbeat, DescribedConsumer, DescribedConsumerGroup};
-use crate::groups::group::CONSUMER_PROTOCOL_TYPE;
+use crate::groups::group::{CONSUMER_PROTOCOL_TYPE, Group};
 use crate::groups::sizes::{ENTRY_BYTES, MEMBER_BYTES, PARTITION_BYTES, protocols_bytes};
 use crate::groups::subscription::subscribed_topics;
 use crate::groups::{
@@ -140,8 +142,9 @@ impl ConsumerGroups {
         requests.collect()
     }
 
-    /// Returns what a heartbeat may add. A member that only repeats itself or leaves adds nothing.
-    pub(in crate::groups) fn growth(&self, request: &ConsumerHeartbeat) -> usize {
+    /// Returns what a heartbeat may add. A member that only repeats itself or leaves adds nothing. One that converts a
+    /// `classic` group also adds the partitions of its members.
+    pub(in crate::groups) fn growth(&self, request: &ConsumerHeartbeat, classic: Option<&Group>) -> usize {
         let (no_group, no_member) = (ConsumerGroup::default(), Member::default());
         let group = self.get(&request.group_id).unwrap_or(&no_group);
         let known = group
@@ -169,6 +172,7 @@ impl ConsumerGroups {
             MEMBER_BYTES + names_bytes([&request.group_id, &request.client_id, &request.user])
         };
         bytes += if group.exists { 0 } else { MAPS_BYTES };
+        bytes += classic.map_or(0, |classic| group.partitions_growth(&request.catalog, &topics_of(classic)));
         if let Some(topics) = request.topics.as_ref().filter(|topics| {
             topics.len() != old.subscription.topics.len()
                 || topics.iter().any(|topic| old.subscription.topics.binary_search(topic).is_err())
@@ -200,6 +204,12 @@ impl ConsumerHeartbeat {
         let topics = self.topics.iter().chain(self.matched.as_ref().map(|(_, topics)| topics));
         names_bytes(topics.flatten()) + self.owned.as_deref().map_or(0, size_of_val)
     }
+}
+
+/// Returns the topics that the members of a classic group have last asked for.
+fn topics_of(classic: &Group) -> Vec<Name> {
+    let lists = classic.members().filter_map(|member| subscribed_topics(member.protocols.first()?.1.clone()));
+    Vec::from_iter(lists.flatten().collect::<BTreeSet<Name>>())
 }
 
 fn wrong_epoch(member: &Member) -> GroupError {

@@ -206,3 +206,14 @@ fn the_policy_applies_only_to_groups_with_members() {
     }
     assert_eq!(d.committed(), 42);
 }
+
+#[test]
+fn a_migration_pays_for_the_partitions_of_the_classic_members() {
+    let d = &mut driver();
+    d.set_topics(&[("t", 1_000)]);
+    classic_group(d, [Classic::new(1)]);
+    let idle = Member { topics: Some(Vec::new()), catalog: d.config.catalog.clone(), ..member("a") };
+    let paid = d.shard.sizes()[0].1 + d.shard.growth(&request(&idle)).unwrap().1;
+    send(d, &idle).unwrap();
+    assert!(d.shard.sizes()[0].1 <= paid, "{paid} {:?}", d.shard.sizes());
+}
