@@ -191,6 +191,7 @@ def test_the_errors_of_heartbeats(member: Member, fresh: Fresh) -> None:
         (join | {"server_assignor": "sticky"}, "UNSUPPORTED_ASSIGNOR"),
         (join | {"subscribed_topic_regex": "a)|(b"}, "INVALID_REGULAR_EXPRESSION"),
         (join | {"subscribed_topic_regex": "(?=a)"}, "INVALID_REGULAR_EXPRESSION"),
+        (join | {"member_id": "fourth", "subscribed_topic_regex": r"none[\w-.]+\d-"}, "NONE"),
         (join | {"instance_id": "a"}, "NONE"),
         (join | {"instance_id": "a", "member_id": "third"}, "UNRELEASED_INSTANCE_ID"),
         ({"instance_id": "a"}, "FENCED_INSTANCE_ID"),

@@ -17,15 +17,16 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
         // Classes such as `\w` are large in Unicode. In RE2 they contain only ASCII.
         with(true).or_else(|error| with(false).map_err(|_| error))
     };
-    let pattern = escape_quotes(pattern);
+    let pattern = translate(pattern);
     // The parentheses would make a pattern such as `a)|(b` valid.
     build(&pattern).and_then(|_| build(&format!("^(?:{pattern})$"))).map_err(|error| {
         error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
     })
 }
 
-/// Replaces `\Q...\E`, which Java's `Pattern.quote` returns and the crate `regex` lacks.
-fn escape_quotes(mut rest: &str) -> String {
+/// Rewrites two forms that the crate `regex` rejects: `\Q...\E`, which Java's `Pattern.quote` returns, and a hyphen
+/// after a class, as in `[\w-.]`.
+fn translate(mut rest: &str) -> String {
     let mut escaped = String::new();
     while let Some((before, after)) = rest.split_once('\\') {
         escaped.push_str(before);
@@ -39,6 +40,9 @@ fn escape_quotes(mut rest: &str) -> String {
         } else {
             escaped.push('\\');
             escaped.extend(next);
+            if next.is_some_and(|class| "dswDSW".contains(class)) && rest.starts_with('-') {
+                escaped.push('\\');
+            }
         }
     }
     escaped.push_str(rest);
