@@ -131,8 +131,9 @@ def test_the_assignment_follows_topics_and_subscriptions(broker: headwater.Broke
     poll_until(lambda: len(member.partitions) == 3, member)
 
 
+@pytest.mark.parametrize("seconds_without_topic", [0, 1])
 def test_positions_in_a_deleted_topic_do_not_skip_records_of_a_new_one(
-    broker: headwater.Broker, topic: str, join: Join
+    broker: headwater.Broker, topic: str, join: Join, seconds_without_topic: int
 ) -> None:
     produce(broker, topic, range(30))
     member = join(auto_commit_interval_ms=600_000)
@@ -140,6 +141,8 @@ def test_positions_in_a_deleted_topic_do_not_skip_records_of_a_new_one(
     member.consumer.pause(member.partitions)
     with headwater.Admin(broker) as admin:
         admin.delete_topics([topic])
+        if seconds_without_topic:
+            assert not member.consumer.poll(timeout=seconds_without_topic)
         admin.create_topic(topic, partitions=3)
     produce(broker, topic, range(30, 90))
     poll_until(lambda: len(member.values) >= 90, member)

@@ -154,7 +154,14 @@ impl Shared {
             state.mark_processed();
         }
         let committer = self.membership().unwrap_or_else(Committer::standalone);
-        CommitView { committer, positions: state.reached(|partition| partition.committable) }
+        let mut positions = state.reached(|partition| partition.committable);
+        // A commit for a deleted topic is retried, and would skip the first records of a new topic with its name.
+        let image = self.client.metadata();
+        positions.retain(|partition, _| {
+            let error = image.topics.get(&*partition.topic).and_then(|topic| topic.as_ref().err());
+            !error.is_some_and(|error| error.is(ErrorCode::UnknownTopicOrPartition))
+        });
+        CommitView { committer, positions }
     }
 
     /// Commits after all earlier commits have ended. `limit` includes the wait for them.
