@@ -35,6 +35,7 @@ from compare_apache_kafka import (
 )
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
+JARS = REPOSITORY / ".cache/apache-kafka/mirror-maker"
 TOPIC = "events"
 RECORDS = 2_000_000
 WARM_UP_ROUNDS = 3
@@ -192,7 +193,14 @@ def main() -> None:
         properties.write_text(mirror_maker_settings(source, target))
         ours = Copier([binary, "mirror", TOPIC, "--quiet", "--source", source, "-b", target], kafka.env, TOPIC, target)
         stack.callback(ours.close)
-        command = [str(KAFKA_SH), "run", "org.apache.kafka.connect.mirror.MirrorMaker", str(properties)]
+        command = [
+            str(KAFKA_SH),
+            "run",
+            "-cp",
+            f"{JARS}/*",
+            "org.apache.kafka.connect.mirror.MirrorMaker",
+            str(properties),
+        ]
         theirs = Copier(command, kafka.env | {"JVM_OPTS": JVM_OPTIONS}, f"kafka.{TOPIC}", target)
         stack.callback(theirs.close)
         measure([ours, theirs], source, records, arguments.rounds)

@@ -10,7 +10,7 @@ from pathlib import Path
 import headwater
 import pytest
 from apache_kafka import Kafka
-from java import Java, java_process
+from java import MIRROR_MAKER, Java, java_process
 from server import shared_server
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "mirror-maker.md"
@@ -84,6 +84,6 @@ def test_records_settings_and_group_offsets_are_copied_in_both_directions(kafka:
         text += "kafka.plugin.discovery = service_load\nheadwater.plugin.discovery = service_load\n"
         properties = tmp_path / "mirror.properties"
         properties.write_text(text)
-        with java_process(tmp_path / "log", "org.apache.kafka.connect.mirror.MirrorMaker", str(properties)) as process:
+        with java_process(tmp_path / "log", *MIRROR_MAKER, str(properties)) as process:
             for flow in flows:
                 flow.check(process)

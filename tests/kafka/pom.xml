@@ -9,7 +9,7 @@
   <packaging>pom</packaging>
   <properties>
     <kafka.version>4.4.0</kafka.version>
-    <!-- The file connectors and MirrorMaker 2 are plugins of Connect, and run on its newer runtime. -->
+    <!-- The version of the file connectors and of MirrorMaker 2. -->
     <connectors.version>4.3.1</connectors.version>
     <log4j.version>2.24.3</log4j.version>
   </properties>
@@ -23,4 +23,7 @@
     <dependency><groupId>org.apache.logging.log4j</groupId><artifactId>log4j-core</artifactId><version>${log4j.version}</version></dependency>
     <dependency><groupId>org.apache.logging.log4j</groupId><artifactId>log4j-slf4j-impl</artifactId><version>${log4j.version}</version></dependency>
   </dependencies>
+  <profiles>
+    <profile><id>mirror-maker</id><properties><kafka.version>${connectors.version}</kafka.version></properties></profile>
+  </profiles>
 </project>
