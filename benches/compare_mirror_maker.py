@@ -102,7 +102,8 @@ class Copier:
         deadline = time.monotonic() + SECONDS_MAX
         for partition in range(PARTITIONS):
             while self.end(partition) < end:
-                assert self.process.poll() is None and time.monotonic() < deadline, f"{self.topic} has not caught up"
+                assert self.process.poll() is None, f"the copier of {self.topic} has ended"
+                assert time.monotonic() < deadline, f"{self.topic} has not caught up"
                 time.sleep(0.005)
 
     def end(self, partition: int) -> int:
@@ -132,7 +133,8 @@ class Copier:
                 producer.produce(TOPIC, bytes(100), partition=partition)
                 producer.flush()
                 record = self.consumer.poll(SECONDS_MAX)
-                assert record is not None and not record.error()
+                assert record is not None
+                assert not record.error()
                 delays.append((time.perf_counter() - began) * 1000)
         self.samples["Delay at low load, median, ms"] = delays[-DELAY_SAMPLES:]
         self.samples["Delay at low load, 99th percentile, ms"] = [quantiles(delays[-DELAY_SAMPLES:], n=100)[-1]]
