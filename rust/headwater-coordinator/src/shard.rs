@@ -244,6 +244,15 @@ pub trait Shard: Send + Sized + 'static {
     /// Runs at most one timer that is due. Call it again while [`Shard::next_deadline`] is not after `now_ms`.
     fn on_time(&mut self, now_ms: i64) -> Decision<Self>;
 
+    /// Like [`Shard::on_time`], but a timer enlarges an item only if `pay` accepts its name and the additional bytes.
+    fn on_time_within_budget(
+        &mut self,
+        now_ms: i64,
+        _pay: &mut dyn FnMut(&str, usize) -> bool,
+    ) -> Decision<Self> {
+        self.on_time(now_ms)
+    }
+
     /// The wall clock jumped by `by_ms` (negative: back), or stood still while the machine slept. Deadlines move by the
     /// same amount, so that no session expires because of the jump.
     fn clock_moved(&mut self, by_ms: i64);

@@ -27,6 +27,8 @@ pub(crate) struct Ledger {
 struct Entry {
     /// One for each user who has added something.
     leases: Vec<Lease>,
+    /// The latest user of loaded state to which no request has added anything.
+    user: Option<Share>,
     /// The part that is charged to the node.
     loaded: usize,
     /// What was paid since the last count. It may not exist yet.
@@ -42,9 +44,17 @@ impl Ledger {
     /// Pays for `bytes` that are about to be added to `name`. Without a `payer`, its latest user pays.
     pub(crate) fn pay(&mut self, name: &str, payer: Option<&Share>, bytes: usize) -> Result<(), OverBudget> {
         if bytes == 0 {
+            if let Some(payer) = payer
+                && let Some(entry) = self.entries.get_mut(name)
+            {
+                entry.user = entry.leases.is_empty().then(|| payer.clone());
+            }
             return Ok(());
         }
-        let latest = || Some(self.entries.get(name)?.leases.last()?.share());
+        let latest = || {
+            let entry = self.entries.get(name)?;
+            entry.leases.last().map(Lease::share).or(entry.user.as_ref())
+        };
         let payer = payer.or_else(latest).cloned().unwrap_or_else(|| self.budget.share(FORWARDED));
         self.add(name, payer.try_take(bytes).ok_or_else(|| payer.reject())?);
         Ok(())

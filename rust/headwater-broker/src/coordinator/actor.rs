@@ -236,7 +236,11 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
             if self.shard.next_deadline().is_none_or(|deadline_ms| deadline_ms > self.now_ms) {
                 break;
             }
-            self.decide(S::on_time);
+            self.resume_failed();
+            let ledger = &mut self.ledger;
+            let mut pay = |name: &str, bytes: usize| ledger.pay(name, None, bytes).is_ok();
+            let decision = self.shard.on_time_within_budget(self.now_ms, &mut pay);
+            self.apply(decision);
         }
         self.write_out();
         self.start_rewrite_if_due();

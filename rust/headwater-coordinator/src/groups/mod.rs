@@ -331,12 +331,20 @@ impl Shard for GroupShard {
     }
 
     fn on_time(&mut self, now_ms: i64) -> Decision<Self> {
+        self.on_time_within_budget(now_ms, &mut |_, _| true)
+    }
+
+    fn on_time_within_budget(
+        &mut self,
+        now_ms: i64,
+        pay: &mut dyn FnMut(&str, usize) -> bool,
+    ) -> Decision<Self> {
         self.now_ms = now_ms;
         if let Some(decision) = self.expire_share_member(now_ms) {
             return decision;
         }
         let Some(timer) = self.timers.pop_due(now_ms) else {
-            return self.consumer.on_time(Context { now_ms, config: &self.config }).unwrap_or_default();
+            return self.consumer.on_time(Context { now_ms, config: &self.config }, pay).unwrap_or_default();
         };
         let group_id = match &timer {
             Timer::Expiry => return self.expire_offsets(now_ms),

@@ -27,6 +27,8 @@ pub(crate) struct Driver<S: TestShard> {
     /// The producers of the records that were written in transactions, by offset.
     producers: HashMap<i64, i64>,
     pub(crate) now: i64,
+    /// The most bytes that a timer may add.
+    pub(crate) payment_max: usize,
     /// While set, appends fail with this error.
     pub(crate) reject: Option<Rejection>,
     /// While set, commits wait for [`Driver::commit`].
@@ -50,6 +52,7 @@ impl<S: TestShard> Driver<S> {
             log: Vec::new(),
             producers: HashMap::new(),
             now: 1_000_000,
+            payment_max: usize::MAX,
             reject: None,
             hold: false,
             effects: Vec::new(),
@@ -165,7 +168,8 @@ impl<S: TestShard> Driver<S> {
             at_once = if deadline > self.now { 0 } else { at_once + 1 };
             assert!(at_once < 10_000, "timers keep firing although no time passes");
             self.now = self.now.max(deadline);
-            let decision = self.shard.on_time(self.now);
+            let decision =
+                self.shard.on_time_within_budget(self.now, &mut |_, bytes| bytes <= self.payment_max);
             self.apply(decision);
         }
         self.now = end;

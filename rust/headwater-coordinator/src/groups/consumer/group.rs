@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_record::Uuid;
 
 use super::records::{Change, MemberChange};
 use crate::groups::{GroupError, GroupState, Name, Partition, Partitions};
@@ -132,6 +133,10 @@ pub(in crate::groups) struct ConsumerGroup {
     pub(super) is_target_checked: bool,
     /// The log has rejected a record as too large, so the group does not try to become one classic record. Not durable.
     pub(super) is_too_large: bool,
+    /// How many partitions of each topic the target may have. Not durable.
+    pub(super) paid_partitions: BTreeMap<Uuid, i32>,
+    /// When the budget last had no room for the other partitions; `None` if all are paid for. Not durable.
+    pub(super) over_budget_at_ms: Option<i64>,
 }
 
 impl ConsumerGroup {

@@ -239,9 +239,13 @@ impl ConsumerGroups {
     }
 
     /// Runs one timer; `None` if none is due.
-    pub(super) fn on_time(&mut self, context: Context<'_>) -> Option<Decision<GroupShard>> {
+    pub(super) fn on_time(
+        &mut self,
+        context: Context<'_>,
+        pay: &mut dyn FnMut(&str, usize) -> bool,
+    ) -> Option<Decision<GroupShard>> {
         let (group_id, member_id, deadline) = match self.timers.pop_due(context.now_ms)? {
-            Timer::Review(group_id) => return Some(self.review(context, &group_id)),
+            Timer::Review(group_id) => return Some(self.review(context, &group_id, pay)),
             Timer::Member(group_id, member_id, deadline) => (group_id, member_id, deadline),
         };
         let (group, member) = (&*group_id, &*member_id);
@@ -257,8 +261,13 @@ impl ConsumerGroups {
     }
 
     /// Takes the next step for a group, and repeats itself until nothing is left to do.
-    fn review(&mut self, context: Context<'_>, group_id: &Name) -> Decision<GroupShard> {
-        let records = self.overdue_records(context, group_id);
+    fn review(
+        &mut self,
+        context: Context<'_>,
+        group_id: &Name,
+        pay: &mut dyn FnMut(&str, usize) -> bool,
+    ) -> Decision<GroupShard> {
+        let records = self.overdue_records(context, group_id, pay);
         if !records.is_empty() {
             return self.change(context, group_id, records, None);
         }
@@ -273,7 +282,12 @@ impl ConsumerGroups {
         Decision::default()
     }
 
-    fn overdue_records(&mut self, context: Context<'_>, group_id: &Name) -> Vec<Record> {
+    fn overdue_records(
+        &mut self,
+        context: Context<'_>,
+        group_id: &Name,
+        pay: &mut dyn FnMut(&str, usize) -> bool,
+    ) -> Vec<Record> {
         let Some(group) = self.groups.get_mut(group_id).filter(|group| group.exists) else {
             return self.tombstones(group_id);
         };
@@ -287,6 +301,7 @@ impl ConsumerGroups {
         }
         let mut changes = group.unused_patterns();
         if changes.is_empty() {
+            group.pay_for_partitions(context, |bytes| pay(group_id, bytes));
             changes = group.new_target(context);
             group.is_target_checked = true;
         }

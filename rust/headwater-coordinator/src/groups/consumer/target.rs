@@ -3,11 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use headwater_record::Uuid;
+
 use super::Context;
 use super::assignor::{Assignor, Subscribed, Subscriber};
 use super::group::{ConsumerGroup, Current, Held, Member};
 use super::records::Change;
+use crate::groups::sizes::PARTITION_BYTES;
 use crate::groups::{GroupConfig, Name, Partition};
+
+/// How often a group tries to pay for the partitions that its target lacks.
+const PAYMENT_INTERVAL_MS: i64 = 10_000;
 
 impl ConsumerGroup {
     /// Returns the assignor that most members name. On a tie, the order of the broker's list decides.
@@ -24,7 +30,13 @@ impl ConsumerGroup {
     /// Returns when to compute the next target (KIP-1263); `None` if the present one is up to date.
     pub(super) fn target_due_ms(&self, context: Context<'_>, group_id: &str) -> Option<i64> {
         if self.is_target_checked && self.unchanged_since_ms().is_some() {
-            return None;
+            let at_ms = self.over_budget_at_ms?;
+            let has_clock_moved_back = at_ms > context.now_ms;
+            return Some(if has_clock_moved_back {
+                context.now_ms
+            } else {
+                at_ms.saturating_add(PAYMENT_INTERVAL_MS)
+            });
         }
         let interval_ms = context.config.catalog.group_number(group_id, "consumer.assignment.interval.ms", 0);
         // The time can be in the future if it comes from the clock of another coordinator.
@@ -41,6 +53,29 @@ impl ConsumerGroup {
             .filter(|key| !used.contains(key))
             .map(|key| Change::Pattern(key.clone(), None))
             .collect()
+    }
+
+    /// Pays for the partitions that the next target adds: topics appear and grow without a request to the group. If
+    /// `pay` rejects the bytes, the group continues with the partitions that it has.
+    pub(super) fn pay_for_partitions(&mut self, context: Context<'_>, pay: impl FnOnce(usize) -> bool) {
+        // A target that was loaded or converted from a classic group already counts.
+        if self.paid_partitions.is_empty() {
+            for (topic_id, _) in self.members.values().flat_map(|member| &member.target) {
+                *self.paid_partitions.entry(*topic_id).or_default() += 1;
+            }
+        }
+        let topics = self.topics.keys().filter_map(|name| context.config.catalog.topic(name));
+        let wanted: BTreeMap<Uuid, i32> = topics.map(|topic| (topic.id, topic.partitions)).collect();
+        let total =
+            |counts: &BTreeMap<Uuid, i32>| counts.values().map(|count| (0..*count).len()).sum::<usize>();
+        let added = total(&wanted).saturating_sub(total(&self.paid_partitions));
+        if added == 0 || pay(added * PARTITION_BYTES) {
+            self.paid_partitions = wanted;
+            self.over_budget_at_ms = None;
+        } else {
+            self.paid_partitions.retain(|topic_id, _| wanted.contains_key(topic_id));
+            self.over_budget_at_ms = Some(context.now_ms);
+        }
     }
 
     /// Returns the changes that bring the target up to date. Its epoch comes last, so a partial target is outdated.
@@ -82,9 +117,10 @@ impl ConsumerGroup {
             subscribers.push(Subscriber { class, previous: &member.target });
         }
         let topics = by_name.into_iter().filter_map(|(name, classes)| {
-            config.catalog.topic(name).map(|topic| Subscribed {
+            let topic = config.catalog.topic(name)?;
+            Some(Subscribed {
                 id: topic.id,
-                partitions: topic.partitions,
+                partitions: topic.partitions.min(*self.paid_partitions.get(&topic.id)?),
                 classes,
             })
         });

@@ -217,3 +217,21 @@ fn a_join_pays_for_its_partitions_and_a_running_member_pays_nothing() {
     assert!((paid * 9 / 10..=paid).contains(&d.shard.sizes()[0].1), "{paid} {:?}", d.shard.sizes());
     assert_eq!(d.shard.growth(&request(&a)).unwrap().1, 0);
 }
+
+#[test]
+fn new_partitions_wait_for_the_budget_while_the_others_still_move() {
+    let d = &mut driver();
+    let a = Member { topics: Some(vec!["t".into(), "new".into()]), ..member("a") };
+    let [a, b] = stable(d, [a, member("b")]);
+    d.payment_max = 0;
+    d.set_topics(&[("t", 100), ("new", 50)]);
+    restart_compacted(d, false);
+    leave(d, &b, -1);
+    d.advance(10_000);
+    let [a] = stable(d, [a]);
+    assert_eq!(owned(&a), of_t(&[0, 1, 2, 3, 4, 5]));
+    d.payment_max = usize::MAX;
+    d.advance(10_000);
+    let [a] = stable(d, [a]);
+    assert_eq!(owned(&a).len(), 150);
+}
