@@ -298,3 +298,32 @@ def test_a_planned_promotion_names_the_topics_that_have_no_mirror(source: Broker
         write(source, 1, topic)
     (warning,) = copies.promote("orders*", target, source=source).warnings
     assert "`orders-new` has no mirror" in warning
+
+
+def test_a_mirror_waits_for_permission_and_copies_the_other_topics(target: Broker) -> None:
+    with Broker(secure=True, config=SMALL) as source, Admin(source) as admin:
+        write(source, 3)
+        admin.set_scram_credentials("reader", "hunter2-secret")
+        admin.create_acls(Acl("reader", "read", "topic", "orders"))
+        admin.create_acls(Acl("reader", "describe", "topic", "secret"))
+        login, address = source.client_settings("reader", "hunter2-secret"), str(source.bootstrap_servers)
+        with headwater.Mirror("*", target, source=address, source_config=login) as mirror:
+            mirror.catch_up()
+            write(source, 2, "secret")
+            until(lambda: "denies reading `secret`" in str(mirror.progress.blocked_by))
+            write(source, 1)
+            until(lambda: read(target) == read(source))
+            with pytest.raises(headwater.AuthorizationError):
+                headwater.clone("secret", target, source=address, source_config=login, prefix="once.")
+            admin.create_acls(Acl("reader", "read", "topic", "secret"))
+            mirror.catch_up()
+            assert (read(target, "secret"), mirror.progress.blocked_by) == (read(source, "secret"), None)
+
+
+def test_a_later_schema_conflict_ends_the_mirror(source: Broker, target: Broker) -> None:
+    write(source, 1)
+    mirror = headwater.Mirror("orders", target, source=source)
+    mirror.catch_up()
+    assert register(target, "other", "long") == register(source, "orders-value", "string")
+    with pytest.raises(headwater.BrokerError, match="`orders-value` with the id 1"):
+        mirror.run()

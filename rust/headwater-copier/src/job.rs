@@ -162,10 +162,16 @@ impl Job {
         if !error.is_temporary() {
             return Err(error);
         }
+        let duration = self.retrying(activity, error.to_string());
+        if self.follows() || duration < OUTAGE_MAX { Ok(()) } else { Err(error) }
+    }
+
+    /// Records that `activity` has failed and will be tried again. Returns for how long it has been failing.
+    pub(crate) fn retrying(&self, activity: &str, reason: String) -> Duration {
         let (now, mut state) = (self.env().now(), self.0.state.lock());
         let (since, text) = state.outages.entry(activity.to_owned()).or_insert((now, String::new()));
-        *text = error.to_string();
-        if self.follows() || now - *since < OUTAGE_MAX { Ok(()) } else { Err(error) }
+        *text = reason;
+        now - *since
     }
 
     /// Records that `activity` has succeeded, or is no longer needed.

@@ -24,6 +24,7 @@ use crate::source::{Each, Fetched, Position, ReadRequest, Source};
 const READ_BYTES_MAX: usize = 4 << 20;
 const READ_WAIT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const DENIED_PAUSE: Duration = Duration::from_secs(5);
 /// A broker with outdated metadata can make a topic look deleted, recreated or truncated for a moment.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(2);
 
@@ -50,6 +51,8 @@ pub(crate) struct Read {
 }
 
 pub(crate) struct Reader {
+    /// Whether a partition that may not be read is retried. Otherwise, it fails the reader.
+    pub(crate) awaits_permission: bool,
     source: Arc<dyn Source>,
     job: Job,
     rate: Option<u64>,
@@ -83,7 +86,16 @@ struct Response {
 impl Reader {
     pub(crate) fn new(source: Arc<dyn Source>, job: &Job, rate: Option<u64>) -> Self {
         let (job, allowed) = (job.clone(), job.env().now());
-        Self { source, job, rate, allowed, slots: BTreeMap::new(), in_flight: Vec::new(), turn: 0 }
+        Self {
+            awaits_permission: false,
+            source,
+            job,
+            rate,
+            allowed,
+            slots: BTreeMap::new(),
+            in_flight: Vec::new(),
+            turn: 0,
+        }
     }
 
     /// Adds a partition. It leaves when it stops or reaches its end, but is read at least once.
@@ -98,6 +110,10 @@ impl Reader {
     pub(crate) fn remove(&mut self, name: &TopicPartition) {
         self.slots.remove(name);
         self.job.unblocked(&activity(name));
+    }
+
+    pub(crate) fn names(&self) -> Vec<TopicPartition> {
+        self.slots.keys().cloned().collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -240,6 +256,16 @@ impl Reader {
 
     fn failed(&mut self, name: &TopicPartition, error: Error) -> Result<Option<Event>> {
         let (now, Some(slot)) = (self.job.env().now(), self.slots.get_mut(name)) else { return Ok(None) };
+        if self.awaits_permission && matches!(&error, Error::Source(error) if error.is_authorization()) {
+            slot.retry_at = now + DENIED_PAUSE;
+            let reason = format!(
+                "the source denies reading `{}`, so its copy waits; allow Read on the topic",
+                name.topic
+            );
+            self.job.warn(reason.clone());
+            self.job.retrying(&activity(name), reason);
+            return Ok(None);
+        }
         slot.retry_at = now + RETRY_PAUSE;
         let Error::Stopped(stop) = error else {
             return self.job.blocked(&activity(name), error).map(|()| None);

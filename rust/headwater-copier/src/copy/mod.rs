@@ -121,7 +121,7 @@ struct Context<'a> {
     job: &'a Job,
     /// By their names in the source.
     partitions: Mutex<BTreeMap<TopicPartition, Partition>>,
-    /// Tells the pump that partitions are ready.
+    /// Tells the pump that partitions are ready, or were given up.
     attached: Notify,
 }
 
@@ -321,6 +321,7 @@ impl<'a> Rounds<'a> {
             self.context.job.unblocked(&partition.to_string());
         }
         self.topics.remove(topic);
+        self.context.attached.notify_one();
     }
 
     async fn find_topics(&mut self) -> Result<()> {

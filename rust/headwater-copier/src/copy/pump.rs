@@ -35,7 +35,8 @@ struct Pump<'a> {
 }
 
 pub(super) async fn run(context: &Context<'_>) -> Result<Infallible> {
-    let reader = Reader::new(Arc::clone(&context.source), context.job, context.options.rate);
+    let mut reader = Reader::new(Arc::clone(&context.source), context.job, context.options.rate);
+    reader.awaits_permission = context.job.follows();
     let mut pump = Pump { context, reader };
     loop {
         tokio::select! {
@@ -48,6 +49,11 @@ pub(super) async fn run(context: &Context<'_>) -> Result<Infallible> {
 
 impl Pump<'_> {
     fn assign(&mut self) {
+        for name in self.reader.names() {
+            if self.context.partition(&name).is_none() {
+                self.reader.remove(&name);
+            }
+        }
         for (name, partition) in self.context.partitions.lock().iter_mut() {
             if let Phase::Ready(position) = partition.phase {
                 self.reader.assign(name.clone(), position);
