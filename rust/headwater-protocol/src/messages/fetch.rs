@@ -534,7 +534,7 @@ pub struct PartitionData {
     ///
     /// Versions 12-18.
     pub replicated_offset: i64,
-    /// Headwater only, for followers: compaction has removed tombstones or markers below it.
+    /// Headwater only, for followers and copiers: compaction has removed tombstones or markers below it.
     ///
     /// Versions 12-18.
     pub forgotten_offset: i64,
