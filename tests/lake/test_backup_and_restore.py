@@ -237,11 +237,24 @@ def test_the_commands_continue_after_ctrl_c_and_report_damage(source: Any, targe
     assert command("backup", "list", check=False).returncode == 2
 
 
+def test_mistaken_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    hints = {
+        "backup orders ./bk": b"the location comes first",
+        "backup chek bk": b"did you mean `headwater backup check`?",
+        "mirror stauts": b"did you mean `headwater mirror status`?",
+    }
+    for line, hint in hints.items():
+        assert hint in command(*line.split(), check=False).stderr
+    assert not any(tmp_path.iterdir())
+
+
 def test_mistakes(source: headwater.Broker, tmp_path: Path) -> None:
     with pytest.raises(headwater.MisuseError, match="there is no backup"):
         headwater.restore(tmp_path, source)
-    with pytest.raises(headwater.MisuseError, match="no topic `typo`"):
+    with pytest.raises(headwater.BrokerError, match="no topic `typo`") as unknown:
         headwater.backup(tmp_path, source, topics="typo")
+    assert unknown.value.code == "UNKNOWN_TOPIC_OR_PARTITION"
     assert not any(tmp_path.iterdir())
     headwater.backup(tmp_path, source)
     cases: dict[str, dict[str, Any]] = {
@@ -250,7 +263,7 @@ def test_mistakes(source: headwater.Broker, tmp_path: Path) -> None:
         "is empty": {"topics": []},
         "keeps its names": {"prefix": "x"},
         "no manifest 99": {"at": 99},
-        "exists": {},
+        "(?s)exists.*`prefix` or `rename`": {},
     }
     for message, options in cases.items():
         with pytest.raises(headwater.HeadwaterError, match=message):

@@ -252,7 +252,7 @@ def test_mistakes_are_explained(source: Broker, target: Broker) -> None:
         "`groups` expects a name": {"groups": True},
         "INVALID_CONFIG": {"topic_config": {"retention": 1}},
         "before the start 11": {"start": 11, "prefix": "late."},
-        "exists": {"target": source},
+        "(?s)exists.*`prefix` or `rename`": {"target": source},
     }
     for message, arguments in mistakes.items():
         with pytest.raises(headwater.HeadwaterError, match=message):

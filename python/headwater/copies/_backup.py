@@ -157,7 +157,8 @@ def backup(
     Raises:
         OffsetError: a partition has stopped. The message names its offsets, and all others are backed up.
         StorageError: the store has failed or ignores conditions, or another backup has taken over.
-        MisuseError: an argument is invalid, a topic does not exist, or the location belongs to another cluster.
+        BrokerError: a topic does not exist.
+        MisuseError: an argument is invalid, or the location belongs to another cluster.
     """
     job = Copier("backup", partial(start_backup, dict(locals())))
     job.catch_up(timeout=timeout, progress=progress)

@@ -75,8 +75,8 @@ def clone(
     Raises:
         OffsetError: a partition cannot be copied exactly. The message names its offsets, and the copies stay read-only.
         BrokerError: the target has another topic with the name or another schema with an id, the source topic was
-            recreated, or another copier has taken over.
-        MisuseError: an argument is invalid, or a topic does not exist.
+            recreated or does not exist, or another copier has taken over.
+        MisuseError: an argument is invalid.
     """
     return Copier("clone", partial(start_copy, _arguments(locals()))).catch_up(timeout=timeout, progress=progress)
 

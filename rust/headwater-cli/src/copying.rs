@@ -200,6 +200,12 @@ pub(crate) fn states(report: &Report) -> String {
     report.topics.iter().map(|one| format!("{} is {}\n", one.topic, state(one.state))).collect()
 }
 
+/// Returns a hint if `word` is one typing mistake away from a subcommand of `command`.
+pub(crate) fn suggest_subcommand(command: &str, subcommands: &[&str], word: &str) -> Option<String> {
+    let similar = subcommands.iter().find(|name| strsim::osa_distance(name, word) <= 1)?;
+    Some(format!("did you mean `headwater {command} {similar}`?"))
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {

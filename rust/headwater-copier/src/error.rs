@@ -33,6 +33,9 @@ pub enum Error {
     /// Do not restart automatically: the state of the source or the target does not allow the job.
     #[error("{0}")]
     Conflict(String),
+    /// Check the name: the source or the backup has no such topic.
+    #[error("{0}")]
+    UnknownTopic(String),
     /// Fix the options.
     #[error("{0}")]
     Invalid(String),

@@ -221,6 +221,15 @@ impl IntoPyErr for Error {
             Self::Source(error) => return in_context(py, error.into_py_err(py), "source", ""),
             Self::Target(error) => return in_context(py, error.into_py_err(py), "target", ""),
             Self::Bucket(error) => return error.into_py_err(py),
+            Self::UnknownTopic(message) => {
+                return ExceptionClass::Broker.error(
+                    py,
+                    &message,
+                    Some("UNKNOWN_TOPIC_OR_PARTITION"),
+                    true,
+                    false,
+                );
+            }
             Self::Stopped(_) | Self::Incomplete(_) => ExceptionClass::Offset,
             Self::Registry(_) | Self::Conflict(_) => ExceptionClass::Broker,
             Self::Invalid(_) => ExceptionClass::Misuse,

@@ -13,7 +13,7 @@ use headwater_copier::{
 use indicatif::DecimalBytes;
 
 use crate::client_flags::ClientFlags;
-use crate::copying::{CopyFlags, JobFlags, summary};
+use crate::copying::{CopyFlags, JobFlags, suggest_subcommand, summary};
 use crate::escape::printable;
 use crate::failure::{Failure, print_error};
 use crate::options::{examples, parse_rate};
@@ -98,6 +98,16 @@ impl Backup {
             return Err(Failure::usage(format!("expected a location, got `{location}`")).hint(format!(
                 "the commands are `backup describe`, `backup check` and `restore`; for a directory, write `./{location}`"
             )));
+        }
+        if let Some(hint) =
+            suggest_subcommand("backup", &["check", "describe"], location).filter(|_| !location.contains('/'))
+        {
+            return Err(Failure::usage(format!("expected a location, got `{location}`"))
+                .hint(format!("{hint} For a directory, write `./{location}`")));
+        }
+        if let Some(path) = self.topics.iter().find(|topic| topic.contains('/')) {
+            return Err(Failure::usage(format!("expected a topic, got `{path}`"))
+                .hint("the location comes first: `headwater backup LOCATION [TOPIC]...`"));
         }
         let options = BackupOptions {
             topics: Selection { include: self.topics.clone(), exclude: self.exclude.clone() },

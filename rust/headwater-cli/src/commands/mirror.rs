@@ -8,7 +8,7 @@ use headwater_client::mirror::{MirrorState, MirrorStatus};
 use headwater_copier::{Job, Plan, Selection, copy, promote, status, unlock};
 
 use crate::client_flags::{ClientFlags, SourceFlags};
-use crate::copying::{CopyFlags, JobFlags, states, summary};
+use crate::copying::{CopyFlags, JobFlags, states, suggest_subcommand, summary};
 use crate::escape::printable;
 use crate::failure::{DEGRADED, Failure, print_to_stderr};
 use crate::options::{examples, key_value};
@@ -63,9 +63,19 @@ impl Mirror {
             Some(Command::Unlock(unlock)) => session.unless_interrupted(unlock.run(session)).await,
             None => {
                 let (options, job) = (self.copy.options(&self.topics)?, Job::new(&session.env, true));
+                // A topic may resemble a subcommand, so this is only a hint for a command without a usable source.
+                let suggest = |failure: Failure| {
+                    let word = self.topics.first().map_or("", String::as_str);
+                    match suggest_subcommand("mirror", &["promote", "status", "unlock"], word) {
+                        Some(hint) => failure.hint(hint),
+                        None => failure,
+                    }
+                };
                 // A service must also start during an outage, so neither side is checked first.
-                let (source, target) =
-                    (self.source.unchecked_admin(session)?, self.client.unchecked_admin(session)?);
+                let (source, target) = (
+                    self.source.unchecked_admin(session).map_err(suggest)?,
+                    self.client.unchecked_admin(session)?,
+                );
                 let work = copy(&source, self.registry.open(session)?, &target, &options, &job);
                 self.output.run(session, &job, work, summary).await
             }

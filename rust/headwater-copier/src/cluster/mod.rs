@@ -191,7 +191,7 @@ fn copied_settings(entries: Vec<ConfigEntry>) -> Settings {
 pub(crate) fn check_found(selection: &Selection, found: &[SourceTopic], job: &Job) -> Result<()> {
     if let Some(name) = selection.names().find(|name| found.iter().all(|topic| topic.name != *name)) {
         let hint = if name.starts_with('_') { "internal topics are never copied" } else { "check its name" };
-        return Err(Error::Invalid(format!("the source has no topic `{name}` to copy; {hint}")));
+        return Err(Error::UnknownTopic(format!("the source has no topic `{name}` to copy; {hint}")));
     }
     for pattern in selection.include.iter().filter(|pattern| pattern.contains('*')) {
         if !found.iter().any(|topic| matches(pattern, &topic.name)) {

@@ -283,7 +283,7 @@ async fn start_mirror(context: &Context<'_>, mut topic: NewTopic, start: Start) 
     }
     outcome.map_err(|error| match error {
         ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, message: Some(reason), .. } => {
-            Error::Conflict(reason)
+            Error::Conflict(reason.replace("another name", "another name with `--prefix` or `--rename`"))
         }
         error => Error::Target(error),
     })

@@ -74,7 +74,7 @@ pub fn restore<'a>(
         if missing.is_some() || (cut.topics.is_empty() && !is_empty_cluster) {
             let which = missing.map_or("to restore".into(), |name| format!("`{name}`"));
             let when = if at == At::Latest { "" } else { " at that time" };
-            return Err(Error::Conflict(format!(
+            return Err(Error::UnknownTopic(format!(
                 "the backup has no topic {which}{when}; `headwater backup describe` lists its topics"
             )));
         }
