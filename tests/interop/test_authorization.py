@@ -122,11 +122,7 @@ def test_responses_are_those_of_apache_kafka(resources: Resources, case: Case) -
     if resources.server.kind == "kafka" and os.environ.get("HEADWATER_TEST_RECORD"):
         recorded[str(case)] = actual
         RECORDING.write_text("\n\n".join([legend, *(recorded[str(c)] for c in CASES if str(c) in recorded)]) + "\n")
-    expected = recorded[str(case)]
-    if resources.server.kind != "kafka" and case.api == "AlterShareGroupOffsets":
-        # Kafka reveals the ids of topics that the user may not see, and so that they exist.
-        expected = re.sub(r"=id\(\w+\)(?=\[0\] TOPIC_AUTHORIZATION_FAILED)", "", expected)
-    assert actual == expected
+    assert actual == recorded[str(case)]
 
 
 @pytest.mark.parametrize("server", ["headwater"], indirect=True)
