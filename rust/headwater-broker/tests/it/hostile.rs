@@ -60,7 +60,7 @@ async fn unknown_apis_and_versions_close_the_connection_except_for_api_versions(
     assert_eq!(reader.int16(), Ok(ErrorCode::UnsupportedVersion.code()));
     assert_eq!(
         (reader.int32(), reader.int16(), reader.int16(), reader.int16()),
-        (Ok(1), Ok(18), Ok(0), Ok(4))
+        (Ok(1), Ok(18), Ok(0), Ok(5))
     );
     assert_eq!(reader.remaining(), 0);
     let response = client.call(&ApiVersionsRequest::default(), 0).await;
