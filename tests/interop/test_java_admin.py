@@ -24,7 +24,7 @@ def test_older_clients_write_and_read(client: str, bootstrap: str, fresh: Callab
 
 
 def test_ignored_broker_settings_can_be_changed(bootstrap: str) -> None:
-    command = ["kafka.admin.ConfigCommand", "--bootstrap-server", bootstrap, "--entity-type", "brokers"]
+    command = ["org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", bootstrap, "--entity-type", "brokers"]
     broker = ["--entity-name", "1"]
     java(*command, *broker, "--alter", "--add-config", "log.cleaner.threads=2")
     assert "log.cleaner.threads=2" in java(*command, *broker, "--describe")
