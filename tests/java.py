@@ -10,8 +10,9 @@ from pathlib import Path
 
 KAFKA_HOME = Path(__file__).parents[1] / ".cache" / "apache-kafka"
 SECONDS_MAX = 120
-# This class path replaces the usual one.
-MIRROR_MAKER = ("-cp", f"{KAFKA_HOME}/mirror-maker/*", "org.apache.kafka.connect.mirror.MirrorMaker")
+# Connectors use internal classes, so they run with the libraries of their version, which replace the usual ones.
+CONNECT_LIBRARIES = ("-cp", f"{KAFKA_HOME}/mirror-maker/*")
+MIRROR_MAKER = (*CONNECT_LIBRARIES, "org.apache.kafka.connect.mirror.MirrorMaker")
 
 
 def java_command(*command: str, client: str = "") -> list[str]:

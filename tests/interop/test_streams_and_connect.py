@@ -11,7 +11,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from java import java_process
+from java import CONNECT_LIBRARIES, java_process
 from server import free_port
 
 pytestmark = pytest.mark.external
@@ -86,7 +86,7 @@ def test_kafka_connect_copies_every_line_once(bootstrap: str, fresh: Callable[[s
         settings |= {f"{storage}.storage.topic": fresh(storage), f"{storage}.storage.replication.factor": "1"}
     properties = tmp_path / "connect.properties"
     properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    worker = ["org.apache.kafka.connect.cli.ConnectDistributed", str(properties)]
+    worker = [*CONNECT_LIBRARIES, "org.apache.kafka.connect.cli.ConnectDistributed", str(properties)]
 
     def put(name: str, config: dict[str, str]) -> bool:
         """Returns whether the worker accepted the connector. It rejects requests while it starts and rebalances."""
