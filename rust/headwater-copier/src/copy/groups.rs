@@ -3,11 +3,14 @@
 //! An offset beyond the end of the log would make a consumer reset its position. So offsets are limited to what the
 //! target has committed, and are written again as that grows. They get no leader epoch, because the target has other
 //! epochs and a consumer would assume a truncation.
+//!
+//! Of a share group, only the start offsets are copied. Writing one also forgets which later records are finished.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
+use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
 use super::{Context, Role};
@@ -53,13 +56,15 @@ impl Groups {
         }
         self.0.retain(|name, _| found.contains_key(name));
         let mut outcome = Ok(());
-        for (name, SourceGroup { is_share, offsets }) in found {
-            // The target does not show whether a share group has had members, which a later copy would need to know.
+        for (name, SourceGroup { is_share, mut offsets }) in found {
+            if is_share {
+                add_unread_partitions(context, &mut offsets);
+            }
             if is_share && source.admin().is_some() {
                 job.warn(format!(
-                    "`{name}` is a share group, whose state is not copied; set its start with `headwater group reset`"
+                    "the share group `{name}` continues at its oldest unfinished records, and gets later ones again; \
+                     its settings are not copied"
                 ));
-                continue;
             }
             let (wanted, group) = (limited(context, &name, offsets), self.0.entry(name.clone()).or_default());
             group.is_share = is_share;
@@ -93,13 +98,14 @@ impl Group {
     ) -> std::result::Result<(), ClientError> {
         let target = context.target;
         let (has_members, had_members) = match target.describe_groups(&[name]).await?.remove(name) {
-            // Only a member gives a group its protocol type.
-            Some(Ok(group)) => (!group.members.is_empty(), !group.protocol_type.is_empty()),
+            // Only a member gives a group its protocol type, but a share group always has one.
+            Some(Ok(group)) => (!group.members.is_empty(), !self.is_share && !group.protocol_type.is_empty()),
             Some(Err(error)) if !error.is(ErrorCode::GroupIdNotFound) => return Err(error),
             _ => (false, false),
         };
         let stored = target.list_group_offsets(name, None).await?;
         self.is_in_use = has_members;
+        let mut is_ahead = false;
         for (partition, offset) in &wanted {
             let Some(Some(stored)) = stored.get(partition) else { continue };
             let is_from_before_the_switch =
@@ -110,21 +116,56 @@ impl Group {
             self.is_in_use |= match self.written.get(partition) {
                 Some(written) if !self.is_uncertain => written.offset != stored.offset,
                 // Only a consumer commits a leader epoch. One that assigns its partitions itself is never a member.
-                _ => stored.leader_epoch.is_some() || (had_members && reversed.is_empty()),
+                _ => {
+                    is_ahead |= stored.offset > offset.offset && is_copied(context, partition, stored.offset);
+                    stored.leader_epoch.is_some() || (had_members && reversed.is_empty())
+                }
             };
         }
-        if !self.is_in_use {
-            self.is_uncertain = true;
-            let outcomes = if self.is_share {
-                target.alter_share_group_offsets(name, &wanted).await
-            } else {
-                target.alter_group_offsets(name, &wanted).await
-            };
-            outcomes?.into_values().try_for_each(|outcome| outcome)?;
-            (self.written, self.is_uncertain) = (wanted, false);
-            self.written_at = Some(context.job.env().now());
+        if self.is_in_use {
+            return Ok(());
         }
+        // Either a consumer has committed in the target, or the group was reset in the source since the last run.
+        if is_ahead {
+            context.job.warn(format!(
+                "the group `{name}` has higher offsets in the target than in the source, so they stay as they are; to \
+                 copy the lower ones, delete the group in the target"
+            ));
+            return Ok(());
+        }
+        self.is_uncertain = true;
+        let outcomes = if self.is_share {
+            let mut changed = wanted.clone();
+            changed
+                .retain(|partition, offset| stored.get(partition).and_then(Option::as_ref) != Some(offset));
+            target.alter_share_group_offsets(name, &changed).await
+        } else {
+            target.alter_group_offsets(name, &wanted).await
+        };
+        outcomes?.into_values().try_for_each(|outcome| outcome)?;
+        (self.written, self.is_uncertain) = (wanted, false);
+        self.written_at = Some(context.job.env().now());
         Ok(())
+    }
+}
+
+/// Returns whether a partition of the target reaches `offset`. One that is being copied again may not.
+fn is_copied(context: &Context<'_>, target: &TopicPartition, offset: i64) -> bool {
+    let partitions = context.partitions.lock();
+    partitions
+        .values()
+        .any(|one| one.target == *target && one.log.is_some_and(|log| offset <= log.high_watermark))
+}
+
+/// Starts a share group at the beginning of the other partitions of its topics. Without a start offset, it would skip
+/// the records that are waiting there.
+fn add_unread_partitions(context: &Context<'_>, offsets: &mut GroupOffsets) {
+    for topic in BTreeSet::from_iter(offsets.keys().map(|name| name.topic.clone())) {
+        for (name, partition) in context.partitions_where(Some(&topic), &|_| true) {
+            if let Some(log) = partition.log {
+                offsets.entry(name).or_insert(log.start.into());
+            }
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use headwater_client::IsolationLevel::ReadCommitted;
 use headwater_copier::{Error, Job, Options, Plan, Report, Result, Selection, copy, promote, status};
 use headwater_env::TaskHandle;
 use headwater_env::sim::{self, SimEnv};
+use headwater_record::TopicPartition;
 use tokio::time::sleep;
 
 use crate::support::{COMPACTED, Cluster, assert_same, crash, only, send, until};
@@ -517,5 +518,49 @@ fn a_clone_keeps_a_key_that_is_replaced_and_compacted_meanwhile() {
         clone.task.await.unwrap().unwrap();
         let records = target.read("t", 0, ReadCommitted).await;
         assert!(records.iter().any(|(offset, key, _)| *offset > 9 && key.as_deref() == Some("8")));
+    });
+}
+
+#[test]
+fn a_later_run_only_rewinds_a_group_that_is_beyond_the_end() {
+    sim::run(16, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let Sites { env, source, target } = &sites;
+        source.write("t", 0, 0..10).await;
+        source.commit("g", "t", 0, 3).await;
+        sites.copy(everything()).await.unwrap();
+        // Like a consumer that is no member, and commits no leader epoch.
+        target.commit("g", "t", 0, 7).await;
+        let mut mirror = sites.mirror(env, everything());
+        mirror.catch_up().await;
+        assert_eq!(target.committed("g", "t", 0).await, Some(7));
+        assert!(mirror.job.take_warnings().concat().contains("`g` has higher offsets in the target"));
+        source.commit("g", "t", 0, 8).await;
+        mirror.catch_up().await;
+        assert_eq!(target.committed("g", "t", 0).await, Some(8));
+
+        mirror.job.stop();
+        mirror.task.await.unwrap().unwrap();
+        target.commit("g", "t", 0, 11).await;
+        sites.copy(everything()).await.unwrap();
+        assert_eq!(target.committed("g", "t", 0).await, Some(8), "11 is beyond the end");
+    });
+}
+
+#[test]
+fn a_share_group_also_gets_the_records_of_partitions_that_it_has_not_read() {
+    sim::run(17, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let Sites { source, target, .. } = &sites;
+        source.write("t", 0, 0..5).await;
+        source.write("t", 1, 0..5).await;
+        for start in [2, 4] {
+            let offsets = [(TopicPartition::new("t", 0), start.into())].into();
+            only(source.admin.alter_share_group_offsets("queue", &offsets).await);
+            assert_eq!(sites.copy(everything()).await.unwrap().groups, ["queue"]);
+            assert_eq!(target.committed("queue", "t", 0).await, Some(start));
+            assert_eq!(target.committed("queue", "t", 1).await, Some(0));
+        }
+        assert!(target.admin.list_groups().await.unwrap()[0].is_share());
     });
 }
