@@ -175,6 +175,29 @@ def test_a_group_that_had_members_in_the_target_is_left_alone(source: Broker, ta
     assert [one.offset for one in Admin(target).list_group_offsets("billing").values() if one] == [1]
 
 
+def test_a_queue_continues_in_the_target_and_is_not_rewound(source: Broker, target: Broker) -> None:
+    def work(broker: Broker) -> int:
+        with headwater.ShareConsumer(broker, "orders", group="packers") as worker:
+            [record] = worker.poll(timeout=60)
+            worker.accept(record)
+            return record.offset
+
+    assert work(source) == 0
+    mirror = headwater.Mirror("orders", target, source=source, groups="*")
+    assert "`packers` continues at its oldest unfinished records" in mirror.catch_up().warnings[0]
+    assert work(target) == 1
+    assert "`packers` has higher offsets" in str(copies.promote("orders", target, source=source).warnings)
+    assert work(target) == 2
+
+
+def test_a_forced_promotion_says_that_schemas_may_be_missing(source: Broker, target: Broker) -> None:
+    write(source, 1, "plain")
+    register(source, "orders-value", "string")
+    headwater.Mirror("*", target, source=source).catch_up()
+    [warning] = [text for text in copies.promote("*", target, force=True).warnings if "schemas" in text]
+    assert warning.startswith("`orders` may lack schemas")
+
+
 @pytest.mark.parametrize("is_external", [False, True])
 def test_schemas_keep_their_ids(source: Broker, target: Broker, is_external: bool) -> None:
     with Broker() as other:

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_registry::Registry;
 use serde_json::{Value, json};
 
+use super::ROUND_INTERVAL;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::schemas::{Schemas, VersionKey, call, get, references, unless_denied};
@@ -148,6 +149,19 @@ pub(crate) async fn release(registry: &Registry, topic: &str, job: &Job) -> Resu
         unless_denied(outcome, &format!("the subjects of `{topic}` may still be in IMPORT mode"), job)?;
     }
     Ok(())
+}
+
+/// Warns after a forced promotion. Schemas are only copied in rounds, so records can arrive before their schema.
+pub(crate) async fn warn_of_missing(registry: &Registry, topics: impl Iterator<Item = &String>, job: &Job) {
+    // The topics are already writable, so a registry that does not answer must not fail the promotion.
+    let Ok(Value::Array(listed)) = get(registry, &["subjects"], None).await else { return };
+    for topic in topics.filter(|topic| subjects_of(topic).iter().any(|own| listed.contains(&json!(own)))) {
+        job.warn(format!(
+            "`{topic}` may lack schemas that the source registered in the last {} s of the copy; read its newest \
+             records before you register others, which would get the same ids",
+            ROUND_INTERVAL.as_secs()
+        ));
+    }
 }
 
 async fn set_importing(registry: &Registry, subject: &str, is_wanted: bool) -> Result<()> {

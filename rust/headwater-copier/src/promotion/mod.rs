@@ -71,6 +71,9 @@ pub fn promote<'a>(
             _ => Report::default(),
         };
         make_writable(target, &mirrors, &options, job).await?;
+        if plan.is_none() {
+            subjects::warn_of_missing(&Registry::in_cluster(target.clone()), pending.keys(), job).await;
+        }
         let promoted = describe(target, &Vec::from_iter(mirrors.into_keys())).await?;
         let report = Report { topics: Report::of(&promoted).topics, ..copied };
         if plan.is_none() {
