@@ -10,11 +10,12 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+import abuse
 import headwater
 import pytest
 from cluster import until
 from members import Member
-from secured_server import fetch_request
+from secured_server import Acl, fetch_request
 from server import Server, free_port
 from server import headwater as command
 from web.rest import Rest, console
@@ -133,6 +134,32 @@ def test_a_pattern_follows_the_acls_and_its_member_is_removed_with_its_user(node
     assert node.admin.describe_group(user).members
     node.admin.delete_scram_credentials(user)
     until(lambda: not node.admin.describe_group(user).members, "the member is removed")
+
+
+@pytest.mark.parametrize("kind", ["classic", "consumer", "share"])
+def test_members_are_removed_from_the_groups_that_their_user_may_no_longer_read(tmp_path: Path, kind: str) -> None:
+    """These users come from the settings. Like those with a certificate or a token, only ACLs can stop them."""
+
+    def join(user: str, group: str, topic: str) -> None:
+        if kind == "classic":
+            node.connect(user).call_until_ok("JoinGroup", 3, **abuse.join(group) | {"protocol_type": "test"})
+        else:
+            Member(node.connect(user), kind, group, topic).join()
+
+    def groups_in_use() -> list[str]:
+        listed = node.admin.call("ListGroups", 5)["groups"]
+        return sorted(group["group_id"] for group in listed if group["group_state"] != "Empty")
+
+    long_sessions = [f"group.{name}.session.timeout.ms=600000" for name in ("consumer", "share")]
+    with abuse.shared_node(tmp_path, *long_sessions) as node:
+        node.create_acls(allowed := Acl("User:mallory", "Read", "Group", "granted"))
+        for group in ("granted", "mine-denied", "mine-kept"):
+            join("mallory", group, "mine")
+        join("alice", "hers", "hers")
+        node.create_acls(Acl("User:mallory", "Read", "Group", "mine-denied", permission="Deny"))
+        until(lambda: groups_in_use() == ["granted", "hers", "mine-kept"], groups_in_use)
+        node.delete_acls(allowed)
+        until(lambda: groups_in_use() == ["hers", "mine-kept"], groups_in_use)
 
 
 def test_only_the_transaction_of_a_deleted_user_is_aborted(node: Node) -> None:

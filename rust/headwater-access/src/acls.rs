@@ -91,6 +91,22 @@ impl Acls {
         self.0.values().flat_map(ByName::values).flat_map(ByPrincipal::values).flat_map(|acls| acls.iter())
     }
 
+    /// Returns the ACLs of a kind of resource that can have taken access away since `earlier`: removed ones that allow,
+    /// and added ones that deny.
+    pub fn restrictions_since<'a>(
+        &'a self,
+        earlier: &'a Acls,
+        kind: ResourceKind,
+    ) -> impl Iterator<Item = &'a Acl> {
+        let only_in = move |one: &'a Acls, other: &'a Acls, permission| {
+            let patterns = PatternKind::ALL.iter().filter_map(move |pattern| one.0.get(&(kind, *pattern)));
+            let acls =
+                patterns.flat_map(ByName::values).flat_map(ByPrincipal::values).flat_map(|acls| acls.iter());
+            acls.filter(move |acl| acl.permission == permission && !other.contains(acl))
+        };
+        only_in(earlier, self, Permission::Allow).chain(only_in(self, earlier, Permission::Deny))
+    }
+
     /// Returns the patterns that include a resource.
     fn covering<'a>(&'a self, kind: ResourceKind, name: &'a str) -> impl Iterator<Item = &'a ByPrincipal> {
         let literals = self.0.get(&(kind, PatternKind::Literal));

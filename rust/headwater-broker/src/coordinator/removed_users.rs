@@ -1,5 +1,5 @@
-//! Removes the group members of a user whose password was replaced or deleted. They would otherwise keep their
-//! partitions until a session timeout that they have chosen themselves.
+//! Removes the group members of a user whose password was replaced or deleted, or who may no longer read their group.
+//! They would otherwise keep their partitions until a session timeout that they have chosen themselves.
 //!
 //! The last twelve digits of a member id are a hash of its user. So the next coordinator also knows whose member it is,
 //! although Kafka's records have no field for that. Members that choose their own ids have the hash in a tagged field.
@@ -7,15 +7,19 @@
 //! The open transactions of a deleted user are aborted, because they block readers. After a change of the password they
 //! stay open: an application such as Flink commits them when it restarts, and would otherwise lose their records.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use headwater_access::{Access, Acls, Operation, ResourceKind};
 use headwater_coordinator::groups::{GroupReply, GroupRequest};
 use headwater_coordinator::transactions::TransactionRequest;
 
 use super::{GroupCoordinator, TransactionCoordinator};
 use crate::request::context::Order;
+use crate::security::identity::Authorizer;
 
 const HASH_MASK: u128 = (1 << 48) - 1;
 /// The time for the user's connections to close, so that no join arrives after the removal.
@@ -37,8 +41,12 @@ pub(crate) fn member_id_ending(user: &str) -> String {
 }
 
 impl GroupCoordinator {
-    /// Follows the users in the metadata until the future is dropped.
-    pub(crate) async fn follow_users(self: Arc<Self>, transactions: Arc<TransactionCoordinator>) {
+    /// Follows the users and the ACLs in the metadata until the future is dropped.
+    pub(crate) async fn follow_users(
+        self: Arc<Self>,
+        transactions: Arc<TransactionCoordinator>,
+        authorizer: Authorizer,
+    ) {
         let mut images = self.context.cluster.controller.watch();
         let mut known = images.borrow_and_update().access.clone();
         while images.changed().await.is_ok() {
@@ -46,54 +54,86 @@ impl GroupCoordinator {
                 continue;
             }
             let before = std::mem::replace(&mut known, images.borrow().access.clone());
-            let removed = before.users.iter().filter(|(user, old)| {
-                known
-                    .users
-                    .get(user)
-                    .is_none_or(|new| old.iter().any(|(code, verifier)| new.get(code) != Some(verifier)))
-            });
-            let endings: Arc<[_]> = removed.map(|(user, _)| member_id_ending(user)).collect();
-            let deleted: Arc<[String]> = before
-                .users
-                .iter()
-                .filter(|(user, _)| known.users.get(user).is_none())
-                .map(|(user, _)| format!("User:{user}"))
-                .collect();
-            if !endings.is_empty() {
-                tokio::time::sleep(CLOSE_WAIT).await;
-                for index in transactions.runtime.terms().into_keys() {
-                    let request = TransactionRequest::TimeOut(deleted.clone());
-                    // This fails if the partition is not loaded, and then it knows no principals.
-                    let _ = transactions.request_partition(index, request, &Order::default()).await;
-                }
-                join_all(
-                    self.runtime.terms().into_keys().map(|index| self.remove_members(index, endings.clone())),
-                )
-                .await;
-            }
+            self.end_passwords(&before, &known, &transactions).await;
+            self.end_permissions(&before.acls, &known.acls, &authorizer).await;
         }
     }
 
-    async fn remove_members(&self, partition: i32, endings: Arc<[String]>) {
-        // After a timeout, the request below fails.
-        let _ = tokio::time::timeout(LOAD_WAIT_MAX, self.runtime.wait_until_loaded(partition)).await;
-        let order = Order::default();
-        let found = self.request_partition(partition, GroupRequest::FindMembers(endings), &order).await;
-        let Ok(GroupReply::FindMembers(requests)) = found else {
-            return tracing::warn!(
-                partition,
-                "cannot look for the group members of a removed user; their sessions will expire"
-            );
-        };
-        for request in requests {
-            let (group, members) = (request.group_id.clone(), request.members.len());
-            if self.request_partition(partition, GroupRequest::Leave(request), &order).await.is_ok() {
-                tracing::info!(
-                    group = &*group,
-                    members,
-                    "removed members: their password was replaced or deleted"
-                );
+    async fn end_passwords(&self, before: &Access, after: &Access, transactions: &TransactionCoordinator) {
+        let removed = before.users.iter().filter(|(user, old)| {
+            let new = after.users.get(user);
+            new.is_none_or(|new| old.iter().any(|(code, verifier)| new.get(code) != Some(verifier)))
+        });
+        let endings: Arc<[_]> = removed.map(|(user, _)| member_id_ending(user)).collect();
+        if endings.is_empty() {
+            return;
+        }
+        let deleted = before.users.iter().filter(|(user, _)| after.users.get(user).is_none());
+        let deleted: Arc<[String]> = deleted.map(|(user, _)| format!("User:{user}")).collect();
+        tokio::time::sleep(CLOSE_WAIT).await;
+        for index in transactions.runtime.terms().into_keys() {
+            let request = TransactionRequest::TimeOut(deleted.clone());
+            // This fails if the partition is not loaded, and then it knows no principals.
+            let _ = transactions.request_partition(index, request, &Order::default()).await;
+        }
+        self.remove_members(endings, &|_| true, "their password was replaced or deleted").await;
+    }
+
+    /// If a user loses a group at one address, its members at other addresses are also removed, and join again.
+    async fn end_permissions(&self, before: &Acls, after: &Acls, authorizer: &Authorizer) {
+        let mut addresses = BTreeMap::<&str, BTreeSet<Option<IpAddr>>>::new();
+        for acl in after.restrictions_since(before, ResourceKind::Group) {
+            if let Some(user) = acl.principal.strip_prefix("User:") {
+                let address = acl.host.parse().ok().map(|host: IpAddr| host.to_canonical());
+                addresses.entry(user).or_default().insert(address);
             }
         }
+        for (user, addresses) in addresses {
+            let identity = authorizer.identify(Some(user));
+            let is_denied = |group: &str| {
+                let mut requesters = addresses.iter().filter_map(|address| identity.requester(*address));
+                requesters.any(|requester| {
+                    let allows =
+                        |acls: &Acls| acls.allows(requester, Operation::Read, ResourceKind::Group, group);
+                    allows(before) && !allows(after)
+                })
+            };
+            self.remove_members(
+                [member_id_ending(user)].into(),
+                &is_denied,
+                "they may no longer read the group",
+            )
+            .await;
+        }
+    }
+
+    /// Removes the members with one of these endings from the groups that `is_affected` selects.
+    async fn remove_members(
+        &self,
+        endings: Arc<[String]>,
+        is_affected: &(dyn Fn(&str) -> bool + Sync),
+        reason: &str,
+    ) {
+        let endings = &endings;
+        let removals = self.runtime.terms().into_keys().map(|partition| async move {
+            // After a timeout, the request below fails.
+            let _ = tokio::time::timeout(LOAD_WAIT_MAX, self.runtime.wait_until_loaded(partition)).await;
+            let order = Order::default();
+            let found =
+                self.request_partition(partition, GroupRequest::FindMembers(endings.clone()), &order).await;
+            let Ok(GroupReply::FindMembers(requests)) = found else {
+                return tracing::warn!(
+                    partition,
+                    "cannot look for the group members of a removed user; their sessions will expire"
+                );
+            };
+            for request in requests.into_iter().filter(|request| is_affected(&request.group_id)) {
+                let (group, members) = (request.group_id.clone(), request.members.len());
+                if self.request_partition(partition, GroupRequest::Leave(request), &order).await.is_ok() {
+                    tracing::info!(group = &*group, members, reason, "removed members");
+                }
+            }
+        });
+        join_all(removals).await;
     }
 }

@@ -240,7 +240,7 @@ async fn start_in(
         addresses::to_register(&node.env, &node.config, &node.cluster, &handle.inner.addresses).await;
     let brought_up = tokio::select! { biased;
         // The phases of a start are boxed, or its future is nested too deeply for the compiler.
-        outcome = Box::pin(bring_up(&node, &server, endpoints, is_new)) => outcome,
+        outcome = Box::pin(bring_up(&node, &server, &entrance.security, endpoints, is_new)) => outcome,
         never = slow_start::assist(&node.cluster, entrance, is_new) => match never {},
     };
     if let Err(error) = brought_up {
@@ -280,6 +280,7 @@ async fn create_initial_users(node: &Node, security: &Security) {
 async fn bring_up(
     node: &Node,
     server: &Arc<Server>,
+    security: &Security,
     endpoints: Vec<Endpoint>,
     is_new: bool,
 ) -> Result<(), StartError> {
@@ -297,7 +298,7 @@ async fn bring_up(
     node.startup.wait_for("the cluster to unfence this node");
     let epoch = cluster.broker_epoch();
     with_quorum(|| cluster.controller.activate_broker(cluster.node_id, epoch, behind.clone())).await?;
-    start_tasks(node, server, reconciler, recovery);
+    start_tasks(node, server, security, reconciler, recovery);
     node.startup.wait_for("the replicas to catch up with the latest metadata");
     partitions.caught_up().await;
     warn_of_rejected_settings(&cluster.controller.image());
@@ -387,7 +388,13 @@ async fn open_logs(
     Ok(open_partitions(node.reconcile_context(), created).await?)
 }
 
-fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recovery: RecoveryWatch) {
+fn start_tasks(
+    node: &Node,
+    server: &Arc<Server>,
+    security: &Security,
+    reconciler: Reconciler,
+    recovery: RecoveryWatch,
+) {
     let Node { env, tasks, cluster, partitions, .. } = node;
     let (reconciling, replacements) = reconciler.start();
     tasks.spawn("reconcile-partitions", reconciling);
@@ -410,7 +417,7 @@ fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recove
     if node.config.has_secured_listener() {
         tasks.spawn_until_stop(
             "follow-users",
-            server.groups.clone().follow_users(server.transactions.clone()),
+            server.groups.clone().follow_users(server.transactions.clone(), security.authorizer.clone()),
         );
     }
 }

@@ -15,7 +15,7 @@ use headwater_security::{Audit, Certificates};
 
 use crate::budgets::Usage;
 use crate::security::Security;
-use crate::security::identity::Identity;
+use crate::security::identity::{ANONYMOUS, Identity};
 use crate::security::session::Session;
 
 /// The origin of a connection.
@@ -117,11 +117,16 @@ impl ConnectionContext {
         self.identity.get().map_or("", |identity| &identity.principal)
     }
 
+    /// Returns the user of a client that has a login or a certificate.
+    pub(crate) fn named_user(&self) -> Option<&str> {
+        self.identity.get().map(Identity::user).filter(|user| *user != ANONYMOUS)
+    }
+
     /// Returns the name under which the client shares budgets: its principal, or without a login its address.
     pub(crate) fn user_name(&self) -> String {
-        match self.principal() {
-            "" | "User:ANONYMOUS" => self.peer.ip().map_or_else(|| self.peer.to_string(), user_at),
-            principal => principal.to_owned(),
+        match self.named_user() {
+            Some(_) => self.principal().to_owned(),
+            None => self.peer.ip().map_or_else(|| self.peer.to_string(), user_at),
         }
     }
 

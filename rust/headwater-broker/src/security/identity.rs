@@ -9,9 +9,10 @@ use crate::config::{BrokerConfig, ConfigError};
 
 const PRINCIPAL_PREFIX: &str = "User:";
 /// The user of a client that has neither a login nor a certificate.
-const ANONYMOUS: &str = "ANONYMOUS";
+pub(crate) const ANONYMOUS: &str = "ANONYMOUS";
 
 /// The settings of the authorizer.
+#[derive(Clone)]
 pub(crate) struct Authorizer {
     pub(crate) is_enabled: bool,
     super_users: BTreeSet<String>,

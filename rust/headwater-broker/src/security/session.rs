@@ -83,7 +83,7 @@ impl Session {
     }
 
     /// Returns the user, if it has logged in with a password in the metadata.
-    pub(crate) fn stored_user(&self) -> Option<String> {
+    fn stored_user(&self) -> Option<String> {
         self.user().filter(|_| !self.state.lock().verifiers.is_empty())
     }
 

@@ -73,7 +73,7 @@ fn to_join_request(call: &Call, env: &Env, request: &JoinGroupRequest) -> JoinRe
     let mut fresh_id = [0; 16];
     env.fill_random(&mut fresh_id);
     let fresh_id = u128::from_be_bytes(fresh_id);
-    let user = call.context.connection.session.as_ref().and_then(|session| session.stored_user());
+    let user = call.context.connection.named_user();
     let version = call.version();
     JoinRequest {
         group_id: name(&request.group_id),
@@ -94,7 +94,7 @@ fn to_join_request(call: &Call, env: &Env, request: &JoinGroupRequest) -> JoinRe
         client_host: Name::from(call.context.connection.peer.to_string()),
         requires_known_member_id: version >= MEMBER_ID_REQUIRED_FROM,
         supports_skipping_assignment: version >= SKIP_ASSIGNMENT_FROM,
-        fresh_id: user.map_or(fresh_id, |user| member_id_of(&user, fresh_id)),
+        fresh_id: user.map_or(fresh_id, |user| member_id_of(user, fresh_id)),
     }
 }
 

@@ -100,15 +100,9 @@ pub(super) fn authorize_heartbeat(
     }
 }
 
-/// Returns the user to store with a member that chooses its own id. For a user whose password the cluster stores, this
-/// is the text by which its members are found when the password is removed.
+/// Returns the text by which a member that chooses its own id is found when its user loses access.
 pub(super) fn member_user(context: &RequestContext) -> Name {
-    let stored = context.connection.session.as_ref().and_then(|session| session.stored_user());
-    match (stored, context.connection.principal()) {
-        (Some(user), _) => member_id_ending(&user).into(),
-        (None, "User:ANONYMOUS") => Name::default(),
-        (None, principal) => principal.into(),
-    }
+    context.connection.named_user().map(|user| member_id_ending(user).into()).unwrap_or_default()
 }
 
 /// Returns the error code; 0 for `None`.
