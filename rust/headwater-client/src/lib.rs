@@ -27,6 +27,7 @@ mod error;
 mod fake;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod heartbeats;
 pub mod json;
 mod leaders;
 mod link;

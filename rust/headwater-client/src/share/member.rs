@@ -16,13 +16,9 @@ use crate::client::Destination;
 use crate::config::{AdminConfig, AutoOffsetReset};
 use crate::coordinators::Kind;
 use crate::error::ClientError;
+use crate::heartbeats::{self, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_TIMEOUT};
 use crate::net::Lane;
 
-const JOIN_EPOCH: i32 = 0;
-const LEAVE_EPOCH: i32 = -1;
-/// Keeps a faulty coordinator from causing a busy loop.
-const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(10);
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The group config that says where a group starts.
 const START: &str = "share.auto.offset.reset";
 /// The source of a config that is set for the group itself.
@@ -92,8 +88,7 @@ async fn send_heartbeats(shared: &Shared) {
         let pause = match outcome {
             Ok(response) => {
                 epoch = response.member_epoch;
-                let interval =
-                    Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0));
+                let interval = heartbeats::interval(response.heartbeat_interval_ms);
                 if assign(shared, &response) {
                     backoff.reset();
                     interval
@@ -103,18 +98,15 @@ async fn send_heartbeats(shared: &Shared) {
                 }
             }
             Err(error) => {
-                match error.code() {
-                    Some(
-                        ErrorCode::FencedMemberEpoch
-                        | ErrorCode::UnknownMemberId
-                        | ErrorCode::GroupIdNotFound,
-                    ) if epoch != JOIN_EPOCH => epoch = JOIN_EPOCH,
-                    _ => shared.report(error),
+                if epoch != JOIN_EPOCH && heartbeats::ends_membership(&error) {
+                    epoch = JOIN_EPOCH;
+                } else {
+                    shared.report(error);
                 }
                 backoff.next(env)
             }
         };
-        tokio::time::sleep(pause.max(HEARTBEAT_INTERVAL_MIN)).await;
+        tokio::time::sleep(pause.max(heartbeats::INTERVAL_MIN)).await;
     }
 }
 

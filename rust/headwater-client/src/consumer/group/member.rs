@@ -19,13 +19,12 @@ use crate::client::Destination;
 use crate::config::{AssignmentStrategy, GroupProtocol};
 use crate::consumer::Shared;
 use crate::error::ClientError;
+use crate::heartbeats::LEAVE_TIMEOUT;
 use crate::net::Lane;
 use crate::offsets::Committer;
 
 /// Time that a JoinGroup may take beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
-/// Timeout of the request that leaves the group.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the steady state ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

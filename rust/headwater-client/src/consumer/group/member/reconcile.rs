@@ -16,20 +16,17 @@ use headwater_protocol::messages::consumer_group_heartbeat::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{TopicPartition, Uuid};
 
-use super::{Change, LEAVE_TIMEOUT, Member};
+use super::{Change, Member};
 use crate::client::Destination;
 use crate::consumer::Shared;
 use crate::coordinators::Kind;
 use crate::error::ClientError;
+use crate::heartbeats::{self, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_TIMEOUT};
 use crate::metadata::Scope;
 use crate::net::Lane;
 
-const JOIN_EPOCH: i32 = 0;
-const LEAVE_EPOCH: i32 = -1;
 /// A static member leaves with this epoch, and keeps its partitions until its session expires.
 const STATIC_LEAVE_EPOCH: i32 = -2;
-/// Keeps a faulty coordinator from causing a busy loop.
-const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// A topic id and a partition number.
 type PartitionId = (Uuid, i32);
@@ -211,7 +208,7 @@ impl Member {
         if response.error_code == ErrorCode::UnreleasedInstanceId.code()
             && self.send_last_heartbeat(&self.member_id).await.is_ok()
         {
-            return Ok(HEARTBEAT_INTERVAL_MIN);
+            return Ok(heartbeats::INTERVAL_MIN);
         }
         let subject = || format!("heartbeat to group {}", self.group);
         ClientError::check_with(response.error_code, response.error_message.as_deref(), subject)?;
@@ -227,8 +224,7 @@ impl Member {
                 session.mark_changed();
             }
         }
-        let interval_ms = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
-        Ok(Duration::from_millis(interval_ms).max(HEARTBEAT_INTERVAL_MIN))
+        Ok(heartbeats::interval(response.heartbeat_interval_ms))
     }
 
     /// Returns the consequence of a failed heartbeat; `None` means to retry.
@@ -240,12 +236,7 @@ impl Member {
             return Some(self.fatal(ClientError::Unsupported { node, feature }));
         }
         match error.code() {
-            // A group is also not found if it has become a classic group after the session of this member expired.
-            Some(ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound)
-                if has_joined =>
-            {
-                Some(Change::Lost)
-            }
+            _ if has_joined && heartbeats::ends_membership(&error) => Some(Change::Lost),
             // These would end the session, and the next one would repeat the join without a pause.
             Some(ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId) => None,
             _ if error.is_authorization() && !has_joined => {
