@@ -218,7 +218,9 @@ def test_a_lost_or_recreated_slot_is_an_error(pipeline, pg, source):
         pipeline.run(source)
     with headwater.Broker(config=QUICK_GROUPS) as other, pytest.raises(PipelineError, match="has no position"):
         Pipeline(other, pipeline.name).run(source)
-    pipeline.reset(source)
+    with pytest.raises(PipelineError, match="may belong to another cluster"):
+        pipeline.reset(source)
+    pipeline.reset(replace(source, replaces=f"headwater_{pipeline.name}"))
     pipeline.run(source)
     assert changes(pipeline) == [("r", 1)]
 

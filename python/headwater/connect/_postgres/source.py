@@ -107,6 +107,7 @@ class PostgresSource(DatabaseConnector, Source):
         with self._open() as database:
             if self.replaces != slot:
                 _check_slot_is_ours(database, context)
+                _check_slot_is_not_newer(database, context)
             _drop_slot(database, slot)
             if not self.publication:
                 database.execute(f"drop publication if exists {slot}")
@@ -339,6 +340,16 @@ def _check_slot_is_ours(database: Postgres, context: Context) -> None:
         raise PipelineError(
             f"the replication slot `{slot}` exists, but this cluster has no position for it",
             hint=f'rename the pipeline. If no other cluster uses the slot, reset with the setting `replaces="{slot}"`',
+        )
+
+
+def _check_slot_is_not_newer(database: Postgres, context: Context) -> None:
+    """Our slot never confirms more than the stored position. One that does may be a new one of another cluster."""
+    slot, at = _slot(context.name), context.position.get("at")
+    if at and (database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT}", slot) or 0) > at[0]:
+        raise PipelineError(
+            f"the replication slot `{slot}` is ahead of the stored position, so it may belong to another cluster",
+            hint=f'if no other cluster uses the slot, reset with the setting `replaces="{slot}"`',
         )
 
 
