@@ -294,6 +294,14 @@ def test_a_cascade_through_a_table_of_the_user_is_held_back(pipeline, pg):
         pipeline.run(sink_of(pipeline, pg, retries=0))
 
 
+@pytest.mark.parametrize(("column", "warns"), [("id", False), ("code", True)])
+def test_updates_that_cascade_from_outside_the_key_are_reported(pipeline, pg, column, warns):
+    pg("create table parents (id int primary key, code int unique); insert into parents values (1, 1)")
+    pg(f"create table t (id int primary key, parent int references parents ({column}) on update cascade)")
+    pipeline.send(*rows((1, 1)))
+    assert ("`ON UPDATE` lets `parents` change" in str(pipeline.run(sink_of(pipeline, pg)).warnings)) == warns
+
+
 def test_rows_swap_unique_values_while_another_is_deferred(pipeline, pg):
     pg("create table t (id int primary key, parent int unique references t); insert into t values (1, 1), (2, 2)")
     pipeline.send(*rows((3, 404)))

@@ -32,6 +32,15 @@ def cascades_to_itself(database: Postgres, table: str) -> bool:
     return bool(database.value(sql, quote_table(table)))
 
 
+def cascading_updates(database: Postgres, table: str) -> list[str]:
+    """Returns the tables in which an update outside the primary key changes rows of `table`."""
+    sql = f"""select distinct confrelid::regclass::text from pg_constraint k
+        where conrelid = to_regclass({MARK}) and confrelid <> conrelid and confupdtype in ('c', 'n', 'd')
+        and conparentid = 0 and not exists (
+            select from pg_constraint where conrelid = k.confrelid and contype = 'p' and k.confkey <@ conkey)"""
+    return [parent for (parent,) in database.execute(sql, quote_table(table))]
+
+
 def blocked_deletions(
     database: Postgres, table: str, key_types: Mapping[str, str], rows: Sequence[Row] | None
 ) -> dict[int, str]:

@@ -20,7 +20,7 @@ from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql import deferred
 from headwater.connect._sql.binary import restore_binary
-from headwater.connect._sql.cascades import cascades_to_itself
+from headwater.connect._sql.cascades import cascades_to_itself, cascading_updates
 from headwater.connect._sql.database import (
     MARK,
     POSITIONS,
@@ -149,6 +149,11 @@ class SqlSink(DatabaseConnector, RowSink):
         self._state = self._read_state(database, context.name)
         database.execute("commit")
         self._cascades = isinstance(database, Postgres) and cascades_to_itself(database, self.table)
+        for parent in cascading_updates(database, self.table) if isinstance(database, Postgres) else ():
+            context.warn(
+                f"`ON UPDATE` lets `{parent}` change rows of `{self.table}`, so a pipeline that writes `{parent}` "
+                "can overwrite newer values while it is behind"
+            )
         with self._transaction() as (state, table):
             self._order = KeyOrder(database, self._beside(_KEYS), context.name)
             self._renames = Renames(state.get("fields", {}), table.had_column, context.warn)
