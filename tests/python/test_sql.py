@@ -153,6 +153,14 @@ def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, sele
 
 
 @pytest.mark.usefixtures("_large")
+def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str, capsys: Any) -> None:
+    send(broker, topic, [*[{"n": 1}] * 30, {"n": 2, "user": "Ann"}, *[{"n": 1}] * 30])
+    assert rows(f"""SELECT n FROM "{topic}" WHERE n::text = 'user' AND "offset" < 5""", broker) == []
+    assert "all records" not in capsys.readouterr().err
+    assert rows(f"""SELECT n FROM "{topic}" WHERE user = 'Ann'""", broker) == [(2,)]
+
+
+@pytest.mark.usefixtures("_large")
 def test_values_that_a_sample_has_missed_are_reported(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 0.5}, "oops", *[{"n": 1}] * 30])
     with pytest.raises(CorruptRecordError, match=r"(?s)offset 30 is bad.*inferred from a sample"):

@@ -42,6 +42,8 @@ if TYPE_CHECKING:
 STATE = "current state of "
 RESULT = "headwater_result.rows"
 SHOW_TABLES = re.compile(r"\bshow\s+tables\b", re.I)
+# SQL gives these names a constant value unless a column has them.
+CONSTANTS = {"user", "current_user", "session_user", "current_role", "current_catalog", "current_schema"}
 
 
 def sql(
@@ -288,7 +290,17 @@ class _Statement:
             parts.partitions(self._wholes[name])  # Fixes the records.
         self._connection.execute(f"DROP VIEW temp.{_quoted(prefix + name)}")
         del self._unopened[missing]
-        self._register(prefix + name, (state.of_scan if prefix else sampled)(self._wholes[name]))
+        self._register(prefix + name, (state.of_scan if prefix else self._sampled)(self._wholes[name]))
+
+    def _sampled(self, whole: Scan) -> Scan:
+        """Avoids a sample that may lack a field such as `user`: DuckDB would answer `user = 'Ann'` without reading."""
+        sample, words = sampled(whole), re.findall(r"\w+", re.sub(r"'[^']*'", "", self._text.lower()))
+        if sample is not whole and (
+            missing := CONSTANTS.intersection(words) - {field.lower() for field in parts.value_fields(sample)}
+        ):
+            note(f"inferring the fields from all records, because the sample has no `{min(missing)}`")
+            return whole
+        return sample
 
     def _register(self, view: str, records: Scan) -> None:
         from headwater._query.dataset import ScanDataset
