@@ -13,6 +13,7 @@ import pytest
 import requests
 from abuse import ATTACKS, MIB, REJECTED, Node, commit, join, new_topic, normal_user, shared_node, until_rejected
 from cluster import until
+from members import Member
 from secured_server import produce_request
 from server import QUICK_GROUPS, Server, open_files_limit
 from wire import Connection, Message, batch, errors, values
@@ -62,6 +63,25 @@ def test_state_is_limited_for_each_user(tmp_path: Path, api: str) -> None:
             node.connect().call("Produce", 9, **produce_request("mine", batch(b"", 0 if api == "Produce" else -1, 0)))
         )
         assert not errors(node.connect("alice").call("Produce", 9, **produce_request("hers", batch(b"", 1, 0))))
+
+
+def test_new_partitions_are_assigned_once_the_user_has_room_for_them(tmp_path: Path) -> None:
+    def offset(number: int) -> Message:
+        return commit(f"mine{number:02000}", "mine")
+
+    def assigned() -> int:
+        return len(member.heartbeat()[0]["partitions"])
+
+    with shared_node(tmp_path, LITTLE_STATE, "group.consumer.session.timeout.ms=60000") as node:
+        member = Member(node.connect(), "consumer", "mine", "mine").join()
+        groups = [offset(number)["group_id"] for number in range(until_rejected(node, "OffsetCommit", 8, offset))]
+        rejections = node.metric("budget_rejections_total", "state")
+        grown = [{"name": "mine", "count": 60, "assignments": None}]
+        assert not errors(node.admin.call("CreatePartitions", 3, topics=grown, timeout_ms=60_000))
+        until(lambda: assigned() == 1 and node.metric("budget_rejections_total", "state") > rejections, "a rejection")
+        assert assigned() == 1
+        assert not errors(member.connection.call("DeleteGroups", 2, groups_names=groups))
+        until(lambda: assigned() == 60, "the new partitions")
 
 
 def test_state_survives_a_restart_and_counts_until_it_is_deleted(tmp_path: Path) -> None:

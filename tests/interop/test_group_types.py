@@ -9,6 +9,7 @@ import re
 import headwater as hw
 import headwater.aio
 import pytest
+from abuse import join
 from apache_kafka import Kafka
 from cluster import until
 from headwater.kafka import KafkaAdminClient
@@ -254,6 +255,21 @@ def test_a_client_that_expects_another_node_must_bootstrap_again(admin, connecti
     ]:
         response = connection.call("ApiVersions", 5, cluster_id=cluster_id, node_id=node_id, **software)
         assert response["error_code"] == expected, (cluster_id, node_id)
+
+
+def test_the_documented_differences_of_heartbeats(admin, connection, name):
+    def heartbeat(member, **changes):
+        return connection.call("ConsumerGroupHeartbeat", 1, **member.request() | changes)
+
+    is_kafka = "streams.version" in admin.describe_features()
+    owner, waiting = Member(connection, "consumer", name, name).join(), Member(connection, "consumer", name, name)
+    joins = [heartbeat(waiting, instance_id="static") for _ in range(2)]
+    assert joins[0]["heartbeat_interval_ms"] == (5000 if is_kafka else 200)
+    assert joins[1]["error_code"] == ("UNRELEASED_INSTANCE_ID" if is_kafka else "NONE")
+    for member in (owner, waiting):
+        assert heartbeat(member, member_epoch=-1)["error_code"] == "NONE"
+    connection.call_until_ok("JoinGroup", 3, **join(name))
+    assert heartbeat(owner)["error_code"] == ("GROUP_ID_NOT_FOUND" if is_kafka else "UNKNOWN_MEMBER_ID")
 
 
 @pytest.mark.slow

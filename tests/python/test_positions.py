@@ -10,6 +10,7 @@ from typing import Any
 
 import headwater
 import pytest
+from cluster import until
 
 Target = headwater.Broker | str
 
@@ -233,6 +234,21 @@ def test_one_partition_is_read_while_another_has_nothing(target: Target, topic: 
         consumer.assign([(topic, 0), (topic, 1)])
         consumer.seek_to_beginning([(topic, 0), (topic, 1)])
         assert [int(record.value) for record in read(consumer, 300)] == list(range(300))
+
+
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_a_full_queue_stops_other_partitions_only_if_it_is_strict(target: Target, topic: str, is_strict: bool) -> None:
+    settings = {"headwater_queued_bytes_max": 50_000, "headwater_queued_bytes_strict": is_strict}
+    with headwater.Producer(target) as producer, headwater.Consumer(target, **settings) as consumer:
+        producer.send(topic, bytes(100_000), partition=0).result()
+        producer.send(topic, "small", partition=1).result()
+        consumer.assign([(topic, 0)])
+        until(lambda: consumer.high_watermark((topic, 0)), "the large record is fetched")
+        consumer.pause([(topic, 0)])
+        consumer.assign([(topic, 0), (topic, 1)])
+        assert len(consumer.poll(timeout=1 if is_strict else 60)) == (0 if is_strict else 1)
+        consumer.resume([(topic, 0)])
+        assert read(consumer, 2 if is_strict else 1)
 
 
 def test_a_new_consumer_can_seek_immediately(target: Target, topic: str) -> None:
