@@ -11,6 +11,7 @@ import random
 import signal
 import subprocess
 import sys
+import time
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
@@ -504,9 +505,12 @@ def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
             enter(f'CREATE VIEW v AS SELECT sum(n)::int n\nFROM "{topic}"; FROM v;\n', '{"n":1}')
             enter("help\n", "DESCRIBE")
             enter("FROM missing;\n", "hint: ")
-            enter(f'SELECT max(hash(n + range)) FROM "{topic}", range(10_000_000_000);\n', "value schema")
-            shell.send_signal(signal.SIGINT)
-            enter("", "interrupted")
+            # Ctrl-C arrives while the query is planned, while it reads, and while it computes.
+            for seconds in (0, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3):
+                enter(f'SELECT max(hash(n + range)) FROM "{topic}", range(1_000_000_000_000);\n', "value schema")
+                time.sleep(seconds)
+                shell.send_signal(signal.SIGINT)
+                enter("", "interrupted")
             send(broker, topic, [{"n": 2}])
             enter("FROM v;\n\x04", '{"n":3}')
             assert shell.wait() == 0

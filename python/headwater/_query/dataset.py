@@ -18,6 +18,7 @@ from pyarrow.fs import LocalFileSystem
 
 from headwater._headwater import Scan
 from headwater._query import parts
+from headwater._query.interruption import Interruption
 
 MICROSECONDS = pa.timestamp("us", "UTC")
 
@@ -30,8 +31,9 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         failure: why a read has failed. DuckDB only passes on its text.
     """
 
-    def __init__(self, scan: Scan, *, is_sample: bool) -> None:
+    def __init__(self, scan: Scan, interruption: Interruption, *, is_sample: bool) -> None:
         self.scan, self.is_sample, self._schema = scan, is_sample, pa.schema(scan)
+        self._interruption = interruption
         self.selections: list[parts.Where] = []
         self.failure: BaseException | None = None
 
@@ -59,7 +61,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
                 # Only decoding finds a field that the sample lacks, whose name DuckDB may have bound to something else.
                 needed = [*needed, *fields_of_values[:1]]
             part = parts.narrow(self.scan, list(dict.fromkeys(needed)), where)
-            for rows in map(pa.record_batch, parts.batches(part)):
+            for rows in map(pa.record_batch, self._read(part)):
                 if condition is None:
                     yield rows.select(columns)
                 else:
@@ -67,6 +69,13 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         except (Exception, KeyboardInterrupt) as error:
             self.failure = error
             raise
+
+    def _read(self, part: Scan) -> Iterator[Any]:
+        self._interruption.watch()
+        for batch in parts.batches(part):
+            yield batch
+            # DuckDB may ask for the next batch from another thread.
+            self._interruption.watch()
 
 
 def _filtered(rows: pa.Table, condition: ds.Expression) -> pa.Table:

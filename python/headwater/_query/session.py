@@ -17,6 +17,7 @@ import uuid
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -25,6 +26,7 @@ from headwater._extras import require
 from headwater._headwater import Scan, Snapshot, pinned
 from headwater._query import parts
 from headwater._query.formats import recognized_scan
+from headwater._query.interruption import Interruption
 from headwater._query.mistakes import WORD, explained
 from headwater._query.sampling import note, sampled, widened
 from headwater._runtime.clients import Clients
@@ -173,11 +175,15 @@ class Session:
 
     def run(self, text: str, params: Any = None) -> duckdb.DuckDBPyRelation | None:
         """Runs one statement. Its result is valid until the next one."""
+        interruption = Interruption()
+        return interruption.run(partial(self._run, text, params, interruption), self.connection)
+
+    def _run(self, text: str, params: Any, interruption: Interruption) -> duckdb.DuckDBPyRelation | None:
         if re.match(r"(begin|start)\b", text, re.I):
             # The error of an attempt would abort the transaction.
             raise QueryError("transactions are not supported", hint="run the statements without `BEGIN`")
         topics = self.topics()
-        statement = _Statement(self, text, params)
+        statement = _Statement(self, text, params, interruption)
         try:
             statement.declare(
                 self._candidates(f"{text} {params or ''}", topics),
@@ -186,9 +192,6 @@ class Session:
             result = statement.run()
         except self.engine.Error as error:
             raise explained(str(error).replace(STATE, ""), text, topics) from error
-        except RuntimeError as error:
-            # DuckDB wraps the exception of a signal handler.
-            raise error.__cause__ or error from None
         finally:
             statement.close()
         self._has_run = True
@@ -214,8 +217,9 @@ class Session:
 
 
 class _Statement:
-    def __init__(self, session: Session, text: str, params: Any) -> None:
+    def __init__(self, session: Session, text: str, params: Any, interruption: Interruption) -> None:
         self._session, self._connection, self._text, self._params = session, session.connection, text, params
+        self._interruption = interruption
         # By the name of its missing table: the prefix of a view, and the topics that it can mean.
         self._unopened: dict[str, tuple[str, list[str]]] = {}
         # One scan for each topic, which infers from all records if it must.
@@ -305,7 +309,8 @@ class _Statement:
     def _register(self, view: str, records: Scan) -> None:
         from headwater._query.dataset import ScanDataset
 
-        self._datasets[view] = ScanDataset(records, is_sample=records is not self._wholes.get(view, records))
+        is_sample = records is not self._wholes.get(view, records)
+        self._datasets[view] = ScanDataset(records, self._interruption, is_sample=is_sample)
         self._connection.register(view, self._datasets[view])
         columns = {name.lower() for name in self._datasets[view].schema.names}
         words = set(re.findall(r"\w+", self._text.lower()))

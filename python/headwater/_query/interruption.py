@@ -1,0 +1,58 @@
+"""Lets Ctrl-C end a statement of DuckDB.
+
+DuckDB checks for signals itself, but it can miss one, turn one that arrives in our code into an error of the query, or
+return while its tasks keep running. So a statement runs in a thread, which gets no signals. The calling thread only
+waits, and passes an interruption on to DuckDB and to our scans.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from typing import TYPE_CHECKING, TypeVar
+
+from headwater._headwater import set_stop_check
+
+if TYPE_CHECKING:
+    import duckdb
+
+T = TypeVar("T")
+_INTERRUPT_SECONDS = 0.05
+
+
+class Interruption:
+    def __init__(self) -> None:
+        self._is_requested = False
+
+    def watch(self) -> None:
+        """Makes the scans of the current thread end at an interruption."""
+        set_stop_check(self._check)
+
+    def _check(self) -> None:
+        if self._is_requested:
+            raise KeyboardInterrupt
+
+    def run(self, work: Callable[[], T], connection: duckdb.DuckDBPyConnection) -> T:
+        """Returns the result of `work`. The exception of a signal handler is raised once `work` has ended."""
+        outcome: Future[T] = Future()
+        try:
+            threading.Thread(target=self._complete, args=(outcome, work), name="headwater-sql", daemon=True).start()
+            return outcome.result()
+        finally:
+            # Repeated, because interrupting DuckDB between two of its calls has no effect.
+            while not (outcome.done() or outcome.cancel()):
+                self._is_requested = True
+                connection.interrupt()
+                wait([outcome], _INTERRUPT_SECONDS)
+            # The traceback of an error refers to this frame, and the cycle would keep the connection alive.
+            del outcome
+
+    def _complete(self, outcome: Future[T], work: Callable[[], T]) -> None:
+        if outcome.set_running_or_notify_cancel():
+            self.watch()
+            try:
+                outcome.set_result(work())
+            except BaseException as error:
+                outcome.set_exception(error)
+                del outcome
