@@ -80,6 +80,10 @@ def test_a_table_without_tombstones_warns(broker: Any, topic: str, tmp_path: Pat
     headwater.export(topic, broker, tmp_path, value_format="json")
     with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
         assert current(broker, topic, lake=tmp_path) == [2]
+    send(broker, topic, (0, "c", {"n": None}))
+    headwater.export(topic, broker, tmp_path, columns=[*parts.RECORD_COLUMNS, "key", "value", "__tombstone"])
+    with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
+        assert Topic(topic, broker).count(current_state=True, lake=tmp_path) == 2
     with pytest.raises(MisuseError, match="only applies to a scan"):
         headwater.export(topic, broker, tmp_path, current_state=True)
 

@@ -84,12 +84,15 @@ class CurrentState:
         errors = [name for name in names if name == "value_error"]
         if self._has_events:
             return [OPERATION, *errors, *(name for name in names if name == SOURCE_TIME)]
-        if TOMBSTONE in names or not self._history._delegate:
-            return [TOMBSTONE]
-        return [name for name in names if name not in (*parts.RECORD_COLUMNS, *parts.KEY_COLUMNS, "__key")] or ["value"]
+        return [TOMBSTONE] if TOMBSTONE in names or not self._history._delegate else self._value_columns
 
-    def _rows(self, columns: list[str]) -> pa.Table:
-        needed = ["key", "partition", "offset", *self._markers]
+    @property
+    def _value_columns(self) -> list[str]:
+        others = (*parts.RECORD_COLUMNS, *parts.KEY_COLUMNS, "__key", TOMBSTONE)
+        return [name for name in self._history.columns if name not in others] or ["value"]
+
+    def _rows(self, columns: list[str], *, needs_values: bool = False) -> pa.Table:
+        needed = ["key", "partition", "offset", *self._markers, *(self._value_columns if needs_values else ())]
         if missing := set(needed) - {TOMBSTONE, *self._history.columns}:
             raise MisuseError(
                 f"the current state of `{self._topic}` needs the column `{min(missing)}`",
@@ -109,6 +112,9 @@ class CurrentState:
             if pending_bytes > PENDING_BYTES_MIN and pending_bytes > state.nbytes:
                 state, pending, pending_bytes = _last(pa.concat_tables([state, *pending])), [], 0
         state = self._after(truncations.to_pylist(), _last(pa.concat_tables([state, *pending])))
+        if self._markers == [TOMBSTONE] and state[TOMBSTONE].null_count and not needs_values:
+            # These rows were exported before the table had the column.
+            return self._rows(columns, needs_values=True)
         is_live = pc.invert(self._is_deleted(state))
         self._check_moves(state, is_live)
         state = state.filter(is_live)
@@ -143,17 +149,18 @@ class CurrentState:
         return state
 
     def _is_deleted(self, state: pa.Table) -> pa.ChunkedArray:
-        if self._markers == [TOMBSTONE]:
-            return state[TOMBSTONE].fill_null(False)
-        is_empty = reduce(pc.and_, (state[name].is_null() for name in self._markers))
         if self._has_events:
-            return pc.or_(is_empty, _is(state[OPERATION], "d"))
-        if not {"value", "__value"} & {*self._markers} and (count := pc.sum(is_empty).as_py()):
+            return pc.or_(_are_null(state, self._markers), _is(state[OPERATION], "d"))
+        known = state[TOMBSTONE] if self._markers == [TOMBSTONE] else pa.nulls(len(state), pa.bool_())
+        if self._markers == [TOMBSTONE] and not known.null_count:
+            return known
+        is_empty = pc.and_(known.is_null(), _are_null(state, self._value_columns))
+        if not {"value", "__value"} & {*self._value_columns} and (count := pc.sum(is_empty).as_py()):
             _warn(
-                f"keys of `{self._topic}` that count as deleted because all their fields are null: {count}; export "
-                f"the column `{TOMBSTONE}` to tell deletions from empty values"
+                f"keys of `{self._topic}` that count as deleted because all their fields are null: {count}; to tell "
+                f"deletions from empty values, export a new table with `{TOMBSTONE}` in `columns`"
             )
-        return is_empty
+        return pc.coalesce(known, is_empty)
 
     def _check_moves(self, state: pa.Table, is_live: pa.ChunkedArray) -> None:
         keys = _keys(state["key"])
@@ -209,6 +216,10 @@ class CurrentState:
 
 def _warn(message: str) -> None:
     warnings.warn(message, RuntimeWarning, stacklevel=1)
+
+
+def _are_null(rows: pa.Table, columns: Sequence[str]) -> pa.ChunkedArray:
+    return reduce(pc.and_, (rows[name].is_null() for name in columns))
 
 
 def _is(column: pa.ChunkedArray, text: str) -> pa.ChunkedArray:
