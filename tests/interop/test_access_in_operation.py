@@ -156,6 +156,7 @@ def test_members_are_removed_from_the_groups_that_their_user_may_no_longer_read(
         for group in ("granted", "mine-denied", "mine-kept"):
             join("mallory", group, "mine")
         join("alice", "hers", "hers")
+        node.create_acls(Acl("User:alice", "Read", "Group", "hers", permission="Deny", host="10.9.9.9"))
         node.create_acls(Acl("User:mallory", "Read", "Group", "mine-denied", permission="Deny"))
         until(lambda: groups_in_use() == ["granted", "hers", "mine-kept"], groups_in_use)
         node.delete_acls(allowed)

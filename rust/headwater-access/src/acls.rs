@@ -91,6 +91,23 @@ impl Acls {
         self.0.values().flat_map(ByName::values).flat_map(ByPrincipal::values).flat_map(|acls| acls.iter())
     }
 
+    /// Like [`allows`](Self::allows), but for the requester's address or any other.
+    pub fn allows_from_any_address(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+        name: &str,
+    ) -> bool {
+        let acls = self.covering(kind, name).flat_map(ByPrincipal::values).flat_map(|acls| acls.iter());
+        let named =
+            acls.filter_map(|acl| acl.host.parse().ok()).map(|host: IpAddr| Some(host.to_canonical()));
+        // `None` stands for the addresses that no ACL names.
+        named
+            .chain([None])
+            .any(|address| self.allows(Requester { address, ..requester }, operation, kind, name))
+    }
+
     /// Returns the ACLs of a kind of resource that can have taken access away since `earlier`: removed ones that allow,
     /// and added ones that deny.
     pub fn restrictions_since<'a>(

@@ -7,8 +7,7 @@
 //! The open transactions of a deleted user are aborted, because they block readers. After a change of the password they
 //! stay open: an application such as Flink commits them when it restarts, and would otherwise lose their records.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,24 +78,13 @@ impl GroupCoordinator {
         self.remove_members(endings, &|_| true, "their password was replaced or deleted").await;
     }
 
-    /// If a user loses a group at one address, its members at other addresses are also removed, and join again.
     async fn end_permissions(&self, before: &Acls, after: &Acls, authorizer: &Authorizer) {
-        let mut addresses = BTreeMap::<&str, BTreeSet<Option<IpAddr>>>::new();
-        for acl in after.restrictions_since(before, ResourceKind::Group) {
-            if let Some(user) = acl.principal.strip_prefix("User:") {
-                let address = acl.host.parse().ok().map(|host: IpAddr| host.to_canonical());
-                addresses.entry(user).or_default().insert(address);
-            }
-        }
-        for (user, addresses) in addresses {
+        let restricted = after.restrictions_since(before, ResourceKind::Group);
+        for user in BTreeSet::from_iter(restricted.filter_map(|acl| acl.principal.strip_prefix("User:"))) {
             let identity = authorizer.identify(Some(user));
+            let Some(requester) = identity.requester(None) else { continue };
             let is_denied = |group: &str| {
-                let mut requesters = addresses.iter().filter_map(|address| identity.requester(*address));
-                requesters.any(|requester| {
-                    let allows =
-                        |acls: &Acls| acls.allows(requester, Operation::Read, ResourceKind::Group, group);
-                    allows(before) && !allows(after)
-                })
+                !after.allows_from_any_address(requester, Operation::Read, ResourceKind::Group, group)
             };
             self.remove_members(
                 [member_id_ending(user)].into(),
