@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -34,7 +33,8 @@ class Kafka:
         return self.run("start", str(self.nodes)).split()[-1]
 
     def kill(self, node_id: int) -> None:
-        os.kill(int((self.data / f"node{node_id}" / "pid").read_text()), signal.SIGKILL)
+        """Returns once the node has ended, so that `start` does not take it for a running one."""
+        self.run("kill", str(node_id))
 
 
 @contextmanager

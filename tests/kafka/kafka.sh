@@ -6,6 +6,7 @@
 #   kafka.sh run CLASS ...  run one of its tools, e.g. org.apache.kafka.tools.DumpLogSegments
 #   kafka.sh start [N]      start a cluster of N nodes (default 1) in the background, or those of its nodes that are
 #                           stopped; prints the bootstrap addresses
+#   kafka.sh kill N         kill node N, and keep its data
 #   kafka.sh stop           stop all nodes and remove their data
 #
 # KAFKA_HOME (default .cache/apache-kafka), KAFKA_DATA (default: in the temporary directory), KAFKA_PORT (default 19092;
@@ -109,12 +110,14 @@ start() { # COUNT
   echo "$bootstrap"
 }
 
+kill_node() { # NODE
+  while is_running "$1"; do kill -9 "$(cat "$KAFKA_DATA/node$1/pid")" 2>/dev/null || true; sleep .1; done
+}
+
 stop() {
   local d
-  for d in "$KAFKA_DATA"/node*; do
-    # A clean shutdown is slow, and the data is removed anyway.
-    while is_running "${d##*/node}"; do kill -9 "$(cat "$d/pid")" 2>/dev/null || true; sleep .1; done
-  done
+  # A clean shutdown is slow, and the data is removed anyway.
+  for d in "$KAFKA_DATA"/node*; do kill_node "${d##*/node}"; done
   rm -rf "$KAFKA_DATA"
 }
 
@@ -122,6 +125,7 @@ case ${1:-} in
   fetch) fetch ;;
   run) shift; mkdir -p "$KAFKA_DATA"; java_run "$KAFKA_DATA/tools.log" "$@" ;;
   start) fetch; start "${2:-1}" ;;
+  kill) kill_node "$2" ;;
   stop) stop ;;
   *) awk 'NR > 1 && !/^#/ {exit} NR > 1 {sub(/^# ?/, ""); print}' "$0"; exit 2 ;;
 esac
