@@ -86,6 +86,16 @@ def test_rejected_settings_are_reported_and_kafka_is_no_target(kafka: str, targe
         headwater.clone("settings", kafka, source=target)
 
 
+def test_a_queue_that_is_done_is_not_delivered_again(kafka: str, target: str) -> None:
+    write(kafka, "done", 300)
+    with headwater.ShareConsumer(kafka, "done", group="done") as worker:
+        for record in worker.poll(max_records=300, timeout=120):
+            worker.accept(record)
+    until(lambda: Admin(kafka).lag("done").total == 0, "no lag")
+    headwater.clone("done", target, source=kafka, groups="done")
+    assert [one.offset for one in Admin(target).list_group_offsets("done").values() if one] == [300]
+
+
 def test_a_planned_promotion_waits_for_producers_and_transactions(kafka: str, target: str) -> None:
     write(kafka, "busy", 1)
     with headwater.Mirror("busy", target, source=kafka) as mirror, ThreadPoolExecutor() as pool:

@@ -157,6 +157,13 @@ def test_a_promotion_keeps_the_commits_of_a_consumer_that_is_no_member(source: B
     assert consume(target) == 2
 
 
+def test_a_promotion_keeps_a_group_at_the_chosen_start(source: Broker, target: Broker) -> None:
+    consume(source)
+    headwater.Mirror("orders", target, source=source, groups="*", start=4).catch_up()
+    assert "higher offsets" not in str(copies.promote("orders", target, source=source).warnings)
+    assert [one.offset for one in Admin(target).list_group_offsets("billing").values() if one] == [4]
+
+
 def test_a_partial_switch_is_reported_and_not_reversed(source: Broker, target: Broker) -> None:
     headwater.Mirror("*", target, source=source, start=4).catch_up()
     write(source, 1, "late")
@@ -184,7 +191,7 @@ def test_a_queue_continues_in_the_target_and_is_not_rewound(source: Broker, targ
 
     assert work(source) == 0
     mirror = headwater.Mirror("orders", target, source=source, groups="*")
-    assert "`packers` continues at its oldest unfinished records" in mirror.catch_up().warnings[0]
+    assert "`packers` gets all records after its start offsets" in mirror.catch_up().warnings[0]
     assert work(target) == 1
     assert "`packers` has higher offsets" in str(copies.promote("orders", target, source=source).warnings)
     assert work(target) == 2

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_client::admin::{ConfigEntry, ConfigResource, OffsetSpec};
-use headwater_client::{Admin, ErrorCode, IsolationLevel};
+use headwater_client::{Admin, ClientError, ErrorCode, IsolationLevel};
 use headwater_record::TopicPartition;
 use headwater_registry::Registry;
 use tokio::sync::OnceCell;
@@ -16,7 +16,9 @@ use tokio::sync::OnceCell;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::selection::{Selection, matches};
-use crate::source::{Answer, Each, Fetched, ReadRequest, Settings, Source, SourceGroup, SourceTopic};
+use crate::source::{
+    Answer, Each, Fetched, GroupOffsets, ReadRequest, Settings, Source, SourceGroup, SourceTopic,
+};
 
 const METADATA_WAIT: Duration = Duration::from_secs(10);
 const GROUPS_IN_FLIGHT_MAX: usize = 32;
@@ -108,7 +110,11 @@ impl ClusterSource {
                 match outcome {
                     Ok(offsets) => {
                         let committed = offsets.into_iter().filter_map(|(partition, one)| Some((partition, one?)));
-                        let group = SourceGroup { is_share: shared.contains(name), offsets: committed.collect() };
+                        let mut group = SourceGroup { is_share: shared.contains(name), offsets: committed.collect() };
+                        if group.is_share {
+                            // Without the lag, the group only gets more records again.
+ Box::pin(self.skip_finished(name, &mut group.offsets)).await.ok();
+                        }
                         found.insert(name.clone(), group);
                     }
                     Err(error) if error.is_authorization() => self.job.warn(format!(
@@ -120,6 +126,26 @@ impl ClusterSource {
             }
         }
         Ok(found)
+    }
+
+    /// Moves the start offsets of a share group to the end where it has no lag. Apache Kafka reports an older start
+    /// until the group's next acknowledgement, so a queue that is done would be delivered again.
+    async fn skip_finished(
+        &self,
+        group: &str,
+        offsets: &mut GroupOffsets,
+    ) -> std::result::Result<(), ClientError> {
+        // The ends are read first, so that the lag covers all records before them.
+        let specs = offsets.keys().map(|name| (name.clone(), OffsetSpec::Latest)).collect();
+        let ends = self.admin.list_offsets(&specs, IsolationLevel::ReadCommitted).await?;
+        for (name, position) in self.admin.group_positions(group.to_owned()).await?.partitions {
+            if let (Some(0), Some(Ok(Some(end))), Some(start)) =
+                (position.share.and_then(|share| share.unfinished), ends.get(&name), offsets.get_mut(&name))
+            {
+                start.offset = start.offset.max(end.offset);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -173,7 +199,7 @@ impl Source for ClusterSource {
     }
 }
 
-pub(crate) async fn cluster_id(admin: &Admin) -> std::result::Result<String, headwater_client::ClientError> {
+pub(crate) async fn cluster_id(admin: &Admin) -> std::result::Result<String, ClientError> {
     Ok(admin.client().refresh_metadata(&[], METADATA_WAIT).await?.cluster_id.clone().unwrap_or_default())
 }
 

@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use headwater_client::admin::GroupType;
 use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
+use super::topic::Memo;
 use super::{Context, Role};
 use crate::error::{Error, Result};
 use crate::selection::matches;
@@ -59,11 +61,10 @@ impl Groups {
         for (name, SourceGroup { is_share, mut offsets }) in found {
             if is_share {
                 add_unread_partitions(context, &mut offsets);
-            }
-            if is_share && source.admin().is_some() {
+                let settings =
+                    if source.admin().is_some() { ", and its settings are not copied" } else { "" };
                 job.warn(format!(
-                    "the share group `{name}` continues at its oldest unfinished records, and gets later ones again; \
-                     its settings are not copied"
+                    "the share group `{name}` gets all records after its start offsets, even finished ones{settings}"
                 ));
             }
             let (wanted, group) = (limited(context, &name, offsets), self.0.entry(name.clone()).or_default());
@@ -93,11 +94,19 @@ impl Group {
         &mut self,
         context: &Context<'_>,
         name: &str,
-        wanted: GroupOffsets,
+        mut wanted: GroupOffsets,
         reversed: &BTreeSet<String>,
     ) -> std::result::Result<(), ClientError> {
         let target = context.target;
         let (has_members, had_members) = match target.describe_groups(&[name]).await?.remove(name) {
+            Some(Ok(group))
+                if group.state != "Dead" && (group.group_type == GroupType::Share) != self.is_share =>
+            {
+                let message =
+                    Some(format!("the target has a {} group of that name", group.group_type.name()));
+                let (code, subject) = (ErrorCode::InconsistentGroupProtocol, format!("group {name}"));
+                return Err(ClientError::Rejected { code, subject, message });
+            }
             // Only a member gives a group its protocol type, but a share group always has one.
             Some(Ok(group)) => (!group.members.is_empty(), !self.is_share && !group.protocol_type.is_empty()),
             Some(Err(error)) if !error.is(ErrorCode::GroupIdNotFound) => return Err(error),
@@ -105,7 +114,7 @@ impl Group {
         };
         let stored = target.list_group_offsets(name, None).await?;
         self.is_in_use = has_members;
-        let mut is_ahead = false;
+        let mut ahead = BTreeSet::new();
         for (partition, offset) in &wanted {
             let Some(Some(stored)) = stored.get(partition) else { continue };
             let is_from_before_the_switch =
@@ -117,7 +126,9 @@ impl Group {
                 Some(written) if !self.is_uncertain => written.offset != stored.offset,
                 // Only a consumer commits a leader epoch. One that assigns its partitions itself is never a member.
                 _ => {
-                    is_ahead |= stored.offset > offset.offset && is_copied(context, partition, stored.offset);
+                    if stored.offset > offset.offset && is_copied(context, partition, stored.offset) {
+                        ahead.insert(partition.clone());
+                    }
                     stored.leader_epoch.is_some() || (had_members && reversed.is_empty())
                 }
             };
@@ -126,12 +137,12 @@ impl Group {
             return Ok(());
         }
         // Either a consumer has committed in the target, or the group was reset in the source since the last run.
-        if is_ahead {
+        if !ahead.is_empty() {
+            wanted.retain(|partition, _| !ahead.contains(partition));
             context.job.warn(format!(
-                "the group `{name}` has higher offsets in the target than in the source, so they stay as they are; to \
+                "the group `{name}` has higher offsets in the target than in the source, so these stay as they are; to \
                  copy the lower ones, delete the group in the target"
             ));
-            return Ok(());
         }
         self.is_uncertain = true;
         let outcomes = if self.is_share {
@@ -172,11 +183,10 @@ fn add_unread_partitions(context: &Context<'_>, offsets: &mut GroupOffsets) {
 /// Returns the offsets for the target's partitions.
 fn limited(context: &Context<'_>, group: &str, offsets: GroupOffsets) -> GroupOffsets {
     let (partitions, mut limited) = (context.partitions.lock(), GroupOffsets::new());
-    let has_start = context.options.start.offset.is_some() || context.options.start.time_ms.is_some();
     for (name, OffsetAndMetadata { mut offset, metadata, .. }) in offsets {
         let Some(partition) = partitions.get(&name) else { continue };
         let Some(log) = partition.log else { continue };
-        if has_start && offset < log.start {
+        if offset < log.start && Memo::of(&partition.mirror).is_some_and(|memo| memo.has_start) {
             offset = log.start;
             context.job.warn(format!(
                 "the group `{group}` has not read all records of `{}` before the start of the copy, and skips them",

@@ -30,6 +30,8 @@ pub(crate) struct Memo {
     pub(crate) settings: Settings,
     /// The number of partitions when the copy began.
     pub(crate) partitions: i32,
+    /// Whether the user has chosen a start, so that the copy may lack records that groups have not read.
+    pub(crate) has_start: bool,
     /// Whether the topic was the source before a planned promotion.
     pub(crate) is_reversed: bool,
 }
@@ -100,6 +102,7 @@ impl Topic {
         };
         let mut memo = Memo::of(&mirror).unwrap_or(Memo { partitions: source.partitions, ..Memo::default() });
         memo.overrides.extend(options.topic_config.clone());
+        memo.has_start |= options.start.offset.is_some() || options.start.time_ms.is_some();
         if let Role::Copier { has_external_registry } = context.role {
             let (groups, subjects) = (options.groups.include.clone(), options.subjects.include.clone());
             let skips_schemas = options.skips_schemas;

@@ -531,9 +531,13 @@ fn a_later_run_only_rewinds_a_group_that_is_beyond_the_end() {
         sites.copy(everything()).await.unwrap();
         // Like a consumer that is no member, and commits no leader epoch.
         target.commit("g", "t", 0, 7).await;
+        source.commit("g", "t", 1, 0).await;
         let mut mirror = sites.mirror(env, everything());
         mirror.catch_up().await;
-        assert_eq!(target.committed("g", "t", 0).await, Some(7));
+        assert_eq!(
+            (target.committed("g", "t", 0).await, target.committed("g", "t", 1).await),
+            (Some(7), Some(0))
+        );
         assert!(mirror.job.take_warnings().concat().contains("`g` has higher offsets in the target"));
         source.commit("g", "t", 0, 8).await;
         mirror.catch_up().await;
@@ -562,5 +566,21 @@ fn a_share_group_also_gets_the_records_of_partitions_that_it_has_not_read() {
             assert_eq!(target.committed("queue", "t", 1).await, Some(0));
         }
         assert!(target.admin.list_groups().await.unwrap()[0].is_share());
+    });
+}
+
+#[test]
+fn a_group_is_not_written_into_a_share_group_of_its_name() {
+    sim::run(18, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let Sites { env, source, target } = &sites;
+        source.commit("g", "t", 0, 0).await;
+        target.create("own", 1, &[]).await;
+        let offsets = [(TopicPartition::new("own", 0), 0.into())].into();
+        only(target.admin.alter_share_group_offsets("g", &offsets).await);
+        let mut mirror = sites.mirror(env, everything());
+        mirror.catch_up().await;
+        assert!(mirror.job.take_warnings().concat().contains("the target has a share group of that name"));
+        assert_eq!(target.committed("g", "t", 0).await, None);
     });
 }
