@@ -131,6 +131,16 @@ class Cluster(Origin):
     def topics(self) -> list[str]:
         return list(self._admin.list_topics())
 
+    def continued(self, topic: str, topic_id: str, offsets: Offsets) -> tuple[Offsets, list[str]] | None:
+        """If `topic` is a copy of the one with this id, returns `offsets` within the copy, and what the copy lacks."""
+        from headwater._runtime.origins import continued
+
+        own = {number: offset for (name, number), offset in offsets.items() if name == topic}
+        if not (copy := continued(self._admin, topic, topic_id, own)):
+            return None
+        others = {partition: offset for partition, offset in offsets.items() if partition[0] != topic}
+        return others | {(topic, number): offset for number, offset in copy.offsets.items()}, copy.losses
+
     def partitions_of(self, topic: str) -> list[int] | None:
         try:
             described = self._admin.describe_topic(topic)

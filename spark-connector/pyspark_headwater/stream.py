@@ -5,7 +5,8 @@ after a crash, and "latest" would have moved by then. So `initialOffset` always 
 `{"(start)": {}}`, and the end offsets of the first batch also contain its start offsets:
 `{"(start)": {"flights": {"0": 9}}, "flights": {"0": 17}}`.
 
-End offsets also have the ids of their topics, under `(ids)`. A topic with a new id is new to the query.
+End offsets also have the ids of their topics, under `(ids)`. A topic with a new id is new to the query, unless it is a
+copy of the old one.
 """
 
 from __future__ import annotations
@@ -74,6 +75,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             ids = end.get(IDS, {})
             first = self._with_added(self._without_recreated(first, start, ids), last)
             self._check_none_removed(first, last)
+            ids = {topic: self._id_to_read(topic, topic_id, last) for topic, topic_id in ids.items()}
             offset_ranges = [replace(part, topic_id=ids.get(part.topic)) for part in ranges(first, last)]
             if not read.fail_on_data_loss and end != self._checked_end:
                 # The tasks warn too, but in the logs of the executors, where few users look.
@@ -171,13 +173,29 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
     def _without_recreated(self, first: Offsets, start: dict[str, Any], ids: dict[str, str | None]) -> Offsets:
         """Removes the offsets of the topics whose id has changed since the checkpoint `start`."""
         for topic, old in start.get(IDS, {}).items():
-            if old and ids.get(topic) not in (None, old):
+            if not old or ids.get(topic) in (None, old):
+                continue
+            if copy := self._brokers().continued(topic, old, first):
+                first, losses = copy
+                for loss in losses:
+                    self._loss(loss)
+            else:
                 self._loss(
                     f"topic {topic} was recreated or is in another cluster (id {ids[topic]}, was {old}), so any "
                     f"records of the old one from the offsets {start[topic]} on are missing"
                 )
                 first = {partition: offset for partition, offset in first.items() if partition[0] != topic}
         return first
+
+    def _id_to_read(self, topic: str, planned: str | None, last: Offsets) -> str | None:
+        """Returns the id of a copy if it has all records of a batch that was planned for its source."""
+        cluster = self._brokers()
+        if topic not in cluster.topic_ids:
+            cluster.partitions_of(topic)
+        if planned and (current := cluster.topic_ids.get(topic)) not in (None, planned):
+            copy = cluster.continued(topic, planned, last)
+            return current if copy and not copy[1] else planned
+        return planned
 
     def _with_added(self, first: Offsets, last: Offsets) -> Offsets:
         """Adds the start offsets of new partitions to `first`."""

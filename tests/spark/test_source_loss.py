@@ -89,6 +89,26 @@ def test_a_recreated_topic(stream: Stream, bootstrap: str, topic: str, admin: he
     assert [progress["numInputRows"] for progress in stream.run(failOnDataLoss="false")] == [6]
 
 
+@pytest.mark.every_spark
+def test_a_stream_continues_in_a_restored_topic(
+    stream: Stream, bootstrap: str, topic: str, admin: headwater.Admin, tmp_path: Path
+) -> None:
+    write_events(bootstrap, topic, range(30))
+    stream.run()
+    write_events(bootstrap, topic, range(30, 36))
+    stream.run()
+    # As if the query had crashed in its second batch.
+    for file in (*stream.checkpoint.glob("commits/*1*"), *stream.sink.glob("_spark_metadata/*1*")):
+        file.unlink()
+    headwater.backup(tmp_path / "backup", bootstrap, topics=topic)
+    admin.delete_topics(topic)
+    headwater.restore(tmp_path / "backup", bootstrap, topics=topic)
+    write_events(bootstrap, topic, range(36, 45))
+    stream.run()
+    stream.run()
+    assert stream.rows().count() == stream.rows().select("partition", "offset").distinct().count() == 45
+
+
 def test_a_new_partition_whose_first_records_were_deleted(
     stream: Stream, bootstrap: str, topic: str, admin: headwater.Admin
 ) -> None:

@@ -12,6 +12,8 @@ from typing import Any, Literal
 
 from headwater._headwater import Scan, Snapshot, TableColumns, infer_schema, pinned, scan
 from headwater._query.formats import recognize
+from headwater._runtime.clients import Clients
+from headwater._runtime.origins import Continued, continued
 from headwater._runtime.waits import waiting
 from headwater._schemas import is_definition
 from headwater._types import Offsets
@@ -114,7 +116,7 @@ class Source:
         return options | self._stored
 
     def compare(
-        self, state: State, table_gap: str | None, wanted: Callable[[int], range | None]
+        self, state: State, table_gap: str | None, wanted: Callable[[int], range | None], *, is_export: bool = False
     ) -> tuple[State, dict[int, int]]:
         """Returns the state to continue from, after any gap that the user accepts, and the offsets to read up to.
 
@@ -130,11 +132,21 @@ class Source:
         is_shorter = any(offset > ends.get(partition, -1) for partition, offset in state.offsets.items())
         is_recreated = topic_id != state.topic_id if topic_id and state.topic_id else is_shorter
         gaps, offsets = [table_gap] if table_gap else [], {}
-        if is_recreated:
+        if is_recreated and (copy := self._in_copy(state)):
+            state, is_recreated = replace(state, offsets=copy.offsets), False
+            gaps += copy.losses
+        elif is_recreated:
             stood = ",".join(f"{partition}:{offset}" for partition, offset in state.offsets.items())
             gaps.append(
                 f"the topic `{self.topic}` was recreated or is in another cluster (id {topic_id}, was "
-                f"{state.topic_id}), so any records of the old one from the offsets {stood} on are missing"
+                f"{state.topic_id}), so any records of the old one from the offsets {stood} on are missing, and "
+                "all records of this one are new to the table"
+            )
+        elif is_shorter and is_export and isinstance(self._target, Snapshot):
+            # Accepting this as a gap would move the offsets back, and the next export would repeat rows.
+            raise MisuseError(
+                f"the table has newer records of `{self.topic}` than the backup",
+                hint="export from the cluster, from a newer backup, or to a new table",
             )
         for partition, (first, end) in ranges.items():
             offset, name = 0 if is_recreated else state.offsets.get(partition, 0), f"{self.topic}-{partition}"
@@ -152,6 +164,12 @@ class Source:
         if state.options.get("value_schema") not in (options.get("value_schema"), REQUIRED):
             self._check_same_fields(state, options, ends)
         return replace(state, topic_id=topic_id, offsets=offsets, options=options), ends
+
+    def _in_copy(self, state: State) -> Continued | None:
+        if isinstance(self._target, Snapshot | PathLike):
+            return None
+        with Clients(self._target, self._given.get("config")).admin() as admin:
+            return continued(admin, self.topic, state.topic_id, state.offsets)
 
     def _check_same_fields(self, state: State, options: dict[str, Any], ends: dict[int, int]) -> None:
         """The column `value_key` can hold the field `key` or `value_key`. A new schema must not change which."""

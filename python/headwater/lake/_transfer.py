@@ -123,7 +123,7 @@ class Transfer:
         check_unchanged("partition_by", state.partition_by, self._settings.partition_by)
         for name, stored, given in zip(("start", "end"), state.times, self._first.times, strict=True):
             check_unchanged(name, stored, given)
-        state, ends = self._source.compare(state, table.gap, self._wanted.get)
+        state, ends = self._source.compare(state, table.gap, self._wanted.get, is_export=True)
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
         self.progress = self.progress._replace(lag=lag, end_offsets=self._source.end_offsets(state), uncommitted=0)
         return state, ends

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 pub use headwater_mirror::{
-    Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, PartitionChange, Promotion, Report, Source,
-    Start,
+    Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, PLANNED_NOTE, PartitionChange, Promotion,
+    Report, Source, Start,
 };
 use headwater_record::Uuid;
 pub use headwater_record::control::BARRIER_PRODUCER_ID;
@@ -89,6 +89,16 @@ impl MirrorDescription {
             report_age_ms: self.report_age_ms(),
             partitions,
         }
+    }
+
+    /// Returns for each partition an offset below which it is known to have the records of its source. That is 0 if its
+    /// leader has not answered, during a promotion, and if it was added afterwards.
+    pub fn copied_ends(&self) -> Vec<i64> {
+        let end = |(partition, log): (&MirrorPartition, &Option<LogStatus>)| match self.mirror.state {
+            MirrorState::Mirroring => log.map_or(0, |log| log.high_watermark),
+            _ => partition.promotion.as_ref().map_or(0, |promotion| promotion.end),
+        };
+        self.mirror.partitions.iter().zip(&self.logs).map(end).collect()
     }
 
     /// Returns the sum of all lags; `None` if one is unknown.

@@ -24,6 +24,8 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum size of all notes of a mirror, in bytes.
 pub const NOTES_BYTES_MAX: usize = 64 << 10;
+/// The key of the note that a planned promotion sets once it has proved that no record is missing.
+pub const PLANNED_NOTE: &str = "planned";
 /// The memory of a note, besides its text.
 const NOTE_BYTES: usize = 64;
 

@@ -14,6 +14,7 @@ from headwater._durations import milliseconds, seconds
 from headwater._headwater import Consumer, Record, offsets_at
 from headwater._runtime.compaction import CompactionCheck
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, place, send_dead_letter
+from headwater._runtime.origins import continued
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, Message, PipelineError, Sink, Source
 from headwater.connect._json import to_bytes
@@ -278,6 +279,8 @@ class _Delivery:
         """Checks that the offsets belong to this topic, and finds partitions that were added."""
         topic = self._worker.cluster.admin.describe_topic(self._sink.topic)
         origin = {"cluster": self._cluster_id, "topic": topic.name, "topic id": topic.topic_id}
+        if self._origin.get("topic") == topic.name and self._origin.get("topic id") != topic.topic_id:
+            self._continue_in_copy(origin)
         for what, stored in self._origin.items():
             if stored != origin[what] and what == "topic id":
                 self._on_loss(f"`{topic.name}` was recreated, so the stored offsets belong to another topic id")
@@ -303,6 +306,15 @@ class _Delivery:
                 self._consumer.seek(partition, self._offsets.setdefault(str(partition.partition), start))
             self._worker.status.offsets = self._offsets
             self._merge = Merge(self._worker.cluster.admin, self._consumer)
+
+    def _continue_in_copy(self, origin: Mapping[str, str | None]) -> None:
+        """Keeps the offsets if the topic is a copy of the one that they belong to."""
+        admin, offsets = self._worker.cluster.admin, {int(at): offset for at, offset in self._offsets.items()}
+        if copy := continued(admin, self._sink.topic, self._origin.get("topic id"), offsets):
+            for loss in copy.losses:
+                self._on_loss(loss)
+            self._origin, self._offsets = origin, {str(at): offset for at, offset in copy.offsets.items()}
+            self._consumer.assign([])
 
     def round(self) -> None:
         """Delivers at least the records that exist now."""

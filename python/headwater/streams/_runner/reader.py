@@ -11,6 +11,7 @@ from functools import partial
 import polars as pl
 
 from headwater._headwater import Admin
+from headwater._runtime.origins import continued, origin_of
 from headwater._runtime.topics import read_to_end
 from headwater._runtime.waits import Obstacle
 from headwater.errors import AuthorizationError, HeadwaterError, OffsetError
@@ -50,31 +51,50 @@ class Reader:
     def assign(self, admin: Admin, tasks: Iterable[Task], start: Start | None) -> None:
         """Continues at the checkpoints of these tasks, after checking that the topic still has those offsets."""
         name, topic = self.node.name, self.node.topic
-        checkpoints = {task.partition: task.checkpoint for task in tasks if self.node in task.inputs}
+        own = {task.partition: task for task in tasks if self.node in task.inputs}
         topic_id = admin.describe_topic(topic).topic_id
-        starts, ends = (offsets(admin, topic, list(checkpoints), at) for at in ("earliest", "latest"))
+        starts, ends = (offsets(admin, topic, list(own), at) for at in ("earliest", "latest"))
         self.pause(set())
-        self.consumer.assign((topic, partition) for partition in checkpoints)
-        for partition, checkpoint in checkpoints.items():
+        self.consumer.assign((topic, partition) for partition in own)
+        for partition, task in own.items():
+            checkpoint = task.checkpoint
             if start and str(partition) in start["offsets"]:
                 checkpoint.offsets.setdefault(name, start["offsets"][str(partition)])
                 checkpoint.topic_ids.setdefault(name, start["topic_id"])
-            offset = checkpoint.offsets.setdefault(name, starts[partition])
-            if checkpoint.topic_ids.setdefault(name, topic_id) != topic_id or offset > ends[partition]:
+            checkpoint.offsets.setdefault(name, starts[partition])
+            if checkpoint.topic_ids.setdefault(name, topic_id) != topic_id:
+                self._continue_in_copy(admin, task, topic_id)
+            if checkpoint.topic_ids[name] != topic_id or (offset := checkpoint.offsets[name]) > ends[partition]:
                 raise StateError(
                     f"the topic `{topic}` was recreated or truncated after the job read it", hint=RESET_HINT
                 )
             if offset < starts[partition]:
-                lost = f"offsets {offset} to {starts[partition] - 1} of `{topic}-{partition}` were deleted unread"
-                if self._settings.on_data_loss == "fail":
-                    raise OffsetError(
-                        lost,
-                        fatal=True,
-                        hint='pass `on_data_loss="warn"` to `Job` to continue',
-                        arguments={"on_data_loss": "warn"},
-                    )
-                log.warning("job %s: %s", self._settings.name, lost)
+                self._lose(f"offsets {offset} to {starts[partition] - 1} of `{topic}-{partition}` were deleted unread")
             self.consumer.seek((topic, partition), max(offset, starts[partition]))
+
+    def _continue_in_copy(self, admin: Admin, task: Task, topic_id: str) -> None:
+        """Moves a checkpoint to the topic if that is a copy of the one that the task has read.
+
+        Only a planned promotion keeps each transaction whole, so that state and results match the input.
+        """
+        name, checkpoint = self.node.name, task.checkpoint
+        position = {task.partition: checkpoint.offsets[name]}
+        if not (copy := continued(admin, self.node.topic, checkpoint.topic_ids[name], position)):
+            return
+        written = (topic for node in task.plan.nodes for topic in node.topics if topic)
+        for topic in sorted({self.node.topic, self._settings.changelog, *written}):
+            if (origin := origin_of(admin, topic)) and not origin.is_planned:
+                self._lose(f"`{topic}` was copied without a planned promotion, so results may be missing or repeated")
+                break
+        for loss in copy.losses:
+            self._lose(loss)
+        checkpoint.topic_ids[name], checkpoint.offsets[name] = topic_id, copy.offsets.get(task.partition, 0)
+
+    def _lose(self, problem: str) -> None:
+        if self._settings.on_data_loss == "fail":
+            hint = 'pass `on_data_loss="warn"` to `Job` to continue'
+            raise OffsetError(problem, fatal=True, hint=hint, arguments={"on_data_loss": "warn"})
+        log.warning("job %s: %s", self._settings.name, problem)
 
     def pause(self, partitions: set[int]) -> None:
         """Pauses exactly these partitions."""

@@ -450,7 +450,7 @@ impl<'a> Rounds<'a> {
         if self.context.promotes() {
             self.promoted.extend(std::mem::take(&mut self.topics).into_keys());
             let mirrors = self.mirrors_of(self.promoted.iter().collect()).await?;
-            make_writable(target, &mirrors, options, job).await?;
+            make_writable(target, &mirrors, false, options, job).await?;
         }
         self.report().await
     }

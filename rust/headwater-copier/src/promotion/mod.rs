@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headwater_client::admin::ConfigChange;
-use headwater_client::mirror::{Mirror, MirrorState, MirrorStatus};
+use headwater_client::mirror::{Change, Mirror, MirrorState, MirrorStatus, PLANNED_NOTE};
 use headwater_client::{Admin, counted};
 use headwater_registry::Registry;
 
@@ -70,7 +70,7 @@ pub fn promote<'a>(
             }
             _ => Report::default(),
         };
-        make_writable(target, &mirrors, &options, job).await?;
+        make_writable(target, &mirrors, plan.is_some(), &options, job).await?;
         if plan.is_none() {
             subjects::warn_of_missing(&Registry::in_cluster(target.clone()), pending.keys(), job).await;
         }
@@ -106,6 +106,7 @@ pub async fn unlock(admin: &Admin, topics: &Selection) -> Result<Vec<String>> {
 pub(crate) async fn make_writable(
     target: &Admin,
     mirrors: &Mirrors,
+    is_planned: bool,
     options: &Options,
     job: &Job,
 ) -> Result<()> {
@@ -119,6 +120,12 @@ pub(crate) async fn make_writable(
     for (name, description) in mirrors {
         if job.stopping().is_cancelled() {
             return Err(Error::Interrupted);
+        }
+        // A note can also remain from an interrupted promotion, or from before the direction was reversed.
+        let mirror = &description.mirror;
+        if mirror.state == MirrorState::Mirroring && mirror.notes.contains_key(PLANNED_NOTE) != is_planned {
+            let note = Change::Note { key: PLANNED_NOTE.into(), value: is_planned.then(String::new) };
+            target.alter_mirror(mirror, note).await.map_err(Error::Target)?;
         }
         warn_of_aborted(&target.promote_mirror(name).await.map_err(Error::Target)?, job);
         if !Memo::of(&description.mirror).is_some_and(|memo| memo.skips_schemas) {

@@ -9,6 +9,7 @@ use headwater_client::admin::{
     AclFilter, ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions,
     NewTopic, OffsetSpec, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, TopicDescription,
 };
+use headwater_client::mirror::PLANNED_NOTE;
 use headwater_client::{
     AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata,
 };
@@ -508,6 +509,20 @@ impl Admin {
     fn describe_features(slf: &Bound<'_, Self>, node: Option<i32>) -> Outcome {
         call(slf, async move |py, this| {
             access::features(py, this.style.wait(py, this.inner.describe_features(node)).await?)
+        })
+    }
+
+    fn _origin(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+        call(slf, async move |py, this| {
+            let found =
+                this.style.wait(py, this.inner.describe_mirrors(Some(&[&topic]))).await?.remove(&topic);
+            Ok(found.filter(|one| !one.mirror.source.topic.is_empty()).map(|one| {
+                let (ends, mirror) =
+                    (BTreeMap::from_iter(one.copied_ends().into_iter().enumerate()), one.mirror);
+                let is_promoted = !mirror.state.is_copy();
+                let is_planned = is_promoted && mirror.notes.contains_key(PLANNED_NOTE);
+                (mirror.source.topic_id.to_string(), ends, is_promoted, is_planned)
+            }))
         })
     }
 
