@@ -11,8 +11,8 @@ import random
 import signal
 import subprocess
 import sys
-import time
 import tempfile
+import time
 from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
