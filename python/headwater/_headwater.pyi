@@ -1051,7 +1051,7 @@ class Admin:
         """
     def describe_features(self, node: int | None = None) -> dict[str, Feature]:
         """The features of the cluster, as one node reports them; by default any."""
-    def _origin(self, topic: str) -> tuple[str, dict[int, int], bool, bool] | None:
+    def _origin(self, topic: str) -> tuple[str, dict[int, int], list[tuple[int, int, int]], bool, bool] | None:
         """The fields of `_runtime.origins.Origin`."""
     def update_features(
         self,

@@ -113,8 +113,8 @@ or `kafka.config.file`.
 - Continuous processing is not supported. Spark's progress reports have no source `metrics`; the lag of a stream is the
   difference between `latestOffset` and `endOffset`.
 - A recreated topic is always data loss for a stream, and `failOnDataLoss=false` reads the new topic from its start.
-- In a clone, a mirror or a restored topic, a stream [continues at its checkpoint](copies.md#stored-positions).
   spark-sql-kafka only notices it while the new topic is shorter than what the query has read.
+- In a clone, a mirror or a restored topic, a stream [continues at its checkpoint](copies.md#stored-positions).
 - If the cluster is unreachable, planning a batch or the first micro-batch fails after 15 s; later micro-batches and
   tasks fail after a minute. `kafka.default.api.timeout.ms` sets both.
 

@@ -75,7 +75,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             ids = end.get(IDS, {})
             first = self._with_added(self._without_recreated(first, start, ids), last)
             self._check_none_removed(first, last)
-            ids = {topic: self._id_to_read(topic, topic_id, last) for topic, topic_id in ids.items()}
+            last, ids = self._in_copies(last, ids)
             offset_ranges = [replace(part, topic_id=ids.get(part.topic)) for part in ranges(first, last)]
             if not read.fail_on_data_loss and end != self._checked_end:
                 # The tasks warn too, but in the logs of the executors, where few users look.
@@ -175,10 +175,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         for topic, old in start.get(IDS, {}).items():
             if not old or ids.get(topic) in (None, old):
                 continue
-            if copy := self._brokers().continued(topic, old, first):
-                first, losses = copy
-                for loss in losses:
-                    self._loss(loss)
+            if (moved := self._in_copy(topic, old, first)) is not None:
+                first = moved
             else:
                 self._loss(
                     f"topic {topic} was recreated or is in another cluster (id {ids[topic]}, was {old}), so any "
@@ -187,15 +185,28 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                 first = {partition: offset for partition, offset in first.items() if partition[0] != topic}
         return first
 
-    def _id_to_read(self, topic: str, planned: str | None, last: Offsets) -> str | None:
-        """Returns the id of a copy if it has all records of a batch that was planned for its source."""
-        cluster = self._brokers()
-        if topic not in cluster.topic_ids:
-            cluster.partitions_of(topic)
-        if planned and (current := cluster.topic_ids.get(topic)) not in (None, planned):
-            copy = cluster.continued(topic, planned, last)
-            return current if copy and not copy[1] else planned
-        return planned
+    def _in_copies(self, last: Offsets, ids: dict[str, str | None]) -> tuple[Offsets, dict[str, str | None]]:
+        """Moves the end of a batch that was planned before its topics were replaced by their copies."""
+        cluster, ids = self._brokers(), dict(ids)
+        for topic, planned in ids.items():
+            if topic not in cluster.topic_ids:
+                cluster.partitions_of(topic)
+            current = cluster.topic_ids.get(topic)
+            if (
+                planned
+                and current not in (None, planned)
+                and (moved := self._in_copy(topic, planned, last)) is not None
+            ):
+                last, ids[topic] = moved, current
+        return last, ids
+
+    def _in_copy(self, topic: str, topic_id: str, offsets: Offsets) -> Offsets | None:
+        if (copy := self._brokers().continued(topic, topic_id, offsets)) is None:
+            return None
+        offsets, losses = copy
+        for loss in losses:
+            self._loss(loss)
+        return offsets
 
     def _with_added(self, first: Offsets, last: Offsets) -> Offsets:
         """Adds the start offsets of new partitions to `first`."""

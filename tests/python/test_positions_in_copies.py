@@ -9,7 +9,8 @@ from pathlib import Path
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import Admin, Broker, OffsetError, connect, copies, streams
+from cluster import until
+from headwater import Admin, Broker, OffsetError, connect, copies, lake, streams
 from pipelines import Pipeline, SqliteFile
 from server import QUICK_GROUPS
 
@@ -76,6 +77,17 @@ def test_records_that_a_restored_topic_lacks_are_a_loss(source: Broker, read: Re
     assert read(source, on_data_loss="warn") == read(source) == list(range(20))
 
 
+def test_a_gap_in_a_copy_is_a_loss(source: Broker, target: Broker, read: Reader) -> None:
+    read(source)
+    headwater.Mirror("orders", target, source=source).catch_up()
+    for first in (5, 8):
+        write(source, range(first, first + 3))
+    Admin(source).delete_records({("orders", 0): 8})
+    headwater.Mirror("orders", target, source=source, on_data_loss="warn").catch_up()
+    with pytest.raises(headwater.HeadwaterError, match="orders-0: this copy has a gap at offsets 5 to 7"):
+        read(target)
+
+
 def test_a_copy_of_another_topic_is_not_continued(source: Broker, target: Broker, read: Reader) -> None:
     read(source)
     Admin(source).delete_topics("orders")
@@ -96,8 +108,11 @@ def test_a_mirror_or_a_backup_that_is_behind_does_not_rewind_a_table(
         headwater.export("orders", tmp_path / "backup", table, on_data_loss="warn")
     with pytest.raises(OffsetError, match="has not reached offset 8"):
         headwater.scan("orders", target, lake=table, on_data_loss="warn").count()
+    with lake.Exporter("orders", target, table).start() as exporter:
+        until(lambda: exporter.progress.state == "retrying", "a retry")
     mirror.catch_up()
-    assert numbers(headwater.scan("orders", target, lake=table)) == list(range(8))
+    assert numbers(everything := headwater.scan("orders", target, lake=table)) == list(range(8))
+    assert headwater.scan("orders", target, lake=table, start=everything.end_offsets).count() == 0
 
 
 @pytest.mark.parametrize("is_planned", [True, False])

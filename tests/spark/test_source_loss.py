@@ -90,22 +90,27 @@ def test_a_recreated_topic(stream: Stream, bootstrap: str, topic: str, admin: he
 
 
 @pytest.mark.every_spark
+@pytest.mark.parametrize("lost", [0, 3])
 def test_a_stream_continues_in_a_restored_topic(
-    stream: Stream, bootstrap: str, topic: str, admin: headwater.Admin, tmp_path: Path
+    stream: Stream, bootstrap: str, topic: str, tmp_path: Path, lost: int
 ) -> None:
     write_events(bootstrap, topic, range(30))
     stream.run()
     write_events(bootstrap, topic, range(30, 36))
+    headwater.backup(tmp_path / "backup", bootstrap, topics=topic)
+    write_events(bootstrap, topic, range(100, 100 + lost))
     stream.run()
     # As if the query had crashed in its second batch.
     for file in (*stream.checkpoint.glob("commits/*1*"), *stream.sink.glob("_spark_metadata/*1*")):
         file.unlink()
-    headwater.backup(tmp_path / "backup", bootstrap, topics=topic)
-    admin.delete_topics(topic)
+    headwater.Admin(bootstrap).delete_topics(topic)
     headwater.restore(tmp_path / "backup", bootstrap, topics=topic)
     write_events(bootstrap, topic, range(36, 45))
-    stream.run()
-    stream.run()
+    if lost:
+        with pytest.raises(StreamingQueryException, match="were read in the source, but this copy lacks them"):
+            stream.run()
+    for _ in range(2):
+        stream.run(failOnDataLoss=str(not lost).lower())
     assert stream.rows().count() == stream.rows().select("partition", "offset").distinct().count() == 45
 
 

@@ -14,16 +14,24 @@ from headwater.errors import OffsetError
 
 
 class Origin(NamedTuple):
-    """What a topic has copied. `ends` are the offsets after those records, which still grow unless `is_promoted`."""
+    """What a topic has copied.
+
+    Attributes:
+        topic_id: the id of its source.
+        ends: the offset after the copied records of each partition. They still grow unless `is_promoted`.
+        gaps: the partition, start and end of each loss that the copier has accepted.
+        is_planned: whether a planned promotion has proved that no later record is missing.
+    """
 
     topic_id: str
     ends: dict[int, int]
+    gaps: list[tuple[int, int, int]]
     is_promoted: bool
     is_planned: bool
 
 
 class Continued(NamedTuple):
-    """A position in a copy. `losses` describe the records that were read in the source, but are not in the copy."""
+    """A position in a copy. `losses` describe what the copy lacks: records that were read, and gaps ahead."""
 
     offsets: dict[int, int]
     losses: list[str]
@@ -53,5 +61,10 @@ def continued(admin: Admin, topic: str, topic_id: str | None, offsets: Mapping[i
     losses = [
         f"{topic}-{at}: offsets {end} to {offset - 1} were read in the source, but this copy lacks them"
         for at, (end, offset) in ahead.items()
+    ]
+    losses += [
+        f"{topic}-{at}: this copy has a gap at offsets {start} to {end - 1}, which were not read yet"
+        for at, start, end in origin.gaps
+        if offsets.get(at, end) < end
     ]
     return Continued({at: min(offset, origin.ends[at]) for at, offset in offsets.items() if at in origin.ends}, losses)

@@ -197,7 +197,9 @@ class _ExportWorker(Worker):
     def is_temporary(self, error: Exception) -> bool:
         is_accepted = isinstance(error, OffsetError) and self._exporter._settings.source.on_data_loss == "warn"
         # Retry only after the cluster has answered once. Before that, the address or the topic is probably wrong.
-        return self.transfer.progress.lag is not None and (is_accepted or super().is_temporary(error))
+        if self.transfer.progress.lag is None:
+            return isinstance(error, OffsetError) and error.retriable
+        return is_accepted or super().is_temporary(error)
 
 
 def export(

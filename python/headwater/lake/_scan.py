@@ -85,7 +85,11 @@ class UnionScan:
     def _resolved(self, offsets: Any, time_ms: int | None) -> Bound:
         """Resolves a position that Rust has parsed. The table may have offsets that the topic has deleted."""
         state = self._table[1]
-        if isinstance(offsets, Offsets) and offsets.topic_id not in (None, state.topic_id):
+        if (
+            isinstance(offsets, Offsets)
+            and offsets.topic_id
+            and not self._source.has_same_offsets(state, offsets.topic_id)
+        ):
             self._source.report([f"the offsets belong to a topic with the id {offsets.topic_id}, not {state.topic_id}"])
             return Bound(None, time_ms)
         if not isinstance(offsets, tuple):

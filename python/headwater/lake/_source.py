@@ -165,6 +165,12 @@ class Source:
             self._check_same_fields(state, options, ends)
         return replace(state, topic_id=topic_id, offsets=offsets, options=options), ends
 
+    def has_same_offsets(self, state: State, topic_id: str) -> bool:
+        """Returns whether this is the id of the table's topic, or the topic has it and is a copy of the table's."""
+        if topic_id == state.topic_id:
+            return True
+        return topic_id == self._extent(self._scan(self._options(state)))[0] and self._in_copy(state) is not None
+
     def _in_copy(self, state: State) -> Continued | None:
         if isinstance(self._target, Snapshot | PathLike):
             return None

@@ -521,7 +521,10 @@ impl Admin {
                     (BTreeMap::from_iter(one.copied_ends().into_iter().enumerate()), one.mirror);
                 let is_promoted = !mirror.state.is_copy();
                 let is_planned = is_promoted && mirror.notes.contains_key(PLANNED_NOTE);
-                (mirror.source.topic_id.to_string(), ends, is_promoted, is_planned)
+                let gaps = mirror.partitions.iter().enumerate().flat_map(|(index, partition)| {
+                    partition.gaps.iter().map(move |gap| (index, gap.offsets.start, gap.offsets.end))
+                });
+                (mirror.source.topic_id.to_string(), ends, Vec::from_iter(gaps), is_promoted, is_planned)
             }))
         })
     }
