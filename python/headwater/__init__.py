@@ -11,9 +11,10 @@
 Every `target` argument accepts a `Broker` or the address of any Kafka-compatible cluster, such as `"host:9092"`.
 """
 
+import importlib as _importlib
+import typing as _typing
+
 from headwater import _exit as _exit
-from headwater._cluster.cluster import Cluster
-from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
 from headwater._console import ConsoleLink
 from headwater._headwater import (
     Admin,
@@ -32,8 +33,6 @@ from headwater._headwater import (
     infer_schema,
     scan,
 )
-from headwater._query.session import sql
-from headwater._topic import Topic, Topics
 from headwater._types import (
     Acl,
     AclFilter,
@@ -61,8 +60,6 @@ from headwater._types import (
     TopicDescription,
     TopicPartition,
 )
-from headwater.copies._backup import Backup, backup, check_backup, describe_backup, restore
-from headwater.copies._clusters import Mirror, clone, cloned_broker
 from headwater.errors import (
     AuthenticationError,
     AuthorizationError,
@@ -81,7 +78,38 @@ from headwater.errors import (
     TimedOutError,
     TransactionError,
 )
-from headwater.lake._exporter import export
+
+# These modules are imported at their first use, so that a server or a producer does not pay for them.
+if _typing.TYPE_CHECKING:
+    from headwater._cluster.cluster import Cluster
+    from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
+    from headwater._query.session import sql
+    from headwater._topic import Topic, Topics
+    from headwater.copies._backup import Backup, backup, check_backup, describe_backup, restore
+    from headwater.copies._clusters import Mirror, clone, cloned_broker
+    from headwater.lake._exporter import export
+else:
+    _LAZY = {
+        "_cluster.cluster": ("Cluster",),
+        "_cluster.status": ("ClusterStatus", "NodeStatus", "PartitionStatus"),
+        "_query.session": ("sql",),
+        "_topic": ("Topic", "Topics"),
+        "copies._backup": ("Backup", "backup", "check_backup", "describe_backup", "restore"),
+        "copies._clusters": ("Mirror", "clone", "cloned_broker"),
+        "lake._exporter": ("export",),
+    }
+
+    def __getattr__(name):
+        if name in ("copies", "lake"):
+            return _importlib.import_module(f"headwater.{name}")
+        for module, names in _LAZY.items():
+            if name in names:
+                return globals().setdefault(name, getattr(_importlib.import_module(f"headwater.{module}"), name))
+        raise AttributeError(f"module 'headwater' has no attribute '{name}'")
+
+    def __dir__():
+        return sorted({*globals(), *__all__})
+
 
 __all__ = [
     "Acl",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import subprocess
 import sys
 from contextlib import closing
 from importlib.metadata import requires
@@ -58,3 +59,10 @@ def test_all_dependencies_are_optional_and_part_of_the_extra_all() -> None:
     assert installed_by("all") == {f"{one.name}{one.specifier}" for one in needed}
     # pip might look for this name on PyPI.
     assert "headwater" not in {one.name for one in needed}
+
+
+def test_the_command_imports_no_exporter_sql_or_cluster() -> None:
+    """A server that starts from the wheel would keep them in memory."""
+    program = "import sys, headwater.__main__; print(*sys.modules); from headwater import *; headwater.copies.promote"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert {f"headwater.{name}" for name in ("lake", "copies", "_query", "_cluster")}.isdisjoint(modules)
