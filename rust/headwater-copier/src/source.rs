@@ -42,6 +42,11 @@ pub(crate) trait Source: Send + Sync {
     /// Returns the queue in which a partition is read, such as its leader. Each has one `read` in flight.
     fn queue(&self, partition: &TopicPartition) -> i32;
 
+    /// Returns how many appends may be in flight, each for its own queues.
+    fn lanes(&self) -> i32 {
+        1
+    }
+
     /// Reads batches. Partitions that are absent from the result come first in the next request.
     fn read<'a>(&'a self, request: &'a ReadRequest) -> Answer<'a, Each<Fetched>>;
 

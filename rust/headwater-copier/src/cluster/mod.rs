@@ -113,7 +113,7 @@ impl ClusterSource {
                         let mut group = SourceGroup { is_share: shared.contains(name), offsets: committed.collect() };
                         if group.is_share {
                             // Without the lag, the group only gets more records again.
- Box::pin(self.skip_finished(name, &mut group.offsets)).await.ok();
+                            Box::pin(self.skip_finished(name, &mut group.offsets)).await.ok();
                         }
                         found.insert(name.clone(), group);
                     }

@@ -22,7 +22,7 @@ use headwater_record::TopicPartition;
 use headwater_registry::Registry;
 use partition::{Goal, Partition, Phase};
 use subjects::Subjects;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use topic::{ClusterIds, Topic};
 
 use crate::cluster::{ClusterSource, check_found, cluster_id};
@@ -94,7 +94,7 @@ pub(crate) fn copy_as<'a>(
             options,
             job,
             partitions: Mutex::default(),
-            attached: Notify::new(),
+            attached: watch::Sender::new(()),
         };
         let mut rounds = Rounds::new(&context);
         tokio::select! {
@@ -122,7 +122,7 @@ struct Context<'a> {
     /// By their names in the source.
     partitions: Mutex<BTreeMap<TopicPartition, Partition>>,
     /// Tells the pump that partitions are ready, or were given up.
-    attached: Notify,
+    attached: watch::Sender<()>,
 }
 
 impl Context<'_> {
@@ -321,7 +321,7 @@ impl<'a> Rounds<'a> {
             self.context.job.unblocked(&partition.to_string());
         }
         self.topics.remove(topic);
-        self.context.attached.notify_one();
+        self.context.attached.send_replace(());
     }
 
     async fn find_topics(&mut self) -> Result<()> {

@@ -235,7 +235,7 @@ impl Topic {
                 None => {}
             }
         }
-        context.attached.notify_one();
+        context.attached.send_replace(());
         Ok(())
     }
 

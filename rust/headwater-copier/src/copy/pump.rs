@@ -2,12 +2,16 @@
 //!
 //! What a later run needs to check a batch, such as its epoch in the source, is stored before the batch is appended.
 //! A partition whose append fails is detached, so it does not hold up the others.
+//!
+//! A pump waits for each append. A restore therefore runs several, so that the target writes the batches of one while
+//! it syncs those of another.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange};
 use headwater_client::{ClientError, ErrorCode};
 use headwater_record::{BatchHeader, TopicPartition, batches};
@@ -31,17 +35,27 @@ struct Step {
 
 struct Pump<'a> {
     context: &'a Context<'a>,
+    /// It takes the partitions whose queue leaves this remainder when divided by `lanes`.
+    lane: i32,
+    lanes: i32,
     reader: Reader,
 }
 
 pub(super) async fn run(context: &Context<'_>) -> Result<Infallible> {
+    // Each reader would allow the whole rate.
+    let lanes = if context.options.rate.is_some() { 1 } else { context.source.lanes() };
+    select_all((0..lanes).map(|lane| Box::pin(run_lane(context, lane, lanes)))).await.0
+}
+
+async fn run_lane(context: &Context<'_>, lane: i32, lanes: i32) -> Result<Infallible> {
     let mut reader = Reader::new(Arc::clone(&context.source), context.job, context.options.rate);
     reader.awaits_permission = context.job.follows();
-    let mut pump = Pump { context, reader };
+    let (mut pump, mut attached) = (Pump { context, lane, lanes, reader }, context.attached.subscribe());
+    attached.mark_changed();
     loop {
         tokio::select! {
             biased;
-            () = context.attached.notified() => pump.assign(),
+            _ = attached.changed() => pump.assign(),
             events = pump.reader.next() => pump.write(events?).await?,
         }
     }
@@ -55,7 +69,9 @@ impl Pump<'_> {
             }
         }
         for (name, partition) in self.context.partitions.lock().iter_mut() {
-            if let Phase::Ready(position) = partition.phase {
+            if let Phase::Ready(position) = partition.phase
+                && self.context.source.queue(name).rem_euclid(self.lanes) == self.lane
+            {
                 self.reader.assign(name.clone(), position);
                 partition.phase = Phase::Copying;
             }

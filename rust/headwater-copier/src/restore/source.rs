@@ -96,6 +96,10 @@ impl Source for BackupSource {
         (crc32c(partition.topic.as_bytes()).wrapping_add_signed(partition.partition) % QUEUES) as i32
     }
 
+    fn lanes(&self) -> i32 {
+        QUEUES as i32
+    }
+
     fn read<'a>(&'a self, request: &'a ReadRequest) -> Answer<'a, Each<Fetched>> {
         Box::pin(async move {
             let mut current = self.readers.lock().remove(&request.queue);
