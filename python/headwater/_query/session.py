@@ -17,7 +17,6 @@ import uuid
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -175,24 +174,25 @@ class Session:
 
     def run(self, text: str, params: Any = None) -> duckdb.DuckDBPyRelation | None:
         """Runs one statement. Its result is valid until the next one."""
-        interruption = Interruption()
-        return interruption.run(partial(self._run, text, params, interruption), self.connection)
-
-    def _run(self, text: str, params: Any, interruption: Interruption) -> duckdb.DuckDBPyRelation | None:
         if re.match(r"(begin|start)\b", text, re.I):
             # The error of an attempt would abort the transaction.
             raise QueryError("transactions are not supported", hint="run the statements without `BEGIN`")
         topics = self.topics()
-        statement = _Statement(self, text, params, interruption)
-        try:
+        statement = _Statement(self, text, params, interruption := Interruption())
+
+        def work() -> duckdb.DuckDBPyRelation | None:
             statement.declare(
                 self._candidates(f"{text} {params or ''}", topics),
                 "current_state" in (self._definitions + text).lower(),
             )
-            result = statement.run()
+            return statement.run()
+
+        try:
+            result = interruption.run(work, self.connection)
         except self.engine.Error as error:
             raise explained(str(error).replace(STATE, ""), text, topics) from error
         finally:
+            # Not a part of `work`: if this were interrupted, a view would stay and hide its topic.
             statement.close()
         self._has_run = True
         if re.match(r"(create|prepare)\b", text, re.I):
@@ -323,8 +323,9 @@ class _Statement:
             # Its traceback refers to the connection, which the garbage collector cannot look into.
             dataset.failure = None
             self._connection.unregister(view)
-        for prefix, names in self._unopened.values():
-            self._connection.execute(f"DROP VIEW IF EXISTS temp.{_quoted(prefix + names[0])}")
+        for missing, (prefix, names) in self._unopened.items():
+            for view in (_quoted(prefix + names[0]), missing):
+                self._connection.execute(f"DROP VIEW IF EXISTS temp.{view}")
 
 
 def _quoted(name: str) -> str:
