@@ -199,7 +199,9 @@ def test_a_queue_continues_at_its_start(source: headwater.Broker, target: headwa
             next(iter(consumer))
         admin.alter_group_offsets("workers", {("t", 0): 2})
     headwater.backup(tmp_path, source)
-    assert headwater.restore(tmp_path, target).warnings == ()
+    assert headwater.restore(tmp_path, target).warnings == (
+        "the share group `workers` gets all records after its start offsets, even finished ones",
+    )
     with headwater.Admin(target) as admin, headwater.ShareConsumer(target, "t", group="workers") as consumer:
         assert next(iter(consumer)).value == b"c"
         assert admin.describe_group_config("workers")["share.auto.offset.reset"].value == "earliest"
