@@ -1,6 +1,7 @@
 //! Produce: accepted and rejected batches, acks, ordering and grouped fsyncs.
 
 use bytes::{Bytes, BytesMut};
+use headwater_env::sim;
 use headwater_protocol::messages::produce::{PartitionProduceData, ProduceRequest};
 use headwater_protocol::{ErrorCode, Uuid};
 use headwater_record::{BatchBuilder, Compression, RecordHeader};
@@ -287,27 +288,30 @@ async fn pipelined_requests_are_answered_in_order_and_append_in_order() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fifty_producers_share_fsyncs() {
+/// Simulated, because on a real disk the number of fsyncs depends on its speed.
+#[test]
+fn fifty_producers_share_fsyncs() {
     const PRODUCERS: usize = 50;
     const REQUESTS: usize = 20;
-    let server = Server::start().await;
-    let mut client = server.tcp().await;
-    create_topic(&mut client, "t", 1, &[]).await;
-    let before = server.broker.metrics().fsyncs();
-    let address = server.broker.local_address().unwrap();
-    let producers = (0..PRODUCERS).map(|producer| async move {
-        let mut client = Client::tcp(address).await;
-        for n in 0..REQUESTS {
-            produce_ok(&mut client, "t", 0, batch(&[&format!("{producer}-{n}")])).await;
-        }
+    sim::run(1, |env| async move {
+        let broker = &start_simulated(&env, &[]).await;
+        let mut client = Client::memory(broker).await;
+        create_topic(&mut client, "t", 1, &[]).await;
+        env.set_blocking_delay_max(10);
+        let before = broker.metrics().fsyncs();
+        let producers = (0..PRODUCERS).map(|producer| async move {
+            let mut client = Client::memory(broker).await;
+            for n in 0..REQUESTS {
+                produce_ok(&mut client, "t", 0, batch(&[&format!("{producer}-{n}")])).await;
+            }
+        });
+        futures_util::future::join_all(producers).await;
+        let fsyncs = broker.metrics().fsyncs() - before;
+        let requests = PRODUCERS * REQUESTS;
+        assert_eq!(read_all(&mut client, "t", 0).await.len(), requests);
+        assert!(fsyncs > 0, "acks=all requires an fsync");
+        assert!(fsyncs < requests as u64 / 4, "{fsyncs} fsyncs for {requests} requests");
     });
-    futures_util::future::join_all(producers).await;
-    let fsyncs = server.broker.metrics().fsyncs() - before;
-    let requests = PRODUCERS * REQUESTS;
-    assert_eq!(read_all(&mut client, "t", 0).await.len(), requests);
-    assert!(fsyncs > 0, "acks=all requires an fsync");
-    assert!(fsyncs < requests as u64 / 4, "{fsyncs} fsyncs for {requests} requests");
 }
 
 #[tokio::test]
