@@ -10,8 +10,8 @@ use std::sync::Arc;
 use clap::Args;
 use headwater_broker::{BrokerConfig, BrokerHandle, Listener};
 use headwater_client::{Bootstrap, ClientConfig};
-use headwater_env::Env;
 use headwater_env::net::{self, TcpListener};
+use headwater_env::{Env, boxed};
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
 use headwater_registry::Registry;
 use headwater_security::{Certificates, ListenerSettings, SecurityProtocol};
@@ -104,6 +104,7 @@ impl HttpOptions {
     ///
     /// # Errors
     /// [`HttpError`].
+    #[boxed]
     pub async fn serve_node(
         &self,
         env: &Env,
@@ -132,6 +133,7 @@ impl HttpOptions {
     ///
     /// # Errors
     /// [`HttpError`].
+    #[boxed]
     pub async fn serve_cluster(
         &self,
         env: &Env,

@@ -1,5 +1,7 @@
 //! Connections, metadata and raw requests, shared by producer, consumer and admin.
 
+mod retry;
+
 use std::collections::BTreeSet;
 use std::future::{self, Future};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,8 +9,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use headwater_env::Env;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use headwater_env::net::first_success;
+use headwater_env::{Env, boxed};
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use headwater_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
@@ -16,6 +20,7 @@ use headwater_protocol::{ErrorCode, Request};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::retry::{Attempt, Slot};
 use crate::backoff::Backoff;
 use crate::config::{ClientConfig, ConfigError};
 use crate::coordinators::{Coordinators, Kind};
@@ -121,6 +126,7 @@ impl Client {
 
     /// Like `send_versioned`, for a fetch that a broker may hold for `wait`. It uses a separate connection, so it does
     /// not delay other requests.
+    #[boxed]
     pub async fn fetch(
         &self,
         node: i32,
@@ -140,6 +146,7 @@ impl Client {
 
     /// Fetches metadata of these topics (an empty list: only of the cluster), retrying until `timeout`. Never creates
     /// topics. Topics that do not exist appear as errors in the result.
+    #[boxed]
     pub async fn refresh_metadata(
         &self,
         topics: &[&str],
@@ -150,11 +157,13 @@ impl Client {
     }
 
     /// Fetches the metadata of all topics, retrying until `timeout`.
+    #[boxed]
     pub async fn refresh_all_metadata(&self, timeout: Duration) -> Result<Arc<ClusterMetadata>, ClientError> {
         self.fetch_metadata(Scope::All, timeout).await
     }
 
     /// Returns the names of all topics except internal ones. Does not retry.
+    #[boxed]
     pub async fn topic_names(&self, timeout: Duration) -> Result<Vec<String>, ClientError> {
         let answer = tokio::time::timeout(timeout, self.request_metadata(&Scope::All, false));
         let timed_out = |_| ClientError::TimedOut { operation: "listing the topics".into(), after: timeout };
@@ -208,10 +217,19 @@ impl Client {
     ) -> Result<Reply<R::Response>, ClientError> {
         let connection = self.connection(to, lane).await?;
         let version = connection.version_of::<R>(newest)?;
-        let answer = connection.submit(&build(version), version, timeout)?;
+        let answer = connection.enqueue(&build(version), version, timeout)?;
+        let frame = self.wait_for_frame(answer, timeout).await?;
+        Ok(Reply { version, body: connection.decode::<R>(frame, version)? })
+    }
+
+    #[boxed]
+    async fn wait_for_frame(
+        &self,
+        answer: BoxFuture<'static, Result<Bytes, ClientError>>,
+        timeout: Duration,
+    ) -> Result<Bytes, ClientError> {
         // Requests with a long timeout, such as JoinGroup, trigger a metadata refresh as early as other requests.
-        let interval = timeout.min(self.config().request_timeout()) / 10;
-        Ok(Reply { version, body: self.refresh_while_late(interval, answer).await? })
+        self.refresh_while_late(timeout.min(self.config().request_timeout()) / 10, answer).await
     }
 
     /// Sends a request that every broker answers, and that may be sent to several of them.
@@ -220,13 +238,16 @@ impl Client {
         newest: i16,
         build: impl Fn(i16) -> R + Sync,
     ) -> Result<Reply<R::Response>, ClientError> {
-        let (timeout, build) = (self.config().request_timeout(), &build);
-        let attempt = |connection: Arc<Connection>| async move {
-            let version = connection.version_of::<R>(newest)?;
-            let answer = connection.submit(&build(version), version, timeout)?;
-            Ok(Reply { version, body: answer.await? })
+        let (timeout, build, reply) = (self.config().request_timeout(), &build, Slot::new());
+        let attempt = |connection: Arc<Connection>| {
+            reply.fill(async move {
+                let version = connection.version_of::<R>(newest)?;
+                let answer = connection.submit(&build(version), version, timeout)?;
+                Ok(Reply { version, body: answer.await? })
+            })
         };
-        self.try_brokers(Lane::General, attempt).await
+        self.try_brokers(Lane::General, &attempt).await?;
+        Ok(reply.take())
     }
 
     /// Waits for `outcome`, and requests a metadata refresh whenever another `interval` has passed. A broker that is
@@ -243,77 +264,6 @@ impl Client {
                 Err(_) => self.request_refresh(),
             }
         }
-    }
-
-    /// Calls `attempt` until it succeeds, fails with an error that is not retriable, or `timeout` has passed.
-    pub(crate) async fn retrying<T, A>(
-        &self,
-        timeout: Duration,
-        operation: &(dyn Fn() -> String + Send + Sync),
-        attempt: impl FnMut() -> A,
-    ) -> Result<T, ClientError>
-    where
-        A: Future<Output = Result<T, ClientError>>,
-    {
-        self.retrying_after(self.backoff(), timeout, operation, attempt).await
-    }
-
-    /// Like [`retrying`](Self::retrying), with the given backoff.
-    pub(crate) async fn retrying_after<T, A>(
-        &self,
-        mut backoff: Backoff,
-        timeout: Duration,
-        operation: &(dyn Fn() -> String + Send + Sync),
-        mut attempt: impl FnMut() -> A,
-    ) -> Result<T, ClientError>
-    where
-        A: Future<Output = Result<T, ClientError>>,
-    {
-        let began = self.env().now();
-        let deadline = began + timeout;
-        let mut last = None;
-        let timed_out = || ClientError::TimedOut { operation: operation(), after: timeout };
-        loop {
-            let outcome = tokio::time::timeout_at(deadline, attempt()).await;
-            match outcome {
-                Ok(Ok(value)) => return Ok(value),
-                Ok(Err(error)) if error.is_worth_retrying(self.env().now() - began) => {
-                    if error.is(ErrorCode::NotController) {
-                        self.request_refresh();
-                    }
-                    last = Some(error);
-                }
-                Ok(Err(error)) => return Err(error),
-                Err(_) => return Err(last.unwrap_or_else(timed_out)),
-            }
-            let pause = backoff.next(self.env());
-            if self.inner.closed.is_cancelled() {
-                return Err(ClientError::Closed);
-            }
-            if self.env().now() + pause >= deadline {
-                return Err(last.unwrap_or_else(timed_out));
-            }
-            tokio::time::sleep(pause).await;
-        }
-    }
-
-    /// Like [`retrying`](Self::retrying), for requests to a group's coordinator, which is looked up again if it has
-    /// moved.
-    pub(crate) async fn retrying_group<T, A>(
-        &self,
-        group: &str,
-        timeout: Duration,
-        operation: &(dyn Fn() -> String + Send + Sync),
-        mut attempt: impl FnMut() -> A,
-    ) -> Result<T, ClientError>
-    where
-        A: Future<Output = Result<T, ClientError>>,
-    {
-        self.retrying(timeout, operation, || {
-            let attempt = attempt();
-            async move { attempt.await.inspect_err(|error| self.coordinator_failed(Kind::Group, group, error)) }
-        })
-        .await
     }
 
     /// Removes a coordinator from the cache if `error` suggests that it has moved.
@@ -338,6 +288,7 @@ impl Client {
         self.metadata().nodes.get(&id).cloned()
     }
 
+    #[boxed]
     pub(crate) async fn connection(
         &self,
         to: &Destination,
@@ -350,16 +301,13 @@ impl Client {
             Destination::Any => return self.any_connection(lane).await,
             Destination::Node(node) => *node,
             Destination::Controller => return self.controller_connection(lane).await,
-            Destination::Group(group) => {
-                Box::pin(self.inner.coordinators.find(self, Kind::Group, group)).await?
-            }
-            Destination::Transaction(id) => {
-                Box::pin(self.inner.coordinators.find(self, Kind::Transaction, id)).await?
-            }
+            Destination::Group(group) => self.inner.coordinators.find(self, Kind::Group, group).await?,
+            Destination::Transaction(id) => self.inner.coordinators.find(self, Kind::Transaction, id).await?,
         };
         self.node_connection(node, lane).await
     }
 
+    #[boxed]
     pub(crate) async fn node_connection(
         &self,
         node: i32,
@@ -372,7 +320,7 @@ impl Client {
         let address = match self.address(node) {
             Some(address) => address,
             None => {
-                Box::pin(self.refresh_metadata(&[], self.config().request_timeout())).await?;
+                self.refresh_metadata(&[], self.config().request_timeout()).await?;
                 self.address(node).ok_or_else(not_listed)?
             }
         };
@@ -438,7 +386,7 @@ impl Client {
 
     async fn controller_connection(&self, lane: Lane) -> Result<Arc<Connection>, ClientError> {
         if self.metadata().controller.is_none() {
-            Box::pin(self.refresh_metadata(&[], self.config().request_timeout())).await?;
+            self.refresh_metadata(&[], self.config().request_timeout()).await?;
         }
         match self.metadata().controller {
             // If the controller has failed, the next attempt needs metadata that names the new one.
@@ -449,20 +397,19 @@ impl Client {
     }
 
     async fn any_connection(&self, lane: Lane) -> Result<Arc<Connection>, ClientError> {
-        self.try_brokers(lane, |connection| future::ready(Ok(connection))).await
+        let first = Slot::new();
+        self.try_brokers(lane, &|connection| first.fill(future::ready(Ok(connection)))).await?;
+        Ok(first.take())
     }
 
     /// Calls `attempt` with connections to one broker after another until it succeeds. The next broker is also tried if
     /// an attempt takes longer than [`LATE_AFTER`].
-    async fn try_brokers<T, A>(
+    async fn try_brokers<'a>(
         &self,
         lane: Lane,
-        attempt: impl Fn(Arc<Connection>) -> A,
-    ) -> Result<T, ClientError>
-    where
-        A: Future<Output = Result<T, ClientError>>,
-    {
-        let (pool, attempt, rejection) = (&self.inner.pool, &attempt, &OnceLock::new());
+        attempt: &(dyn Fn(Arc<Connection>) -> Attempt<'a> + Sync),
+    ) -> Result<(), ClientError> {
+        let (pool, rejection) = (&self.inner.pool, &OnceLock::new());
         let start = |(target, address): (Target, Address)| async move {
             let connection = pool.get(target, lane, &address).await.inspect_err(|error| {
                 if error.is_authentication() {
@@ -521,6 +468,7 @@ impl Client {
     }
 
     /// Fetches metadata now and merges it into the image.
+    #[boxed]
     pub(crate) async fn fetch_metadata(
         &self,
         scope: Scope,
@@ -531,6 +479,7 @@ impl Client {
         Ok(self.inner.metadata.publish(&answer, scope == Scope::All))
     }
 
+    #[boxed]
     pub(crate) async fn request_metadata(
         &self,
         scope: &Scope,

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use headwater_env::boxed;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::Str;
 use headwater_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
@@ -40,6 +41,7 @@ impl Coordinators {
     }
 
     /// Returns the coordinator's node id, from the cache or from a broker.
+    #[boxed]
     pub(crate) async fn find(&self, client: &Client, kind: Kind, key: &str) -> Result<i32, ClientError> {
         let entry = (kind, key.to_owned());
         if let Some(node) = self.known().get(&entry) {

@@ -8,7 +8,7 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-use headwater_env::Env;
+use headwater_env::{Env, boxed};
 use headwater_protocol::Request;
 use headwater_record::Recycler;
 use headwater_security::ClientSecurity;
@@ -28,6 +28,7 @@ impl Link {
     /// # Errors
     /// Returns the error of the operating system, which distinguishes a refused connection from a timeout, or why TLS
     /// or the login has failed.
+    #[boxed]
     pub async fn connect(
         env: &Env,
         (config, security): (&ClientConfig, ClientSecurity),

@@ -16,9 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use headwater_access::{AccessRequest, Acl};
-use headwater_env::{Disk, Env, TaskHandle};
+use headwater_env::{Disk, Env, TaskHandle, boxed};
 use headwater_record::Uuid;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -197,16 +196,8 @@ impl Controller {
     ///
     /// # Errors
     /// See [`OpenError`]; a directory that cannot be opened is not changed.
-    pub fn open(
-        env: Env,
-        directory: PathBuf,
-        options: ControllerOptions,
-    ) -> BoxFuture<'static, Result<Controller, OpenError>> {
-        // The body of an `async fn` is compiled in each crate that awaits it, and this one contains most of openraft.
-        Box::pin(Self::start(env, directory, options))
-    }
-
-    async fn start(
+    #[boxed]
+    pub async fn open(
         env: Env,
         directory: PathBuf,
         options: ControllerOptions,
@@ -288,6 +279,7 @@ impl Controller {
     ///
     /// # Errors
     /// [`ProposeError::NoQuorum`] if no leader with a majority has answered.
+    #[boxed]
     pub async fn describe_quorum(&self) -> Result<QuorumView, ProposeError> {
         let view: Option<QuorumView> = match self.inner.quorum.leader() {
             QuorumLeader::Here { .. } => self.confirmed_view().await,
@@ -329,6 +321,7 @@ impl Controller {
     }
 
     /// Stops the controller. Waiting operations return [`ProposeError::Stopped`]. Can be called more than once.
+    #[boxed]
     pub async fn shutdown(&self) {
         self.inner.stop.cancel();
         let mut tasks = self.inner.tasks.lock().await;
@@ -345,6 +338,7 @@ impl Controller {
     ///
     /// # Errors
     /// [`PeerError`]: the sender gets no response.
+    #[boxed]
     pub async fn handle(&self, message: Bytes) -> Result<Bytes, PeerError> {
         let answer = match peer::decode(&message)? {
             Message::Quorum(message) => return self.inner.quorum.receive(message).await,
@@ -378,6 +372,7 @@ impl Controller {
     /// [`BrokerError::StaleEpoch`] or [`BrokerError::NotRegistered`] once another incarnation has registered or the
     /// broker was removed; [`BrokerError::Propose`] when no leader with a majority has answered, or when this node
     /// does not receive new metadata.
+    #[boxed]
     pub async fn keep_session(
         &self,
         node_id: i32,
@@ -434,6 +429,7 @@ impl Controller {
     }
 
     /// Registers a node that joins the cluster.
+    #[boxed]
     pub async fn join(&self, joining_node: JoiningNode) -> Result<Membership, JoinError> {
         match self.submit(Command::Join(joining_node)).await? {
             Reply::Joined(joined) => joined,
@@ -444,6 +440,7 @@ impl Controller {
     /// Registers a broker, fenced, and returns its epoch. Partitions that it led in an earlier incarnation get other
     /// leaders. Any node can register another one, whose address may have changed. From then on this node uses the new
     /// address, even if the quorum has no leader yet.
+    #[boxed]
     pub async fn register_broker(&self, request: BrokerRegistration) -> Result<i64, BrokerError> {
         let image = self.image();
         if image.brokers.get(request.node_id).is_some_and(|known| known.raft_id > request.raft_id) {
@@ -470,6 +467,7 @@ impl Controller {
     }
 
     /// Fences or unfences a broker, or starts its controlled shutdown. A fenced broker leads no partitions.
+    #[boxed]
     pub async fn set_broker_state(
         &self,
         node_id: i32,
@@ -480,6 +478,7 @@ impl Controller {
     }
 
     /// Removes a broker from the cluster; its replicas stay assigned to it.
+    #[boxed]
     pub async fn unregister_broker(&self, node_id: i32) -> Result<(), BrokerError> {
         self.broker(Command::UnregisterBroker { node_id }).await
     }
@@ -493,6 +492,7 @@ impl Controller {
 
     /// Creates topics. Each topic succeeds or fails on its own; all of them are one raft entry. With `validate_only`
     /// the answers are the same, but nothing is created.
+    #[boxed]
     pub async fn create_topics(
         &self,
         topics: Vec<NewTopic>,
@@ -502,11 +502,13 @@ impl Controller {
     }
 
     /// Deletes topics and their configurations, and returns what was deleted.
+    #[boxed]
     pub async fn delete_topics(&self, topics: Vec<TopicRef>) -> Vec<Result<TopicSummary, TopicError>> {
         self.topics(topics.len(), Command::DeleteTopics(topics)).await
     }
 
     /// Adds partitions to topics, and returns the updated topics.
+    #[boxed]
     pub async fn create_partitions(
         &self,
         requests: Vec<NewPartitions>,
@@ -517,6 +519,7 @@ impl Controller {
 
     /// Changes the replicas of partitions, and returns the updated topics. New replicas copy the log first; then those
     /// that are no longer needed are removed.
+    #[boxed]
     pub async fn reassign(&self, requests: Vec<Reassignment>) -> Vec<Result<TopicSummary, TopicError>> {
         self.topics(requests.len(), Command::Reassign(requests)).await
     }
@@ -530,6 +533,7 @@ impl Controller {
     }
 
     /// Changes configurations incrementally, each resource independently of the others.
+    #[boxed]
     pub async fn alter_configs(
         &self,
         changes: Vec<ConfigChange>,
@@ -544,6 +548,7 @@ impl Controller {
     }
 
     /// Assigns a block of producer ids to a broker. No id is ever assigned twice.
+    #[boxed]
     pub async fn allocate_producer_ids(
         &self,
         node_id: i32,
@@ -556,17 +561,20 @@ impl Controller {
     }
 
     /// Waits until the image is as new as that of the node that leads the quorum, as far as this one knows.
+    #[boxed]
     pub async fn catch_up(&self) -> Result<(), ProposeError> {
         // A command without effect writes nothing.
         self.submit(Command::AlterPartitions(Vec::new())).await.map(drop)
     }
 
     /// Changes the ISR of partitions. The image contains the result when this returns.
+    #[boxed]
     pub async fn alter_partitions(&self, requests: Vec<AlterPartition>) -> Vec<Result<(), PartitionError>> {
         self.partitions(requests.len(), Command::AlterPartitions(requests)).await
     }
 
     /// Reports replicas of a broker whose logs are gone or damaged. They leave the ISR and are not elected.
+    #[boxed]
     pub async fn report_lost(
         &self,
         node_id: i32,
@@ -586,6 +594,7 @@ impl Controller {
 
     /// Moves leadership back to preferred leaders, for a few hundred partitions at a time; returns how many have
     /// changed.
+    #[boxed]
     pub async fn prefer_leaders(&self) -> Result<usize, ProposeError> {
         match self.submit(Command::PreferLeaders).await? {
             Reply::Preferred(count) => Ok(count),
@@ -594,6 +603,7 @@ impl Controller {
     }
 
     /// Elects leaders of partitions, given by topic and index. Each election succeeds or fails on its own.
+    #[boxed]
     pub async fn elect_leaders(
         &self,
         election: Election,
@@ -608,6 +618,7 @@ impl Controller {
     }
 
     /// Changes users, ACLs and quotas. Each request succeeds or fails on its own, and returns the ACLs that it removes.
+    #[boxed]
     pub async fn alter_access(
         &self,
         requests: Vec<AccessRequest>,
@@ -632,6 +643,7 @@ impl Controller {
     }
 
     /// Raises the level of a feature, once every registered node supports it.
+    #[boxed]
     pub async fn update_feature(&self, name: String, level: i16) -> Result<(), FeatureError> {
         match self.submit(Command::UpdateFeature { name, level }).await? {
             Reply::Feature(outcome) => outcome,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use headwater_client::Admin;
 use headwater_client::mirror::{MirrorDescription, MirrorStatus};
+use headwater_env::boxed;
 use serde::Serialize;
 
 use crate::error::{Error, Result};
@@ -30,6 +31,7 @@ impl Report {
 }
 
 /// Returns the state of the selected topics. Fails if one that is selected by name is an ordinary topic.
+#[boxed]
 pub async fn status(admin: &Admin, topics: &Selection) -> Result<Vec<MirrorStatus>> {
     Ok(Report::of(&select(admin, topics).await?).topics)
 }

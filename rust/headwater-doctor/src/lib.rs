@@ -30,6 +30,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use headwater_client::admin::{ClusterHealth, NodeState, OffsetSpec};
 use headwater_client::{Admin, ClientError, IsolationLevel, counted};
+use headwater_env::boxed;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
@@ -139,6 +140,7 @@ impl Report {
 
 /// Checks the cluster of `admin`. Takes a few seconds if nodes do not answer, plus [`Options::observe`] if a group has
 /// members.
+#[boxed]
 pub async fn examine(admin: &Admin, options: &Options) -> Report {
     let admin = &admin.within(CALL_TIMEOUT);
     let mut report = Report { skipped: CHECKS.into(), ..Report::default() };

@@ -39,8 +39,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use headwater_client::{Bootstrap, ClientConfig};
-use headwater_env::Env;
 use headwater_env::net::TcpListener;
+use headwater_env::{Env, boxed};
 use headwater_registry::Registry;
 use headwater_security::{Audit, Certificates, ListenerSettings, SettingsError};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -222,6 +222,7 @@ impl Server {
     }
 
     /// Closes the port, and gives running requests two seconds to finish.
+    #[boxed]
     pub async fn stop(self) {
         self.app.stop.cancel();
         self.app.tasks.close();

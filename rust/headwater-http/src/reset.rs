@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_arrow::ScanBound;
 use headwater_client::admin::TopicDescription;
 use headwater_client::{Admin, IsolationLevel, OffsetAndMetadata};
+use headwater_env::boxed;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
@@ -32,6 +33,7 @@ pub struct Move {
 ///
 /// # Errors
 /// A partition or an offset does not exist, or a leader does not answer.
+#[boxed]
 pub async fn plan(
     admin: &Admin,
     group: &str,
@@ -66,6 +68,7 @@ pub async fn plan(
 ///
 /// # Errors
 /// The group has members, or the coordinator rejects an offset. The message says if others were committed.
+#[boxed]
 pub async fn apply(admin: &Admin, group: &str, moves: &[Move]) -> Result<()> {
     let offsets = moves
         .iter()

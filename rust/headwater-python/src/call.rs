@@ -34,7 +34,7 @@ use pyo3::{IntoPyObjectExt, PyClass};
 
 use crate::errors::IntoPyErr;
 use crate::runtime::{OwnerProcess, runtime};
-use crate::wait::wait;
+use crate::wait::block_on;
 
 /// How long a task may keep the event loop with calls that do not have to wait.
 const TIME_SLICE: Duration = Duration::from_millis(2);
@@ -125,7 +125,7 @@ impl Style {
         future: impl Future<Output = Result<T, E>> + Send,
     ) -> PyResult<T> {
         let mut result = None;
-        self.drive(py, Box::pin(future.map(|done| result = Some(done)))).await?;
+        self.drive(py, Box::pin(async { result = Some(future.await) })).await?;
         result.expect("the future has completed").map_err(|error| error.into_py_err(py))
     }
 
@@ -136,7 +136,7 @@ impl Style {
         mut future: Pin<Box<dyn Future<Output = ()> + Send + '_>>,
     ) -> PyResult<()> {
         if !self.is_asyncio() {
-            return wait(py, future.map(Ok::<(), PyErr>));
+            return block_on(py, future.as_mut());
         }
         let runtime = runtime()?;
         poll_fn(|context| {

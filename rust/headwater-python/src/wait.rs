@@ -1,7 +1,7 @@
 //! The only place that releases the GIL: waits for futures, handles Ctrl-C and converts errors.
 
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use pyo3::prelude::*;
@@ -21,17 +21,24 @@ where
     T: Send,
     E: Send + IntoPyErr,
 {
-    let runtime = runtime()?;
-    let mut future = pin!(future);
-    loop {
-        let slice = Duration::from_millis(SIGNAL_CHECK_MS);
-        let done =
-            py.detach(|| runtime.block_on(async { tokio::time::timeout(slice, future.as_mut()).await }));
-        match done {
-            Ok(result) => return result.map_err(|error| error.into_py_err(py)),
-            Err(_elapsed) => crate::signals::check_stop(py)?,
-        }
+    let mut result = None;
+    block_on(py, pin!(async { result = Some(future.await) }))?;
+    result.expect("the future has completed").map_err(|error| error.into_py_err(py))
+}
+
+/// Like [`wait`], for a future without a result. Not generic, so that the code for waiting is compiled once.
+pub(crate) fn block_on(
+    py: Python<'_>,
+    mut future: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
+) -> PyResult<()> {
+    let (runtime, slice) = (runtime()?, Duration::from_millis(SIGNAL_CHECK_MS));
+    while py
+        .detach(|| runtime.block_on(async { tokio::time::timeout(slice, future.as_mut()).await }))
+        .is_err()
+    {
+        crate::signals::check_stop(py)?;
     }
+    Ok(())
 }
 
 /// Runs blocking work with the GIL released.

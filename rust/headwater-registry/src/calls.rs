@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use headwater_env::boxed;
 use headwater_schema::{Format, Schema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -94,6 +95,7 @@ impl Candidate {
 
 impl Registry {
     /// Returns the schema that a record names.
+    #[boxed]
     pub async fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
         self.resolve(&self.text_of_id(id).await?.json).await
     }
@@ -101,6 +103,7 @@ impl Registry {
     /// Returns the versions of `subject`, oldest first; none if it does not exist.
     ///
     /// Unlike [`list`](Self::list), this uses a call that every registry has.
+    #[boxed]
     pub async fn version_numbers(&self, subject: &Subject) -> Result<Vec<VersionId>> {
         let mut numbers: Vec<i32> =
             match self.call(Request::new("GET", &["subjects", &subject.0, "versions"])).await {
@@ -112,23 +115,27 @@ impl Registry {
     }
 
     /// Returns the id and the schema of a version.
+    #[boxed]
     pub async fn version(&self, subject: &Subject, version: VersionId) -> Result<(i32, Arc<Schema>)> {
         let answer = self.text_of_version(subject, version).await?.json;
         Ok((expected::<Registered>(&answer)?.id, self.resolve(&answer).await?))
     }
 
     /// Returns the text of the schema with this id.
+    #[boxed]
     pub async fn text_of_id(&self, id: SchemaId) -> Result<Reply<Text>> {
         let kind = if matches!(id, SchemaId::Number(_)) { "ids" } else { "guids" };
         self.typed(Request::new("GET", &["schemas", kind, &id.to_string()])).await
     }
 
     /// Returns the text of a version.
+    #[boxed]
     pub async fn text_of_version(&self, subject: &Subject, version: VersionId) -> Result<Reply<Text>> {
         self.typed(Request::new("GET", &["subjects", &subject.0, "versions", &version.to_string()])).await
     }
 
     /// Returns all versions of `subject`, or else the newest version of each subject.
+    #[boxed]
     pub async fn list(&self, subject: Option<&Subject>, with_deleted: bool) -> Result<Reply<Vec<Listed>>> {
         let mut request = Request::new("GET", &["schemas"]).with_flag("latestOnly", subject.is_none());
         request.query.extend(subject.map(|subject| ("subjectPrefix".into(), subject.to_string())));
@@ -140,22 +147,26 @@ impl Registry {
     }
 
     /// Adds a schema to `subject`, unless it already has it.
+    #[boxed]
     pub async fn register(&self, subject: &Subject, schema: &Candidate) -> Result<Reply<Registered>> {
         self.typed(schema.request(&["subjects", &subject.0, "versions"])).await
     }
 
     /// Returns whether a schema could be added to `subject`.
+    #[boxed]
     pub async fn check(&self, subject: &Subject, schema: &Candidate) -> Result<Reply<Verdict>> {
         let request = schema.request(&["compatibility", "subjects", &subject.0, "versions"]);
         self.typed(request.with_flag("verbose", true)).await
     }
 
     /// Deletes a subject, and returns the numbers of its versions.
+    #[boxed]
     pub async fn delete_subject(&self, subject: &Subject, permanent: bool) -> Result<Reply<Vec<i32>>> {
         self.typed(Request::new("DELETE", &["subjects", &subject.0]).with_flag("permanent", permanent)).await
     }
 
     /// Deletes a version, and returns its number.
+    #[boxed]
     pub async fn delete_version(
         &self,
         subject: &Subject,
@@ -167,6 +178,7 @@ impl Registry {
     }
 
     /// Sets the level or the policy of `subject`, or else of the registry. With neither, returns the current settings.
+    #[boxed]
     pub async fn compatibility(
         &self,
         subject: Option<&Subject>,
@@ -178,6 +190,7 @@ impl Registry {
     }
 
     /// Sets the mode of `subject`, or else of the registry. Without `mode`, returns the current one.
+    #[boxed]
     pub async fn mode(
         &self,
         subject: Option<&Subject>,
@@ -188,6 +201,7 @@ impl Registry {
     }
 
     /// Fails if the registry in a cluster cannot accept schemas. Changes nothing.
+    #[boxed]
     pub async fn check_health(&self) -> Result<()> {
         self.call(Request::new("GET", &[crate::api::HEALTH])).await.map(drop)
     }

@@ -31,7 +31,7 @@ pub use calls::{Candidate, Listed, Registered, Reply, Settings, Text, Verdict};
 pub use error::Error;
 use error::{Code, Result};
 use headwater_client::Admin;
-use headwater_env::Env;
+use headwater_env::{Env, boxed};
 use headwater_schema::Schema;
 pub use headwater_schema::{Format, parse_json_within};
 use imports::Imports;
@@ -140,6 +140,7 @@ impl Registry {
     }
 
     /// Passes on any call of the API, for the HTTP server. Other callers use the typed methods.
+    #[boxed]
     pub async fn call(&self, request: Request) -> Result<Value> {
         self.0.answer(request).await
     }

@@ -36,14 +36,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use headwater_access::{CLUSTER_NAME, Operation, ResourceKind};
 use headwater_client::{Admin, AdminConfig, Bootstrap};
 use headwater_controller::{
     AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
-use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
+use headwater_env::{Env, boxed};
 use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, OpenDirError, StorageError};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
@@ -88,22 +87,20 @@ impl Broker {
     ///
     /// # Errors
     /// Returns a [`StartError`] after stopping everything that was already running.
-    pub fn start(
+    #[boxed]
+    pub async fn start(
         env: Env,
         config: BrokerConfig,
         memory: Option<MemoryNetwork>,
-    ) -> BoxFuture<'static, Result<BrokerHandle, StartError>> {
-        // Not an `async fn`, whose body, and with it the whole broker, would be compiled in each crate that awaits it.
-        Box::pin(async move {
-            loop {
-                match Box::pin(Broker::start_once(env.clone(), config.clone(), memory.clone())).await {
-                    Err(StartError::Recovered(membership)) => {
-                        recovery::replace_metadata(&env, config.data_dir(), membership).await?;
-                    }
-                    outcome => return outcome,
+    ) -> Result<BrokerHandle, StartError> {
+        loop {
+            match Box::pin(Broker::start_once(env.clone(), config.clone(), memory.clone())).await {
+                Err(StartError::Recovered(membership)) => {
+                    recovery::replace_metadata(&env, config.data_dir(), membership).await?;
                 }
+                outcome => return outcome,
             }
-        })
+        }
     }
 
     async fn start_once(
@@ -613,12 +610,8 @@ impl BrokerHandle {
     ///
     /// # Errors
     /// Returns a [`StorageError`] if the data directory cannot be closed cleanly. The next start then recovers.
-    pub fn stop(&self) -> BoxFuture<'_, Result<(), StorageError>> {
-        // Boxed for the same reason as `Broker::start`.
-        Box::pin(self.shut_down())
-    }
-
-    async fn shut_down(&self) -> Result<(), StorageError> {
+    #[boxed]
+    pub async fn stop(&self) -> Result<(), StorageError> {
         self.inner.is_stopping.store(true, Ordering::Relaxed);
         let mut stopped = self.inner.stopped.lock().await;
         if *stopped {

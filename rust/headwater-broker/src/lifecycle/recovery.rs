@@ -19,7 +19,7 @@ use headwater_controller::{
     BrokerImage, Endpoint, JoinError, JoiningNode, METADATA_DIRECTORY, METADATA_LEVEL_MAX, Membership,
     MetadataImage, OpenError, Owner, Standing, Survivor,
 };
-use headwater_env::{DirLock, Env, LockError};
+use headwater_env::{DirLock, Env, LockError, boxed};
 use headwater_log::{LOCK_FILE, OpenDirError};
 use headwater_record::Uuid;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -91,6 +91,7 @@ impl Recovery {
     ///
     /// # Errors
     /// Returns a [`RecoveryError`] if the node is running, or has no usable metadata.
+    #[boxed]
     pub async fn open(env: Env, config: &BrokerConfig) -> Result<Recovery, RecoveryError> {
         let (data_dir, security) = (config.data_dir(), Security::load(&env, config).await?.between_nodes);
         let no_member = || RecoveryError::NoMember(data_dir.to_owned());
@@ -124,6 +125,7 @@ impl Recovery {
     ///
     /// # Errors
     /// If a node rejects the connection or the login. It would otherwise count as lost.
+    #[boxed]
     pub async fn ask_others(&self) -> Result<Vec<Standing>, RecoveryError> {
         let asker = Asker::new(&self.env, self.metadata().cluster_id, self.security.clone());
         let others =
@@ -163,6 +165,7 @@ impl Recovery {
     ///
     /// # Errors
     /// Returns a [`RecoveryError`] if the check fails or the metadata cannot be written.
+    #[boxed]
     pub async fn run(self) -> Result<(), RecoveryError> {
         self.check(&self.ask_others().await?)?;
         Ok(self.survivor.recover(&self.env).await?)

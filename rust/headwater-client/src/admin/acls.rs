@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use headwater_env::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use headwater_protocol::messages::delete_acls::{
@@ -202,6 +203,7 @@ macro_rules! read_acl {
 
 impl Admin {
     /// Creates ACLs. One that already exists is not an error.
+    #[boxed]
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<ItemResults<Acl, ()>, ClientError> {
         let operation = || "creating ACLs".to_owned();
         let attempt = || async {
@@ -220,6 +222,7 @@ impl Admin {
     }
 
     /// Returns the ACLs that match `filter`, sorted.
+    #[boxed]
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let operation = || "listing ACLs".to_owned();
         let attempt = || async {
@@ -246,6 +249,7 @@ impl Admin {
     }
 
     /// Deletes the ACLs that match any of `filters`. Returns them for each filter, in the order of the filters.
+    #[boxed]
     pub async fn delete_acls(
         &self,
         filters: &[AclFilter],

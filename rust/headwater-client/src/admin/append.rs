@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use headwater_env::boxed;
 use headwater_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use headwater_record::TopicPartition;
 
@@ -18,6 +19,7 @@ const VERSION_MAX: i16 = 12;
 
 impl Admin {
     /// Appends `batch` with `acks=all`. A retry sends the same bytes, so it must have a sequence number.
+    #[boxed]
     pub async fn append(&self, partition: &TopicPartition, batch: &Bytes) -> Result<(), ClientError> {
         let ask = |leader, _| async move {
             ItemResults::from([(partition.clone(), self.append_at(leader, partition, batch).await)])

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_env::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use headwater_protocol::messages::metadata::MetadataResponse;
@@ -17,16 +18,19 @@ const FENCED_SINCE: i16 = 2;
 
 impl Admin {
     /// Returns the active brokers. Uses Metadata if a broker does not support DescribeCluster.
+    #[boxed]
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
         self.describe(false).await
     }
 
     /// Returns all registered brokers, including fenced ones. Brokers before Kafka 4.0 only report active ones.
+    #[boxed]
     pub async fn describe_cluster_with_fenced(&self) -> Result<ClusterDescription, ClientError> {
         self.describe(true).await
     }
 
     /// Unregisters a broker that is permanently gone. If the broker is still running, it stops.
+    #[boxed]
     pub async fn unregister_broker(&self, node_id: i32) -> Result<(), ClientError> {
         let operation = || format!("removing broker {node_id}");
         let attempt = || async {

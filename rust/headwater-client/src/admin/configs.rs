@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use headwater_env::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -46,6 +47,7 @@ impl ConfigResource {
 
 impl Admin {
     /// Returns one setting of each of these topics that exists, and whose settings the user may see.
+    #[boxed]
     pub async fn topic_setting(
         &self,
         topics: &[&str],
@@ -70,6 +72,7 @@ impl Admin {
     }
 
     /// Returns settings with their synonyms and documentation.
+    #[boxed]
     pub async fn describe_configs(
         &self,
         resources: &[ConfigResource],
@@ -120,6 +123,7 @@ impl Admin {
     }
 
     /// Changes individual settings; all others keep their values.
+    #[boxed]
     pub async fn alter_configs(
         &self,
         changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
@@ -137,6 +141,7 @@ impl Admin {
     }
 
     /// Changes settings of a broker that is not running. Apache Kafka rejects this.
+    #[boxed]
     pub async fn alter_configs_of_fenced(
         &self,
         node_id: i32,

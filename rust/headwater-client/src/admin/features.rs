@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_env::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
@@ -42,6 +43,7 @@ pub enum UpgradeType {
 
 impl Admin {
     /// Returns the features as this broker, or (`None`) any broker, reports them.
+    #[boxed]
     pub async fn describe_features(&self, node: Option<i32>) -> Result<Features, ClientError> {
         let operation = || "describing features".to_owned();
         let to = node.map_or(Destination::Any, Destination::Node);
@@ -65,6 +67,7 @@ impl Admin {
     ///
     /// # Errors
     /// Brokers since Kafka 4.0 change all features or none, so they reject the whole call.
+    #[boxed]
     pub async fn update_features(
         &self,
         levels: &BTreeMap<String, (i16, UpgradeType)>,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use headwater_env::boxed;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use headwater_record::{AbortedTransaction, TopicPartition, batches};
 
@@ -25,6 +26,7 @@ impl Admin {
     ///
     /// A result is empty, and ends at its offset, if there are no records or its first batch does not fit. The first
     /// partition with records of each leader always gets a batch (KIP-74).
+    #[boxed]
     pub async fn fetch(
         &self,
         offsets: &BTreeMap<TopicPartition, i64>,

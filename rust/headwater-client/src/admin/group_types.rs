@@ -52,10 +52,10 @@ impl Admin {
 
     async fn describe_as(&self, group_type: GroupType, id: &str) -> Described {
         match group_type {
-            GroupType::Classic => Box::pin(self.describe_classic(id)).await,
-            GroupType::Consumer => Box::pin(self.describe_consumer(id)).await,
-            GroupType::Share => Box::pin(self.describe_share(id)).await,
-            GroupType::Streams => Box::pin(self.describe_streams(id)).await,
+            GroupType::Classic => self.describe_classic(id).await,
+            GroupType::Consumer => self.describe_consumer(id).await,
+            GroupType::Share => self.describe_share(id).await,
+            GroupType::Streams => self.describe_streams(id).await,
         }
     }
 

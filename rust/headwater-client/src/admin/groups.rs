@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use headwater_env::boxed;
 use headwater_protocol::messages::delete_groups::DeleteGroupsRequest;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
 use headwater_protocol::messages::list_groups::ListGroupsRequest;
@@ -21,6 +22,7 @@ use crate::offsets::{self, Committer, OffsetAndMetadata};
 
 impl Admin {
     /// Returns the groups of all brokers, sorted by id.
+    #[boxed]
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let image = self.client.fetch_metadata(Scope::Topics(BTreeSet::new()), self.limit()).await?;
         let calls = image.nodes.keys().map(|node| self.list_groups_at(*node));
@@ -34,6 +36,7 @@ impl Admin {
     }
 
     /// Returns the groups that one broker coordinates.
+    #[boxed]
     pub async fn list_groups_at(&self, node: i32) -> Result<Vec<GroupListing>, ClientError> {
         let operation = || "listing groups".to_owned();
         self.client.retrying(self.limit(), &operation, || self.list_groups_once(node)).await
@@ -52,6 +55,7 @@ impl Admin {
     }
 
     /// Describes groups of any type, and their members.
+    #[boxed]
     pub async fn describe_groups(
         &self,
         groups: &[&str],
@@ -65,6 +69,7 @@ impl Admin {
     }
 
     /// Deletes groups that have no members.
+    #[boxed]
     pub async fn delete_groups(&self, groups: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
         let calls = groups.iter().map(|group| async move {
             let operation = || format!("deleting group {group}");
@@ -83,6 +88,7 @@ impl Admin {
 
     /// Removes members from a group; the others take over their partitions immediately. Needs brokers of version 2.3 or
     /// newer (KIP-345).
+    #[boxed]
     pub async fn remove_group_members(
         &self,
         group: &str,
@@ -136,6 +142,7 @@ impl Admin {
 
     /// Returns the committed offsets of a group, for `partitions` or for all. `None` means that nothing is committed.
     /// For a share group, these are its start offsets.
+    #[boxed]
     pub async fn list_group_offsets(
         &self,
         group: &str,
@@ -171,6 +178,7 @@ impl Admin {
 
     /// Sets the committed offsets of a group that has no members, and creates a missing group as a classic one. A share
     /// group gets them as start offsets, and delivers all later records again.
+    #[boxed]
     pub async fn alter_group_offsets(
         &self,
         group: &str,
@@ -181,7 +189,7 @@ impl Admin {
         let attempt = || async {
             let outcome = offsets::commit_once(&self.client, group, &committer, offsets).await;
             if is_refused(&outcome) && self.is_share_group(group).await? {
-                return Box::pin(self.alter_share_offsets_once(group, offsets)).await;
+                return self.alter_share_offsets_once(group, offsets).await;
             }
             outcome
         };
@@ -189,6 +197,7 @@ impl Admin {
     }
 
     /// Deletes committed offsets of a group. For a share group, `partitions` must be whole topics.
+    #[boxed]
     pub async fn delete_group_offsets(
         &self,
         group: &str,
@@ -198,7 +207,7 @@ impl Admin {
         let attempt = || async {
             let outcome = self.delete_offsets_once(group, partitions).await;
             if is_refused(&outcome) && self.is_share_group(group).await? {
-                return Box::pin(self.delete_share_offsets_once(group, partitions)).await;
+                return self.delete_share_offsets_once(group, partitions).await;
             }
             outcome
         };

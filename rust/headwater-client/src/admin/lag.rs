@@ -12,6 +12,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use headwater_env::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use serde::Serialize;
@@ -129,6 +130,7 @@ impl GroupLag {
 
 impl Admin {
     /// Returns the lag of a group, and why offsets are unknown. Fails if there is no such group.
+    #[boxed]
     pub async fn group_lag(&self, id: &str) -> Result<(GroupLag, Vec<ClientError>), ClientError> {
         let mut group = self.group_positions(id.to_owned()).await?;
         if !group.exists() {
@@ -140,6 +142,7 @@ impl Admin {
     }
 
     /// Returns the members and the committed offsets of a group, for [`Admin::measure_lag`].
+    #[boxed]
     pub async fn group_positions(&self, id: String) -> Result<GroupLag, ClientError> {
         let ids = [id.as_str()];
         let (described, committed) = tokio::try_join!(self.describe_groups(&ids), self.committed(&id, None))?;
@@ -176,6 +179,7 @@ impl Admin {
 
     /// Fills in the lag of `groups`, and drops their partitions that are not in `metadata`. Returns why offsets are
     /// unknown.
+    #[boxed]
     pub async fn measure_lag(
         &self,
         metadata: &ClusterMetadata,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_env::boxed;
 use headwater_protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
 };
@@ -29,6 +30,7 @@ pub struct LogDirDescription {
 
 impl Admin {
     /// Describes the data directories of one broker, with the sizes of `partitions`, or of all for `None`.
+    #[boxed]
     pub async fn describe_log_dirs(
         &self,
         node: i32,

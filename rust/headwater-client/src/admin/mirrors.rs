@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use headwater_env::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::alter_mirror::AlterMirrorRequest;
 use headwater_protocol::messages::append_to_mirrors::{
@@ -25,6 +26,7 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Admin {
     /// Returns whether the cluster supports mirrors.
+    #[boxed]
     pub async fn has_mirrors(&self) -> Result<bool, ClientError> {
         let connect = || self.client.connection(&Destination::Any, Lane::General);
         let connection = self.client.retrying(self.limit(), &|| "connecting".to_owned(), connect).await?;
@@ -33,6 +35,7 @@ impl Admin {
 
     /// Creates `topic` as a mirror. If it already is one of the same source, replaces its copier and adds the missing
     /// partitions. Any other topic with this name causes TOPIC_ALREADY_EXISTS.
+    #[boxed]
     pub async fn start_mirror(&self, topic: &NewTopic, start: Start) -> Result<Mirror, ClientError> {
         let Some(partitions) = topic.partitions.filter(|_| topic.assignment.is_empty()) else {
             return Err(ClientError::Misuse(
@@ -51,6 +54,7 @@ impl Admin {
 
     /// Changes a mirror and returns its new state. Fails with PRODUCER_FENCED if it has another copier by now, or was
     /// promoted.
+    #[boxed]
     pub async fn alter_mirror(&self, mirror: &Mirror, change: Change) -> Result<Mirror, ClientError> {
         decode(&self.send_change(mirror, change).await?)
     }
@@ -69,17 +73,18 @@ impl Admin {
             Ok(answer.mirror)
         };
         let operation = || format!("changing the mirror {}", mirror.topic);
-        Box::pin(self.client.retrying(self.limit(), &operation, attempt)).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     /// Appends copied batches with one request for each leader, and waits until they are committed.
+    #[boxed]
     pub async fn append_to_mirrors(
         &self,
         appends: &BTreeMap<TopicPartition, Append>,
     ) -> Result<ItemResults<TopicPartition, Appended>, ClientError> {
         let names = appends.keys().map(|name| (name.clone(), 0)).collect();
         let ask = |leader, led| self.append_to_mirrors_at(leader, led, appends);
-        Box::pin(leaders::ask_each(&self.client, &names, self.limit(), "copying to", ask)).await
+        leaders::ask_each(&self.client, &names, self.limit(), "copying to", ask).await
     }
 
     async fn append_to_mirrors_at(
@@ -104,6 +109,7 @@ impl Admin {
 
     /// Describes those of `topics` (`None`: all) that are mirrors, were promoted, or are read-only. The result is empty
     /// if the cluster does not support mirrors.
+    #[boxed]
     pub async fn describe_mirrors(
         &self,
         topics: Option<&[&str]>,
@@ -111,8 +117,7 @@ impl Admin {
         let topics: Option<Vec<Str>> =
             topics.map(|names| names.iter().map(|name| Str::from(*name)).collect());
         let attempt = || self.describe_mirrors_once(&topics);
-        match Box::pin(self.client.retrying(self.limit(), &|| "describing mirrors".to_owned(), attempt)).await
-        {
+        match self.client.retrying(self.limit(), &|| "describing mirrors".to_owned(), attempt).await {
             Err(ClientError::Unsupported { .. }) => Ok(BTreeMap::new()),
             outcome => outcome,
         }
@@ -148,6 +153,7 @@ impl Admin {
 
     /// Makes a mirror writable, whether or not it has all records of its source. Returns it with the
     /// [`Promotion`](crate::mirror::Promotion) of each partition. After a timeout, the cluster still completes it.
+    #[boxed]
     pub async fn promote_mirror(&self, topic: &str) -> Result<Mirror, ClientError> {
         self.send_change(&named(topic), Change::Promote).await?;
         let waiting = format!("promoting {topic}, which needs enough replicas of each partition,");
@@ -159,6 +165,7 @@ impl Admin {
 
     /// Makes a topic read-only, waits until its transactions have ended, and returns the final end of each partition.
     /// After a timeout, the topic stays read-only.
+    #[boxed]
     pub async fn make_read_only(&self, topic: &str) -> Result<Vec<i64>, ClientError> {
         self.send_change(&named(topic), Change::MakeReadOnly).await?;
         let waiting = format!("waiting for the open transactions and the replicas of {topic}");
@@ -177,6 +184,7 @@ impl Admin {
     }
 
     /// Undoes [`make_read_only`](Self::make_read_only).
+    #[boxed]
     pub async fn make_writable(&self, topic: &str) -> Result<(), ClientError> {
         self.send_change(&named(topic), Change::MakeWritable).await?;
         // Producers do not retry, so all brokers should know the change. One that does not answer cannot reject them.
@@ -189,7 +197,7 @@ impl Admin {
                 false => Ok(()),
             }
         };
-        Box::pin(self.client.retrying(self.limit(), &operation, attempt)).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     /// Returns the answers that arrive in time.
@@ -220,8 +228,7 @@ impl Admin {
             let found = self.describe_mirrors_once(&topics).await?.remove(topic);
             found.filter(is_done).ok_or_else(|| ClientError::TimedOut { operation: operation.clone(), after })
         };
-        Box::pin(self.client.retrying_after(Backoff::new(5, 500), after, &|| operation.clone(), attempt))
-            .await
+        self.client.retrying_after(Backoff::new(5, 500), after, &|| operation.clone(), attempt).await
     }
 }
 

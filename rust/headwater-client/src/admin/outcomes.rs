@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use headwater_env::boxed;
 use headwater_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use headwater_record::control::ControlType;
 use headwater_record::{BatchView, DecompressBuffer, batches};
@@ -70,6 +71,7 @@ fn marker(batch: &BatchView<'_>) -> Option<ControlType> {
 
 impl Admin {
     /// Returns the offsets of the transactional batches in `fetched` that are not known to be committed.
+    #[boxed]
     pub async fn uncommitted(&self, fetched: &FetchedPartition) -> Vec<(Range<i64>, Uncommitted)> {
         let mut outcomes = Outcomes::default();
         outcomes.read(&fetched.bytes, fetched.end_offset);

@@ -1,5 +1,6 @@
 //! The members of the metadata quorum.
 
+use headwater_env::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, ReplicaState, RequestPartitionData, RequestTopicData,
@@ -23,6 +24,7 @@ pub struct QuorumMembers {
 
 impl Admin {
     /// Returns the members of the metadata quorum, as its leader knows them.
+    #[boxed]
     pub async fn quorum_members(&self) -> Result<QuorumMembers, ClientError> {
         let operation = || "describing the metadata quorum".to_owned();
         let attempt = || async {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use headwater_env::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, EntityData, OpData, RequestEntryData,
@@ -55,6 +56,7 @@ pub type QuotaChanges = BTreeMap<String, Option<f64>>;
 
 impl Admin {
     /// Returns the quotas of the entities that have all parts of `filter`. An empty filter selects all.
+    #[boxed]
     pub async fn describe_client_quotas(
         &self,
         filter: &QuotaEntity,
@@ -80,6 +82,7 @@ impl Admin {
     }
 
     /// Changes the given quotas and keeps the others, or only validates the request.
+    #[boxed]
     pub async fn alter_client_quotas(
         &self,
         changes: &BTreeMap<QuotaEntity, QuotaChanges>,

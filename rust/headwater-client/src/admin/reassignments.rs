@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_env::boxed;
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -17,6 +18,7 @@ use crate::error::ClientError;
 impl Admin {
     /// Assigns new replicas to partitions, the preferred leader first. Returns when the reassignment has started; new
     /// replicas join the ISR once they have copied the log.
+    #[boxed]
     pub async fn alter_partition_reassignments(
         &self,
         targets: &BTreeMap<TopicPartition, Vec<i32>>,
@@ -28,6 +30,7 @@ impl Admin {
     }
 
     /// Cancels the reassignments of partitions, which keep their previous replicas.
+    #[boxed]
     pub async fn cancel_partition_reassignments(
         &self,
         partitions: &[TopicPartition],
@@ -72,6 +75,7 @@ impl Admin {
 
     /// Makes the first replica of each partition its leader, if it is in sync (KIP-183). Returns how many leaders have
     /// changed.
+    #[boxed]
     pub async fn elect_preferred_leaders(&self) -> Result<usize, ClientError> {
         let operation = || "electing preferred leaders".to_owned();
         let attempt = || async {
@@ -86,6 +90,7 @@ impl Admin {
     }
 
     /// Returns the partitions whose replicas are being changed, with those that will be removed.
+    #[boxed]
     pub async fn list_partition_reassignments(
         &self,
     ) -> Result<BTreeMap<TopicPartition, Vec<i32>>, ClientError> {

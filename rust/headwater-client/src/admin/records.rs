@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use headwater_env::boxed;
 use headwater_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -19,6 +20,7 @@ use crate::offsets::{self, OffsetAndTimestamp};
 
 impl Admin {
     /// Looks up one offset per partition; `None` if there is no such record.
+    #[boxed]
     pub async fn list_offsets(
         &self,
         specs: &BTreeMap<TopicPartition, OffsetSpec>,
@@ -37,6 +39,7 @@ impl Admin {
     }
 
     /// Returns the first offset and the high watermark of each partition.
+    #[boxed]
     pub async fn log_ranges(
         &self,
         partitions: &[TopicPartition],
@@ -54,6 +57,7 @@ impl Admin {
     }
 
     /// Deletes all records before these offsets (-1: up to the high watermark). Returns the new log start offsets.
+    #[boxed]
     pub async fn delete_records(
         &self,
         before: &BTreeMap<TopicPartition, i64>,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_env::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::SchemaRegistryRequest;
 
@@ -13,6 +14,7 @@ use crate::net::Lane;
 
 impl Admin {
     /// Returns whether the nodes run the calls of the registry. Those of Headwater do if they have ACLs.
+    #[boxed]
     pub async fn has_registry(&self) -> Result<bool, ClientError> {
         let connect = || self.client.connection(&Destination::Any, Lane::General);
         let connection = self.client.retrying(self.limit(), &|| "connecting".to_owned(), connect).await?;
@@ -21,6 +23,7 @@ impl Admin {
 
     /// Sends a call to the leader of the registry's topic, and returns the status and the body of its answer. A
     /// `DELETE` that may have arrived is not repeated.
+    #[boxed]
     pub async fn call_registry(
         &self,
         (method, target, body): (&str, &str, Bytes),

@@ -5,6 +5,7 @@ use std::fmt;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
+use headwater_env::boxed;
 use headwater_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -62,6 +63,7 @@ pub fn parse_scram_mechanism(name: &str) -> Result<ScramMechanism, String> {
 impl Admin {
     /// Returns the credentials of these users, or (`None`) of all. A user without any has the error
     /// `RESOURCE_NOT_FOUND`.
+    #[boxed]
     pub async fn describe_scram_credentials(
         &self,
         users: Option<&[&str]>,
@@ -89,6 +91,7 @@ impl Admin {
     /// # Errors
     /// Kafka accepts only one change per user and request, so earlier changes remain if a later one fails. Deletions
     /// come last.
+    #[boxed]
     pub async fn alter_scram_credentials(
         &self,
         user: &str,

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use headwater_env::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -37,7 +38,7 @@ impl Admin {
     /// Returns the positions of a share group; none for any other group.
     pub(super) async fn share_offsets(&self, group: &str) -> Result<ShareOffsets, ClientError> {
         let operation = || format!("reading start offsets of group {group}");
-        let attempt = || Box::pin(self.share_offsets_once(group));
+        let attempt = || self.share_offsets_once(group);
         match self.client.retrying_group(group, self.limit(), &operation, attempt).await {
             Err(error) if is_other_type(&error) => Ok(BTreeMap::new()),
             outcome => outcome,
@@ -75,6 +76,7 @@ impl Admin {
     }
 
     /// Like [`alter_group_offsets`](Self::alter_group_offsets), but creates a missing group as a share group.
+    #[boxed]
     pub async fn alter_share_group_offsets(
         &self,
         group: &str,

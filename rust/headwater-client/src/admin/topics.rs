@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::boxed;
 use headwater_protocol::messages::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -25,6 +26,7 @@ use crate::net::Lane;
 
 impl Admin {
     /// Creates topics, or only validates the request.
+    #[boxed]
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
@@ -42,6 +44,7 @@ impl Admin {
     }
 
     /// Deletes topics.
+    #[boxed]
     pub async fn delete_topics(&self, topics: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
         let attempt = |names: Vec<Str>| async move {
             let build = |version: i16| {
@@ -71,6 +74,7 @@ impl Admin {
     }
 
     /// Increases the partition count of topics, or only validates the request.
+    #[boxed]
     pub async fn create_partitions(
         &self,
         additions: &BTreeMap<String, NewPartitions>,
@@ -95,14 +99,14 @@ impl Admin {
     /// Sends `topics`, which are names with their parts of a request, to the controller. `attempt` returns their results
     /// and the throttle time. Topics that exceed the quota (KIP-599) are sent again after that time, unless it ends
     /// after the timeout.
-    async fn mutate<I: Clone, T, A>(
+    async fn mutate<I: Clone + Sync, T: Send, A>(
         &self,
         operation: &str,
         mut topics: Vec<(&str, I)>,
-        attempt: impl Fn(Vec<I>) -> A,
+        attempt: impl Fn(Vec<I>) -> A + Sync,
     ) -> Result<ItemResults<String, T>, ClientError>
     where
-        A: Future<Output = Result<(ItemResults<String, T>, i32), ClientError>>,
+        A: Future<Output = Result<(ItemResults<String, T>, i32), ClientError>> + Send,
     {
         let (env, operation) = (self.client.env(), || operation.to_owned());
         let deadline = env.now() + self.limit();
@@ -141,6 +145,7 @@ impl Admin {
     }
 
     /// Returns all topics, sorted by name.
+    #[boxed]
     pub async fn list_topics(&self, with_internal: bool) -> Result<Vec<TopicListing>, ClientError> {
         let operation = || "listing topics".to_owned();
         let answer = self
@@ -161,6 +166,7 @@ impl Admin {
     }
 
     /// Returns the partitions, leaders and replicas of topics.
+    #[boxed]
     pub async fn describe_topics(
         &self,
         topics: &[&str],
@@ -170,6 +176,7 @@ impl Admin {
 
     /// Like [`describe_topics`](Self::describe_topics). With `allow_auto_creation`, a cluster with
     /// `auto.create.topics.enable` starts to create the missing ones, as it does for a producer.
+    #[boxed]
     pub async fn look_up_topics(
         &self,
         topics: &[&str],

@@ -1,5 +1,6 @@
 //! The open transactions of a coordinator (KIP-664).
 
+use headwater_env::boxed;
 use headwater_protocol::messages::describe_transactions::{DescribeTransactionsRequest, TransactionState};
 use headwater_protocol::messages::list_transactions::ListTransactionsRequest;
 use headwater_protocol::{ErrorCode, Str};
@@ -31,6 +32,7 @@ pub struct TransactionDescription {
 
 impl Admin {
     /// Returns the open transactions that one broker coordinates and the user may describe, sorted by id.
+    #[boxed]
     pub async fn open_transactions(&self, node: i32) -> Result<Vec<TransactionDescription>, ClientError> {
         let operation = || format!("listing the transactions of node {node}");
         self.client.retrying(self.limit(), &operation, || self.open_transactions_once(node)).await

@@ -36,8 +36,8 @@ use group::Member;
 #[cfg(fuzzing)]
 pub(crate) use group::read_group_bytes;
 pub(crate) use group::{assignment_bytes, assignment_of};
-use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_env::{Env, boxed};
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use partition::Position;
@@ -221,6 +221,7 @@ impl Consumer {
     }
 
     /// Commits (if auto-commit is on), leaves the group and clears the assignment.
+    #[boxed]
     pub async fn unsubscribe(&self) -> Result<(), ClientError> {
         let shared = self.shared();
         let committed = match shared.config.auto_commit() {
@@ -293,6 +294,7 @@ impl Consumer {
     }
 
     /// Waits at most `timeout` for records or events. Empty after the timeout.
+    #[boxed]
     pub async fn poll(&self, limits: PollLimits, timeout: Duration) -> Result<Polled, ClientError> {
         self.poll_for(limits, None, timeout).await
     }
@@ -300,6 +302,7 @@ impl Consumer {
     /// Like [`poll`](Self::poll), but only returns records of this partition; fetched data of the others stays queued.
     /// The caller must verify checksums ([`FetchedPartition::checksums_due`]), best right before reading a batch, while
     /// its bytes are in the CPU caches.
+    #[boxed]
     pub async fn poll_partition(
         &self,
         partition: &TopicPartition,
@@ -338,6 +341,7 @@ impl Consumer {
 
     /// Waits until the partitions of [`assign_topics`](Self::assign_topics) are assigned. Topics that do not exist have
     /// none.
+    #[boxed]
     pub async fn partitions_found(&self) -> Result<(), ClientError> {
         let found = self.shared().until(|| {
             if let Err(closed) = self.open() {
@@ -363,6 +367,7 @@ impl Consumer {
     }
 
     /// Returns the offset of the next record that a poll returns; waits until it is known.
+    #[boxed]
     pub async fn position(&self, partition: &TopicPartition) -> Result<i64, ClientError> {
         let known = self.shared().until(|| {
             if let Some(offset) = self.known_position(partition) {
@@ -492,6 +497,7 @@ impl Consumer {
 
     /// Commits the positions of all assigned partitions: all records returned so far count as processed. Returns the
     /// committed offsets.
+    #[boxed]
     pub async fn commit(&self) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
         self.open()?;
         let CommitView { committer, positions } = self.shared().view();
@@ -500,6 +506,7 @@ impl Consumer {
     }
 
     /// Commits these offsets.
+    #[boxed]
     pub async fn commit_offsets(
         &self,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
@@ -536,6 +543,7 @@ impl Consumer {
 
     /// Commits (if auto-commit is on), leaves the group and stops all tasks. Fails if this takes longer than `timeout`;
     /// the tasks stop in any case.
+    #[boxed]
     pub async fn close(&self, timeout: Duration) -> Result<(), ClientError> {
         let shared = self.shared();
         shared.leaving.cancel();

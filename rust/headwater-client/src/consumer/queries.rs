@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use headwater_env::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
@@ -14,6 +15,7 @@ use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp};
 
 impl Consumer {
     /// Returns the committed offsets of the group; `None` for partitions without one.
+    #[boxed]
     pub async fn committed(
         &self,
         partitions: &[TopicPartition],
@@ -28,6 +30,7 @@ impl Consumer {
 
     /// Returns the first record of each partition whose timestamp is at least the given one (ms); `None` if there is
     /// none.
+    #[boxed]
     pub async fn offsets_for_times(
         &self,
         times: &HashMap<TopicPartition, i64>,
@@ -45,6 +48,7 @@ impl Consumer {
     }
 
     /// Returns the first retained offset of each partition.
+    #[boxed]
     pub async fn beginning_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -54,6 +58,7 @@ impl Consumer {
 
     /// Returns the offset after the last visible record of each partition (with `read_committed`: the last stable
     /// offset).
+    #[boxed]
     pub async fn end_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -62,6 +67,7 @@ impl Consumer {
     }
 
     /// Returns the offset after the last record of each partition, including records of open transactions.
+    #[boxed]
     pub async fn high_watermarks(
         &self,
         partitions: &[TopicPartition],
@@ -96,6 +102,7 @@ impl Consumer {
     }
 
     /// Returns the partitions of a topic; `None` if it does not exist.
+    #[boxed]
     pub async fn partitions_for(&self, topic: &str) -> Result<Option<Vec<PartitionMetadata>>, ClientError> {
         self.open()?;
         let shared = self.shared();

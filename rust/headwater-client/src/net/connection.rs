@@ -2,6 +2,7 @@
 
 mod tasks;
 
+use std::any::Any;
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
@@ -11,11 +12,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use headwater_env::Env;
 use headwater_env::net::Frame;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse, NodeStatus};
-use headwater_protocol::{ApiKey, ErrorCode, Request, Str, frame};
+use headwater_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Request, Str, Writer, frame};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -81,6 +83,22 @@ pub(crate) struct Reply<T> {
     pub(crate) body: T,
 }
 
+/// A request of any type. The code that sends it is compiled once, not for each type.
+pub(crate) trait AnyRequest {
+    fn api(&self) -> ApiKey;
+    fn to_frame(&self, version: i16, correlation_id: i32, client_id: Str) -> Result<Writer, EncodeError>;
+}
+
+impl<R: Request> AnyRequest for R {
+    fn api(&self) -> ApiKey {
+        R::API_KEY
+    }
+
+    fn to_frame(&self, version: i16, correlation_id: i32, client_id: Str) -> Result<Writer, EncodeError> {
+        frame::encode_request(self, version, correlation_id, Some(client_id))
+    }
+}
+
 impl Shared {
     fn pending(&self) -> MutexGuard<'_, VecDeque<Pending>> {
         self.pending.lock()
@@ -99,43 +117,50 @@ impl Shared {
     }
 
     /// Encodes a request, and returns it with the receiver of its response.
-    fn prepare<R: Request>(
+    fn prepare(
         &self,
-        request: &R,
+        request: &dyn AnyRequest,
         version: i16,
         timeout: Duration,
     ) -> Result<(Outgoing, oneshot::Receiver<Answer>), ClientError> {
         let (correlation_id, frame) = self.encode(request, version)?;
         let (answer, answered) = oneshot::channel();
-        let is_fetch = R::API_KEY == ApiKey::Fetch;
+        let is_fetch = request.api() == ApiKey::Fetch;
         let pending = Pending { correlation_id, queued_at: self.env.now(), timeout, is_fetch, answer };
         Ok((Outgoing { frame, pending: Some(pending), written: None }, answered))
     }
 
     /// Returns the correlation id and the frame of a request.
-    fn encode<R: Request>(&self, request: &R, version: i16) -> Result<(i32, Frame), ClientError> {
+    fn encode(&self, request: &dyn AnyRequest, version: i16) -> Result<(i32, Frame), ClientError> {
         let id = self.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
-        let encoded = frame::encode_request(request, version, id, Some(self.client_id.clone()));
+        let encoded = request.to_frame(version, id, self.client_id.clone());
         encoded.map(|frame| (id, frame.into_chunks())).map_err(|error| ClientError::Unsupported {
             node: self.node.clone(),
-            feature: format!("this {} request in version {version}: {error}", R::API_KEY.name()),
+            feature: format!("this {} request in version {version}: {error}", request.api().name()),
         })
     }
 
     /// Decodes a response, and starts its throttle time.
     fn decode<R: Request>(&self, frame: Bytes, version: i16) -> Result<R::Response, ClientError> {
-        let (_, answer) =
-            frame::decode_response::<R>(frame, version).map_err(|error| ClientError::Malformed {
-                node: self.node.clone(),
-                api: R::API_KEY.name(),
-                reason: error.to_string(),
-            })?;
-        if let Some(time) = throttle_time(&answer, version) {
-            tracing::debug!(node = self.node, api = R::API_KEY.name(), ?time, "throttled by a quota");
+        match frame::decode_response::<R>(frame, version) {
+            Ok((_, answer)) => {
+                self.start_throttling(R::API_KEY, &answer, version);
+                Ok(answer)
+            }
+            Err(error) => Err(self.malformed(R::API_KEY, &error)),
+        }
+    }
+
+    fn malformed(&self, api: ApiKey, error: &DecodeError) -> ClientError {
+        ClientError::Malformed { node: self.node.clone(), api: api.name(), reason: error.to_string() }
+    }
+
+    fn start_throttling(&self, api: ApiKey, response: &dyn Any, version: i16) {
+        if let Some(time) = throttle_time(response, version) {
+            tracing::debug!(node = self.node, api = api.name(), ?time, "throttled by a quota");
             let mut end = self.throttle_end.lock();
             *end = (*end).max(Some(self.env.now() + time));
         }
-        Ok(answer)
     }
 
     fn throttle_end(&self) -> Option<Instant> {
@@ -339,17 +364,19 @@ impl Connection {
 
     /// Returns the newest version of `R`, at most `newest`, that both sides support.
     pub(crate) fn version_of<R: Request>(&self, newest: i16) -> Result<i16, ClientError> {
-        let offered = self.versions.get(&(R::API_KEY as i16)).cloned();
+        self.common_version(R::API_KEY, R::MIN_VERSION, newest.min(R::MAX_VERSION))
+    }
+
+    fn common_version(&self, api: ApiKey, oldest: i16, newest: i16) -> Result<i16, ClientError> {
+        let offered = self.versions.get(&(api as i16)).cloned();
         let unsupported =
             |what: String| ClientError::Unsupported { node: self.shared.node.clone(), feature: what };
-        let name = R::API_KEY.name();
+        let name = api.name();
         let (oldest_there, newest_there) = offered.ok_or_else(|| unsupported(name.to_owned()))?.into_inner();
-        let version = newest.min(R::MAX_VERSION).min(newest_there);
-        if version < R::MIN_VERSION || version < oldest_there {
+        let version = newest.min(newest_there);
+        if version < oldest || version < oldest_there {
             return Err(unsupported(format!(
-                "{name} versions {} to {} (it supports {oldest_there} to {newest_there})",
-                R::MIN_VERSION,
-                newest.min(R::MAX_VERSION)
+                "{name} versions {oldest} to {newest} (it supports {oldest_there} to {newest_there})"
             )));
         }
         Ok(version)
@@ -378,26 +405,32 @@ impl Connection {
     ) -> Result<impl Future<Output = Result<(), ClientError>> + Send + 'static, ClientError> {
         let (written, done) = oneshot::channel();
         let (_, frame) = self.shared.encode(request, version)?;
-        self.queue::<R>(Outgoing { frame, pending: None, written: Some(written) })?;
+        self.queue(R::API_KEY, Outgoing { frame, pending: None, written: Some(written) })?;
         let shared = Arc::clone(&self.shared);
         Ok(async move { shared.wait_for(done, R::API_KEY.name(), timeout).await })
     }
 
-    fn enqueue<R: Request>(
+    /// Like [`submit`](Self::submit), but returns the frame of the response, for [`decode`](Self::decode).
+    pub(crate) fn enqueue(
         &self,
-        request: &R,
+        request: &dyn AnyRequest,
         version: i16,
         timeout: Duration,
-    ) -> Result<impl Future<Output = Result<Bytes, ClientError>> + Send + 'static, ClientError> {
-        let (outgoing, answered) = self.shared.prepare(request, version, timeout)?;
-        self.queue::<R>(outgoing)?;
-        let shared = Arc::clone(&self.shared);
-        Ok(async move { shared.wait_for(answered, R::API_KEY.name(), timeout).await? })
+    ) -> Result<BoxFuture<'static, Answer>, ClientError> {
+        let (shared, api) = (Arc::clone(&self.shared), request.api());
+        let (outgoing, answered) = shared.prepare(request, version, timeout)?;
+        self.queue(api, outgoing)?;
+        Ok(Box::pin(async move { shared.wait_for(answered, api.name(), timeout).await? }))
     }
 
-    fn queue<R: Request>(&self, outgoing: Outgoing) -> Result<(), ClientError> {
+    /// Decodes the response to a request `R`, and starts its throttle time.
+    pub(crate) fn decode<R: Request>(&self, frame: Bytes, version: i16) -> Result<R::Response, ClientError> {
+        self.shared.decode::<R>(frame, version)
+    }
+
+    fn queue(&self, api: ApiKey, outgoing: Outgoing) -> Result<(), ClientError> {
         self.outgoing.try_send(outgoing).map_err(|rejected| match rejected {
-            mpsc::error::TrySendError::Closed(_) => self.shared.disconnected(R::API_KEY.name()),
+            mpsc::error::TrySendError::Closed(_) => self.shared.disconnected(api.name()),
             mpsc::error::TrySendError::Full(_) => ClientError::Unreachable {
                 node: self.shared.node.clone(),
                 reason: "its request queue is full (headwater.connection.queue.requests.max)".into(),

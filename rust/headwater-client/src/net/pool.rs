@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::net::{MemoryNetwork, connect_local};
 use headwater_env::sync::{Mutex, MutexGuard};
+use headwater_env::{Env, boxed};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_record::Recycler;
@@ -199,6 +199,7 @@ impl Pool {
         }
     }
 
+    #[boxed]
     async fn connect(&self, address: &Address, purpose: Purpose) -> Result<Opened, ClientError> {
         let limit = Duration::from_millis(self.connector.config.socket_connection_setup_timeout_ms);
         let too_slow = |_| {

@@ -19,7 +19,7 @@ use accumulator::{Accumulator, CounterGuard, Partitions};
 pub use delivery::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata, ReportedRecord,
 };
-use headwater_env::Env;
+use headwater_env::{Env, boxed};
 pub use headwater_record::RecordHeader;
 use sender::{Sender, Unclaimed};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -182,11 +182,13 @@ impl Producer {
 
     /// Waits until it is worth retrying a `produce` that failed with [`ProduceError::WouldBlock`]. Fails after
     /// `max.block.ms`.
+    #[boxed]
     pub async fn ready(&self, topic: &TopicHandle, record: &ProduceRecord<'_>) -> Result<(), ClientError> {
         self.ready_within(topic, record, Duration::from_millis(self.config().max_block_ms)).await
     }
 
     /// Like [`ready`](Self::ready), for a caller that has only `limit` of `max.block.ms` left.
+    #[boxed]
     pub async fn ready_within(
         &self,
         topic: &TopicHandle,
@@ -255,6 +257,7 @@ impl Producer {
     }
 
     /// Returns the partitions of a topic; waits up to `max.block.ms` for its metadata.
+    #[boxed]
     pub async fn partitions_for(&self, topic: &str) -> Result<Vec<PartitionMetadata>, ClientError> {
         let handle = self.topic(topic)?;
         let limit = Duration::from_millis(self.config().max_block_ms);
@@ -270,6 +273,7 @@ impl Producer {
     ///
     /// `None` waits until then, which takes at most `delivery.timeout.ms`. Fails only on a timeout; handles, tokens and
     /// [`take_unclaimed_failures`](Self::take_unclaimed_failures) report whether the records were delivered.
+    #[boxed]
     pub async fn flush(&self, timeout: Option<Duration>) -> Result<(), ClientError> {
         let flushed = self.inner.accumulator.flush();
         match timeout {
@@ -299,6 +303,7 @@ impl Producer {
 
     /// Flushes, then stops all tasks. Fails if records are not delivered within `timeout`; their result is
     /// [`ClientError::Closed`]. Also fails if a transaction with records is open, and aborts it.
+    #[boxed]
     pub async fn close(&self, timeout: Duration) -> Result<(), ClientError> {
         self.inner.accumulator.gate.set(Err(ClientError::Closed));
         let flushed = match &self.inner.transactions {

@@ -137,7 +137,7 @@ async fn heartbeat(
             .then(|| shared.topics.iter().map(|name| Str::from(&**name)).collect()),
     };
     let (to, timeout) = (Destination::Group(group.clone()), client.config().request_timeout());
-    let reply = Box::pin(client.call(&to, Lane::Group, i16::MAX, timeout, |_| request)).await;
+    let reply = client.call(&to, Lane::Group, i16::MAX, timeout, |_| request).await;
     let checked = reply.and_then(|reply| {
         let message = reply.body.error_message.as_deref();
         ClientError::check_with(reply.body.error_code, message, || format!("share group {group}"))?;

@@ -23,8 +23,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 pub use acquired::ShareRecord;
-use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_env::{Env, boxed};
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{TopicPartition, Uuid};
 pub use lock::{Acknowledgement, RecordLock};
@@ -159,6 +159,7 @@ impl ShareConsumer {
 
     /// Acquires up to `records_max` records. Returns none if there are none within `timeout`, which is extended to ask
     /// each broker once. If the call is cancelled, the next poll gets its records.
+    #[boxed]
     pub async fn poll(&self, records_max: usize, timeout: Duration) -> Result<Vec<ShareRecord>, ClientError> {
         let shared = &self.shared;
         let records_max = records_max.clamp(1, i32::MAX as usize);
@@ -188,6 +189,7 @@ impl ShareConsumer {
 
     /// Sends the pending acknowledgements, releases all other records and leaves the group. This continues if the call
     /// is cancelled. After `timeout` it closes the connections, which also releases the records.
+    #[boxed]
     pub async fn close(&self, timeout: Duration) -> Result<(), ClientError> {
         self.shared.leaving.cancel();
         let closed = tokio::time::timeout(timeout, self.client().closed().cancelled()).await;

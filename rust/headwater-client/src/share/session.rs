@@ -189,7 +189,7 @@ impl Session {
 
     async fn fetch(&mut self, fetch: &Fetch) -> Result<Found, ClientError> {
         if self.connection.is_none() {
-            let connection = Box::pin(self.shared.client.node_connection(self.node, Lane::Fetch)).await?;
+            let connection = self.shared.client.node_connection(self.node, Lane::Fetch).await?;
             check_version(&connection)?;
             self.connection = Some(connection);
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use headwater_env::Env;
+use headwater_env::{Env, boxed};
 use headwater_record::Uuid;
 
 use super::{Controller, Owner, unexpected};
@@ -34,6 +34,7 @@ impl Controller {
     }
 
     /// Adds a node that was a member before the quorum was recovered. It keeps its node id and its partitions.
+    #[boxed]
     pub async fn rejoin(&self, node: JoiningNode) -> Result<Membership, JoinError> {
         match self.submit(Command::Rejoin(node)).await? {
             Reply::Joined(joined) => joined,

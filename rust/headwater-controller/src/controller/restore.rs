@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_env::boxed;
 use headwater_record::Uuid;
 
 use super::{Controller, Inner};
@@ -30,6 +31,7 @@ impl Controller {
 
     /// Makes a starting broker active. It is not elected for the partitions in `behind`, given by topic id and index,
     /// because a replica with a longer log is starting, too.
+    #[boxed]
     pub async fn activate_broker(
         &self,
         node_id: i32,
@@ -40,6 +42,7 @@ impl Controller {
     }
 
     /// Makes a broker the leader of partitions whose leaders lack records that it has committed.
+    #[boxed]
     pub async fn take_over(
         &self,
         node_id: i32,

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::{Disk, Env, boxed, crashsafe};
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +121,7 @@ impl Survivor {
     ///
     /// # Errors
     /// [`OpenError`] as from [`Controller::open`](crate::Controller::open).
+    #[boxed]
     pub async fn read(env: &Env, directory: PathBuf) -> Result<Option<Survivor>, OpenError> {
         let (owned_env, path) = (env.clone(), directory.clone());
         let open = move || {
@@ -142,6 +143,7 @@ impl Survivor {
     ///
     /// # Errors
     /// [`OpenError::Io`]; the directory is then either unchanged or recovered.
+    #[boxed]
     pub async fn recover(self, env: &Env) -> Result<(), OpenError> {
         let Survivor { directory, identity, image, .. } = self;
         let generation = Generation::of(identity.raft_id).next(env.random_u64() as u16);

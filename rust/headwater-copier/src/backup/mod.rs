@@ -20,9 +20,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use headwater_bucket::{At, Bucket, Partition, State, Writer};
 use headwater_client::{Admin, counted};
+use headwater_env::boxed;
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::Registry;
 pub use inspect::{
@@ -72,36 +73,33 @@ impl Default for BackupOptions {
 ///
 /// # Errors
 /// [`Error::Incomplete`] if partitions have stopped. Everything else is then in the backup.
-pub fn backup<'a>(
-    admin: &'a Admin,
+#[boxed]
+pub async fn backup(
+    admin: &Admin,
     registry: Option<Registry>,
     bucket: Arc<dyn Bucket>,
-    options: &'a BackupOptions,
-    job: &'a Job,
-) -> BoxFuture<'a, Result<BackupDescription>> {
-    Box::pin(async move {
-        if options.interval.is_zero() || options.retention == Some(Duration::ZERO) {
-            return Err(Error::Invalid(
-                "the interval and the retention of a backup must be above zero".into(),
-            ));
-        }
-        let source = Arc::new(ClusterSource::new(admin.clone(), registry, job));
-        let mut run = unless_stopped(job, Run::start(admin, source, bucket, options, job)).await?;
-        let deadline = async {
-            job.stopping().cancelled().await;
-            tokio::time::sleep(STOP_WAIT_MAX).await;
-        };
-        let outcome = tokio::select! {
-            biased;
-            outcome = run.rounds() => outcome,
-            () = deadline => Err(Error::Interrupted),
-        };
-        match outcome {
-            Err(Error::Interrupted) if job.follows() => {}
-            other => other?,
-        }
-        Ok(BackupDescription::of(run.writer.backup().location(), &run.cluster_id, run.writer.state()))
-    })
+    options: &BackupOptions,
+    job: &Job,
+) -> Result<BackupDescription> {
+    if options.interval.is_zero() || options.retention == Some(Duration::ZERO) {
+        return Err(Error::Invalid("the interval and the retention of a backup must be above zero".into()));
+    }
+    let source = Arc::new(ClusterSource::new(admin.clone(), registry, job));
+    let mut run = unless_stopped(job, Run::start(admin, source, bucket, options, job)).await?;
+    let deadline = async {
+        job.stopping().cancelled().await;
+        tokio::time::sleep(STOP_WAIT_MAX).await;
+    };
+    let outcome = tokio::select! {
+        biased;
+        outcome = run.rounds() => outcome,
+        () = deadline => Err(Error::Interrupted),
+    };
+    match outcome {
+        Err(Error::Interrupted) if job.follows() => {}
+        other => other?,
+    }
+    Ok(BackupDescription::of(run.writer.backup().location(), &run.cluster_id, run.writer.state()))
 }
 
 /// Cancels `work` when the job is asked to stop.

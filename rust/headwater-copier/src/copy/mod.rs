@@ -17,6 +17,7 @@ use std::time::Duration;
 use groups::Groups;
 use headwater_client::mirror::{MirrorDescription, MirrorState};
 use headwater_client::{Admin, ErrorCode};
+use headwater_env::boxed;
 use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
 use headwater_registry::Registry;
@@ -44,6 +45,7 @@ const STOP_WAIT: Duration = Duration::from_secs(3);
 ///
 /// A job that follows its source ends when it is stopped, or when all its topics are promoted. Any other job copies
 /// what exists when it begins, and then makes the topics writable.
+#[boxed]
 pub async fn copy(
     source: &Admin,
     registry: Option<Registry>,

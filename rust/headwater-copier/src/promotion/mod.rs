@@ -9,6 +9,7 @@ use std::time::Duration;
 use headwater_client::admin::ConfigChange;
 use headwater_client::mirror::{Change, Mirror, MirrorState, MirrorStatus, PLANNED_NOTE};
 use headwater_client::{Admin, counted};
+use headwater_env::boxed;
 use headwater_registry::Registry;
 
 use crate::copy::subjects;
@@ -17,7 +18,6 @@ use crate::error::{Error, Result, offsets_text};
 use crate::job::Job;
 use crate::options::Options;
 use crate::selection::Selection;
-use crate::source::Answer;
 use crate::status::{Mirrors, Report, describe, select};
 
 /// How many aborted transactions of a partition a warning names.
@@ -37,57 +37,56 @@ pub struct Plan {
 ///
 /// With a plan, it first copies all that remains, and fails if the source still receives records. Without one, it warns
 /// of what may be missing.
-pub fn promote<'a>(
-    target: &'a Admin,
-    topics: &'a Selection,
+#[boxed]
+pub async fn promote(
+    target: &Admin,
+    topics: &Selection,
     plan: Option<Plan>,
     topic_config: BTreeMap<String, String>,
-    job: &'a Job,
-) -> Answer<'a, Report> {
-    Box::pin(async move {
-        let mut mirrors = select(target, topics).await?;
-        mirrors.retain(|_, one| one.mirror.state != MirrorState::ReadOnly);
-        if mirrors.is_empty() {
-            return Err(Error::Invalid(
-                "no mirror is selected; `headwater mirror status` lists the mirrors".into(),
-            ));
+    job: &Job,
+) -> Result<Report> {
+    let mut mirrors = select(target, topics).await?;
+    mirrors.retain(|_, one| one.mirror.state != MirrorState::ReadOnly);
+    if mirrors.is_empty() {
+        return Err(Error::Invalid(
+            "no mirror is selected; `headwater mirror status` lists the mirrors".into(),
+        ));
+    }
+    let changes =
+        Vec::from_iter(topic_config.clone().into_iter().map(|(key, value)| ConfigChange::Set(key, value)));
+    let mut pending = mirrors.clone();
+    pending.retain(|_, one| one.mirror.state == MirrorState::Mirroring);
+    if !changes.is_empty() {
+        for name in pending.keys() {
+            change_settings(target, name, changes.clone()).await.map_err(Error::Target)?;
         }
-        let changes = Vec::from_iter(
-            topic_config.clone().into_iter().map(|(key, value)| ConfigChange::Set(key, value)),
-        );
-        let mut pending = mirrors.clone();
-        pending.retain(|_, one| one.mirror.state == MirrorState::Mirroring);
-        if !changes.is_empty() {
-            for name in pending.keys() {
-                change_settings(target, name, changes.clone()).await.map_err(Error::Target)?;
-            }
+    }
+    let options = Options { topic_config, ..Options::default() };
+    let copied = match &plan {
+        Some(plan) if !pending.is_empty() => {
+            Box::pin(planned::warn_of_uncopied(&plan.source, target, topics, &mirrors, job)).await?;
+            Box::pin(planned::drain(plan, target, &pending, &options, job)).await?
         }
-        let options = Options { topic_config, ..Options::default() };
-        let copied = match &plan {
-            Some(plan) if !pending.is_empty() => {
-                Box::pin(planned::warn_of_uncopied(&plan.source, target, topics, &mirrors, job)).await?;
-                Box::pin(planned::drain(plan, target, &pending, &options, job)).await?
-            }
-            _ => Report::default(),
-        };
-        make_writable(target, &mirrors, plan.is_some(), &options, job).await?;
-        if plan.is_none() {
-            subjects::warn_of_missing(&Registry::in_cluster(target.clone()), pending.keys(), job).await;
-        }
-        let promoted = describe(target, &Vec::from_iter(mirrors.into_keys())).await?;
-        let report = Report { topics: Report::of(&promoted).topics, ..copied };
-        if plan.is_none() {
-            report
-                .topics
-                .iter()
-                .filter(|one| pending.contains_key(&one.topic))
-                .for_each(|one| warn_of_missing(one, job));
-        }
-        Ok(report)
-    })
+        _ => Report::default(),
+    };
+    make_writable(target, &mirrors, plan.is_some(), &options, job).await?;
+    if plan.is_none() {
+        subjects::warn_of_missing(&Registry::in_cluster(target.clone()), pending.keys(), job).await;
+    }
+    let promoted = describe(target, &Vec::from_iter(mirrors.into_keys())).await?;
+    let report = Report { topics: Report::of(&promoted).topics, ..copied };
+    if plan.is_none() {
+        report
+            .topics
+            .iter()
+            .filter(|one| pending.contains_key(&one.topic))
+            .for_each(|one| warn_of_missing(one, job));
+    }
+    Ok(report)
 }
 
 /// Makes the selected topics writable again that a planned promotion has made read-only. Returns their names.
+#[boxed]
 pub async fn unlock(admin: &Admin, topics: &Selection) -> Result<Vec<String>> {
     let mut locked = admin.describe_mirrors(None).await.map_err(Error::Target)?;
     locked.retain(|name, one| topics.matches(name) && one.mirror.state == MirrorState::ReadOnly);

@@ -5,10 +5,10 @@ mod source;
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use headwater_bucket::{At, Bucket};
 use headwater_client::Admin;
 use headwater_client::mirror::MirrorState;
+use headwater_env::boxed;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
@@ -44,59 +44,58 @@ pub struct RestoreReport {
 ///
 /// # Errors
 /// Those of a copy. Topics also stay read-only if their retention would delete restored records.
-pub fn restore<'a>(
+#[boxed]
+pub async fn restore(
     bucket: Arc<dyn Bucket>,
     at: At,
-    target: &'a Admin,
-    options: &'a Options,
-    job: &'a Job,
-) -> BoxFuture<'a, Result<RestoreReport>> {
-    Box::pin(async move {
-        let is_whole = options.topics.include.is_empty();
-        if is_whole && !(options.rename.is_empty() && options.prefix.is_empty()) {
-            return Err(Error::Invalid("a whole cluster keeps its names, because its ACLs refer to them; name the topics, or select all with `*`".into()));
+    target: &Admin,
+    options: &Options,
+    job: &Job,
+) -> Result<RestoreReport> {
+    let is_whole = options.topics.include.is_empty();
+    if is_whole && !(options.rename.is_empty() && options.prefix.is_empty()) {
+        return Err(Error::Invalid("a whole cluster keeps its names, because its ACLs refer to them; name the topics, or select all with `*`".into()));
+    }
+    let mut options = Options { protects_expired: true, ..options.clone() };
+    for selection in [&mut options.topics, &mut options.groups]
+        .into_iter()
+        .chain(is_whole.then_some(&mut options.subjects))
+    {
+        if selection.include.is_empty() {
+            selection.include.push("*".into());
         }
-        let mut options = Options { protects_expired: true, ..options.clone() };
-        for selection in [&mut options.topics, &mut options.groups]
-            .into_iter()
-            .chain(is_whole.then_some(&mut options.subjects))
-        {
-            if selection.include.is_empty() {
-                selection.include.push("*".into());
-            }
-        }
-        let backup = store::open(bucket, job);
-        let planning =
-            async { Ok((backup.cluster_id().await?, Cut::at(&backup, at, &options.topics, job).await?)) };
-        let (cluster_id, cut) = unless_stopped(job, planning).await?;
-        let missing = options.topics.names().find(|name| !cut.topics.contains_key(*name));
-        let is_empty_cluster = is_whole && cut.state.is_complete() && !matches!(at, At::Time(_));
-        if missing.is_some() || (cut.topics.is_empty() && !is_empty_cluster) {
-            let which = missing.map_or("to restore".into(), |name| format!("`{name}`"));
-            let when = if at == At::Latest { "" } else { " at that time" };
-            return Err(Error::UnknownTopic(format!(
-                "the backup has no topic {which}{when}; `headwater backup describe` lists its topics"
-            )));
-        }
-        unless_stopped(job, check_target(target, &cut, &options, job)).await?;
-        for topic in cut.topics.keys().filter(|_| !is_whole) {
-            let subjects = ["key", "value"].map(|part| format!("{topic}-{part}{REPLACED_SUFFIX}"));
-            options.subjects.include.extend(
-                subjects
-                    .into_iter()
-                    .filter(|name| cut.state.schemas.values().any(|version| version["subject"] == *name)),
-            );
-        }
-        let source = Arc::new(BackupSource::new(backup, cluster_id, cut));
-        let copy = copy_from(source.clone(), target, &options, job).await?;
-        let state = &source.cut.state;
-        let administration = if is_whole {
-            unless_stopped(job, administration::restore(target, state, job)).await?
-        } else {
-            Administration::default()
-        };
-        Ok(RestoreReport { manifest: state.number, time_ms: state.time_ms, copy, administration })
-    })
+    }
+    let backup = store::open(bucket, job);
+    let planning =
+        async { Ok((backup.cluster_id().await?, Cut::at(&backup, at, &options.topics, job).await?)) };
+    let (cluster_id, cut) = unless_stopped(job, planning).await?;
+    let missing = options.topics.names().find(|name| !cut.topics.contains_key(*name));
+    let is_empty_cluster = is_whole && cut.state.is_complete() && !matches!(at, At::Time(_));
+    if missing.is_some() || (cut.topics.is_empty() && !is_empty_cluster) {
+        let which = missing.map_or("to restore".into(), |name| format!("`{name}`"));
+        let when = if at == At::Latest { "" } else { " at that time" };
+        return Err(Error::UnknownTopic(format!(
+            "the backup has no topic {which}{when}; `headwater backup describe` lists its topics"
+        )));
+    }
+    unless_stopped(job, check_target(target, &cut, &options, job)).await?;
+    for topic in cut.topics.keys().filter(|_| !is_whole) {
+        let subjects = ["key", "value"].map(|part| format!("{topic}-{part}{REPLACED_SUFFIX}"));
+        options.subjects.include.extend(
+            subjects
+                .into_iter()
+                .filter(|name| cut.state.schemas.values().any(|version| version["subject"] == *name)),
+        );
+    }
+    let source = Arc::new(BackupSource::new(backup, cluster_id, cut));
+    let copy = copy_from(source.clone(), target, &options, job).await?;
+    let state = &source.cut.state;
+    let administration = if is_whole {
+        unless_stopped(job, administration::restore(target, state, job)).await?
+    } else {
+        Administration::default()
+    };
+    Ok(RestoreReport { manifest: state.number, time_ms: state.time_ms, copy, administration })
 }
 
 /// Fails if an earlier restore has left a topic that cannot reach the end of this one: it is longer, or already writable.

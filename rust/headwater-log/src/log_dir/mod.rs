@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_env::{DirLock, Disk, Env, Latencies, LockError, TaskHandle, crashsafe};
+use headwater_env::{DirLock, Disk, Env, Latencies, LockError, TaskHandle, boxed, crashsafe};
 use headwater_record::{TopicPartition, Uuid};
 pub use load::{FoundLog, LoadFailure, LoadedLogs, Placement};
 pub(crate) use metadata::Metadata;
@@ -408,6 +408,7 @@ impl LogDir {
     ///
     /// # Errors
     /// The first error that prevented a clean shutdown. There is no marker then, but the lock is released.
+    #[boxed]
     pub async fn close(&self) -> Result<(), StorageError> {
         let shared = &self.0;
         shared.closing.send_replace(true);

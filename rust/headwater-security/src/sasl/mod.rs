@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use headwater_env::Env;
+use headwater_env::{Env, boxed};
 use oauth::Tokens;
 pub use oauth::{Token, TokenCallback};
 
@@ -73,6 +73,7 @@ impl Sasl {
     ///
     /// # Errors
     /// If there is no valid token.
+    #[boxed]
     pub async fn begin(&self) -> Result<(Conversation, Vec<u8>), LoginError> {
         let (state, message) = match &*self.credentials {
             Credentials::Password { username, password, scram: None } => {
@@ -150,6 +151,7 @@ impl Conversation {
     ///
     /// # Errors
     /// If the server has rejected the credentials, or its answer is invalid.
+    #[boxed]
     pub async fn respond(self, answer: &[u8]) -> Result<Option<(Self, Vec<u8>)>, LoginError> {
         let (state, message) = match self.state {
             State::Plain => return Ok(None),

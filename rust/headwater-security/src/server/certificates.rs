@@ -15,8 +15,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_env::{Env, boxed};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConnection, Connection, Error, ServerConnection};
@@ -95,6 +95,7 @@ impl Certificates {
     /// Uses the files if they have changed and pass all checks. Returns whether the set in use has changed.
     ///
     /// Files that `leader` also uses change only when it has accepted them.
+    #[boxed]
     pub async fn reload(&self, leader: Option<&Self>, nodes: Option<&NodeCheck>) -> bool {
         let (old, leader) = (self.current(), leader.map(Self::current));
         let own = Arc::clone(&old);
@@ -141,6 +142,7 @@ impl Certificates {
     }
 
     /// Waits until the trust store no longer accepts the certificate of a connected client.
+    #[boxed]
     pub async fn distrusted(&self, chain: &Chain) {
         let is_distrusted = |set: &Arc<CertificateSet>| {
             let check = |(own, others)| set.server.verifier.verify_client_cert(own, others, set.now());

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::net::TcpStream;
+use headwater_env::{Env, boxed};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -123,6 +123,7 @@ impl ServerTls {
     ///
     /// # Errors
     /// `PermissionDenied` with the cause if either side has rejected the other, or else the error of the socket.
+    #[boxed]
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(ServerTlsStream, Option<String>)> {
         let denied = |why: String| io::Error::new(io::ErrorKind::PermissionDenied, why);
         let stream = BufReader::with_capacity(READ_BYTES, stream);

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use headwater_env::Env;
 use headwater_env::net::TcpStream;
 use headwater_env::sync::Mutex;
+use headwater_env::{Env, boxed};
 use identity::Identities;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
@@ -95,6 +95,7 @@ impl Tls {
     ///
     /// # Errors
     /// See [`Tls::explain`]. With TLS 1.3, a server rejects the client's certificate only at the first read.
+    #[boxed]
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream> {
         let name = ServerName::try_from(host.to_owned()).map_err(|_| {
             io::Error::other(Error::General(format!("`{host}` is not a valid host name for TLS")))

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_env::boxed;
 use headwater_record::RecordView;
 
 use super::{Content, Decoding, Encoding, Format, Part, Reader, Schemas, connect};
@@ -71,6 +72,7 @@ impl TextDecoder {
     ///
     /// # Errors
     /// The registry has failed.
+    #[boxed]
     pub async fn decode(
         &mut self,
         topic: &str,

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use headwater_env::boxed;
 use serde::Serialize;
 use survey::Survey;
 
@@ -183,6 +184,7 @@ pub struct Move {
 impl Admin {
     /// Asks the metadata quorum and every node, and judges the cluster. Returns within 4 seconds, whichever nodes are
     /// down. If no node answers, the cluster is [`Verdict::Unavailable`].
+    #[boxed]
     pub async fn cluster_health(&self) -> ClusterHealth {
         let deadline = self.client.env().now() + CHECK_TIMEOUT;
         let survey = Survey::take(&self.client, self.monitored_addresses(), |_| false).await;
@@ -198,6 +200,7 @@ impl Admin {
     /// Returns why the metadata quorum has no leader, if the running nodes report that. A change of the metadata would
     /// then wait until it times out. Returns as soon as a majority has confirmed the leader, and `None` for Apache
     /// Kafka, whose brokers only reveal a lost quorum by timeouts.
+    #[boxed]
     pub async fn missing_quorum(&self) -> Option<String> {
         let is_done = |survey: &Survey| {
             survey.answers().any(|answer| answer.status.is_none())

@@ -49,7 +49,7 @@ impl Route<'_> {
         let shared = self.shared;
         let (outgoing, answered) = shared.prepare(request, version, timeout)?;
         match &mut self.path {
-            Path::Queue(connection) => connection.queue::<R>(outgoing)?,
+            Path::Queue(connection) => connection.queue(R::API_KEY, outgoing)?,
             Path::Wire(wire) => {
                 shared.pending().extend(outgoing.pending);
                 if let Err(error) = wire.send(&mut vec![outgoing.frame]).await {

@@ -130,7 +130,7 @@ impl Transactions {
     }
 
     /// Sends a request until it succeeds, fails with an error that is not retriable, or the limit has passed.
-    async fn retry<T, A>(
+    async fn retry<T: Send, A>(
         &self,
         (kind, key): (Kind, &str),
         limit: &Limit,

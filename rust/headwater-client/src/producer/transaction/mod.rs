@@ -21,6 +21,7 @@ use std::time::Duration;
 
 pub(crate) use calls::Transactions;
 pub(crate) use errors::Operation;
+use headwater_env::boxed;
 use headwater_record::TopicPartition;
 pub(crate) use state::SenderMode;
 use state::State;
@@ -45,6 +46,7 @@ impl Producer {
     ///
     /// For this call and those below, a timeout of `None` means `max.block.ms`. After [`ClientError::TimedOut`], repeat
     /// the same call to continue; all other calls fail until it succeeds.
+    #[boxed]
     pub async fn init_transactions(&self, timeout: Option<Duration>) -> Result<(), ClientError> {
         let transactions = self.transactions()?;
         transactions.initialize(transactions.limit("initializing transactions", self.limit(timeout))).await
@@ -57,6 +59,7 @@ impl Producer {
 
     /// Commits the offsets of a consumer as part of the transaction, so that consumed records are processed exactly
     /// once. `group` is the consumer's current [`group_metadata`](crate::Consumer::group_metadata).
+    #[boxed]
     pub async fn send_offsets_to_transaction(
         &self,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
@@ -69,6 +72,7 @@ impl Producer {
     }
 
     /// Flushes, then commits the transaction. After [`ClientError::TransactionFailed`] only an abort is possible.
+    #[boxed]
     pub async fn commit_transaction(&self, timeout: Option<Duration>) -> Result<(), ClientError> {
         let transactions = self.transactions()?;
         transactions.end(true, transactions.limit("committing the transaction", self.limit(timeout))).await
@@ -76,6 +80,7 @@ impl Producer {
 
     /// Aborts the transaction. Unsent records fail with [`ClientError::TransactionAborted`]; consumers with
     /// `isolation.level=read_committed` never see the others.
+    #[boxed]
     pub async fn abort_transaction(&self, timeout: Option<Duration>) -> Result<(), ClientError> {
         let transactions = self.transactions()?;
         let limit = transactions.limit("aborting the transaction", self.limit(timeout));
