@@ -12,11 +12,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
 use headwater_record::control::ControlType;
 use headwater_record::{
-    BatchError, BatchHeader, BatchView, DecompressBuffer, NO_TIMESTAMP, TimestampType, TopicPartition, Uuid,
-    crc32c,
+    BatchError, BatchHeader, BatchView, Crc32c, DecompressBuffer, NO_TIMESTAMP, TimestampType,
+    TopicPartition, Uuid, crc32c,
 };
 use serde::{Deserialize, Serialize};
 
@@ -156,7 +155,7 @@ struct OpenSpan {
     parts: Vec<Bytes>,
     pieces: Vec<Piece>,
     /// The checksum of the last piece so far.
-    digest: Digest,
+    digest: Crc32c,
 }
 
 impl ObjectBuilder {
@@ -224,7 +223,7 @@ impl ObjectBuilder {
             span: Span { partition, offsets, timestamp_min, timestamp_max, ..Span::default() },
             parts: Vec::new(),
             pieces: Vec::new(),
-            digest: Digest::new(CrcAlgorithm::Crc32Iscsi),
+            digest: Crc32c::default(),
         })
     }
 
@@ -271,12 +270,12 @@ impl OpenSpan {
         let (span, header, size) = (&mut self.span, batch.header(), batch.bytes().len() as u64);
         let mut piece =
             self.pieces.pop_if(|piece| piece.size + size <= PIECE_BYTES_MAX).unwrap_or_else(|| {
-                self.digest.reset();
+                self.digest = Crc32c::default();
                 let offsets = span.offsets.end..span.offsets.end;
                 Piece { partition: span.partition, offsets, timestamp_max: NO_TIMESTAMP, ..Piece::default() }
             });
         self.digest.update(batch.bytes());
-        piece.crc = self.digest.finalize() as u32;
+        piece.crc = self.digest.value();
         piece.size += size;
         piece.offsets.end = header.next_offset();
         piece.timestamp_max = piece.timestamp_max.max(header.max_timestamp);

@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::Range;
 
-use headwater_record::{BATCH_OVERHEAD, BatchHeader};
+use headwater_record::{BATCH_OVERHEAD, BatchHeader, Crc32c};
 
 use crate::buffered::Source;
 use crate::epoch_cache::EpochCache;
@@ -162,7 +162,7 @@ pub(crate) fn check_batch<F: Source>(
 
 /// Checks the CRC of a batch. The buffer can be reused between calls.
 pub(crate) fn verify_crc<F: Source>(file: &F, found: &Found, buffer: &mut Vec<u8>) -> Result<(), WalkError> {
-    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    let mut digest = Crc32c::default();
     let mut position = found.position + CRC_COVERS_FROM;
     // Most batches are much smaller than a chunk, and recovery begins each log with an empty buffer.
     buffer.resize(buffer.len().max(found.header.size().min(CHUNK_SIZE)), 0);
@@ -173,7 +173,7 @@ pub(crate) fn verify_crc<F: Source>(file: &F, found: &Found, buffer: &mut Vec<u8
         digest.update(chunk);
         position += size as u64;
     }
-    let computed = digest.finalize() as u32;
+    let computed = digest.value();
     if computed != found.header.crc {
         let reason = format!(
             "CRC mismatch in the batch at offset {}: computed {computed:#010x}, stored {:#010x}",

@@ -20,6 +20,7 @@ mod batch;
 mod builder;
 pub mod compression;
 pub mod control;
+mod crc;
 mod filter;
 mod header;
 pub mod patch;
@@ -37,6 +38,7 @@ pub use attributes::{Compression, TimestampType, UnknownCompression};
 pub use batch::{BatchIter, BatchView, batches};
 pub use builder::{BatchBuilder, BuildError, RecordHeader};
 pub use compression::{CompressError, DECOMPRESSED_BYTES_MAX, DecompressBuffer, DecompressError};
+pub use crc::{Crc32c, crc32c};
 pub use filter::{FilterError, Filtered, filter_records, without_records};
 pub use header::{
     BATCH_OVERHEAD, BatchError, BatchHeader, CURRENT_MAGIC, LOG_OVERHEAD, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
@@ -53,9 +55,3 @@ pub use validation::{
     BatchDefect, ProduceError, ProduceRules, RECORD_ERRORS_MAX, RecordError, RecordErrorReason, RecordErrors,
     ValidBatch, validate_for_produce,
 };
-
-/// Returns the CRC-32C (Castagnoli) of `bytes`, the checksum of record batches.
-#[inline]
-pub fn crc32c(bytes: &[u8]) -> u32 {
-    crc_fast::crc32_iscsi(bytes)
-}

@@ -110,11 +110,13 @@ pub struct TopicsImage {
 
 impl TopicsImage {
     /// Returns the topic with this name.
+    #[inline]
     pub fn by_name(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.by_name.get(name)
     }
 
     /// Returns the topic with this id.
+    #[inline]
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
         self.by_id.get(&id)
     }

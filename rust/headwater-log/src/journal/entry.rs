@@ -11,6 +11,8 @@
 
 use std::ops::Range;
 
+use headwater_record::crc32c;
+
 use super::buffer::AlignedBuffer;
 use crate::log_dir::NAME_LENGTH_MAX;
 
@@ -97,12 +99,8 @@ fn begin(
 pub(super) fn finish(buffer: &mut [u8], start: usize) {
     let length = (buffer.len() - start - LENGTH_END) as u32;
     buffer[start + CRC_BYTES..start + LENGTH_END].copy_from_slice(&length.to_be_bytes());
-    let crc = checksum(&buffer[start + CRC_BYTES..]);
+    let crc = crc32c(&buffer[start + CRC_BYTES..]);
     buffer[start..start + CRC_BYTES].copy_from_slice(&crc.to_be_bytes());
-}
-
-fn checksum(bytes: &[u8]) -> u32 {
-    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
 /// Returns the valid entries of a journal file with this number, and the position of the first damaged one.
@@ -139,7 +137,7 @@ fn decode(file: &[u8], start: usize, number: u64) -> Option<(Entry<'_>, usize)> 
     let (crc, rest) = header.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let end = (start + LENGTH_END).checked_add(u32::from_be_bytes(*length) as usize)?;
-    if end > file.len() || checksum(&file[start + CRC_BYTES..end]) != u32::from_be_bytes(*crc) {
+    if end > file.len() || crc32c(&file[start + CRC_BYTES..end]) != u32::from_be_bytes(*crc) {
         return None;
     }
     let (found, rest) = rest.split_first_chunk()?;
