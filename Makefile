@@ -93,7 +93,8 @@ REPORT := --junitxml .cache/reports/default/junit.xml
 PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 # Most tests wait more than they compute, so more files run at a time than a small machine has cores.
 WORKERS ?= 4
-MOST_TESTS := tests --ignore tests/network --ignore tests/platforms --ignore tests/spark --dist loadfile
+MOST_TESTS := tests --ignore tests/network --ignore tests/spark --dist loadfile \
+--ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py
 SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
 .PHONY: $(addprefix run-,$(OWN_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
@@ -109,7 +110,7 @@ run-stubs:
 run-kafka-messages:
 	@HEADWATER_KAFKA_CLIENTS_JAR=$$(ls "$$PWD"/.cache/apache-kafka/lib/kafka-clients-*.jar) $(NEXTEST) --run-ignored only the_schema_matches_kafka
 run-s3-bucket:
-	@PYTHONPATH=tests $(PY) tests/lake/with_s3.py $(NEXTEST) --run-ignored only s3_conforms
+	@PYTHONPATH=tests $(PY) -m support.with_s3 $(NEXTEST) --run-ignored only s3_conforms
 run-external:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m "not slow and external"
 run-network:
@@ -185,8 +186,8 @@ fix: tools ## format, apply lint fixes, regenerate committed files
 	ruff format .
 
 .PHONY: record
-record: .venv/tools.stamp .venv/dev.stamp ## save what kafka-python returns for the examples in tests/mirror, for `make test`
-	@cd tests && python -m mirror $(EXAMPLES)
+record: .venv/tools.stamp .venv/dev.stamp ## save what kafka-python returns for tests/support/kafka_python_examples, for `make test`
+	@cd tests && python -m support.kafka_python_examples $(EXAMPLES)
 
 .PHONY: docs docs-serve
 docs: .venv/docs.stamp ## build the documentation site into site/; broken links are errors
@@ -360,9 +361,9 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@touch $@
 
 # Without optimisations, which only make the build slower.
-.cache/go-clients: $(wildcard tests/interop/go/*)
+.cache/go-clients: $(wildcard tests/support/programs/go/*)
 	@scripts/need go
-	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/interop/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/$@"
+	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/support/programs/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/$@"
 	@touch $@
 
 .cache/minio.stamp:
@@ -387,7 +388,7 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@$(STEP) "axe-core" scripts/quietly npm install --prefix .cache/npm --no-save --ignore-scripts axe-core@4.14.1
 	@cp .cache/npm/node_modules/axe-core/axe.min.js $@
 
-.cache/kafka-jars.stamp: tests/kafka/pom.xml tests/kafka/kafka.sh
+.cache/kafka-jars.stamp: tests/support/apache_kafka/pom.xml tests/support/apache_kafka/kafka.sh
 	@scripts/need java mvn
-	@$(STEP) "kafka jars" tests/kafka/kafka.sh fetch
+	@$(STEP) "kafka jars" tests/support/apache_kafka/kafka.sh fetch
 	@touch $@

@@ -13,9 +13,9 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ["tests", "tests/interop"]]
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 
-from abuse import ATTACKS, normal_user, shared_node
+from support.abuse import ATTACKS, normal_user, shared_node
 
 
 def main() -> None:

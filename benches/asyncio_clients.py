@@ -19,7 +19,7 @@ import headwater
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from headwater import aio
 from headwater.testing import fresh_topic
-from server import Server
+from support.server import Server
 
 KEY, VALUE = b"key", bytes(100)
 BATCH_BYTES = 131_072

@@ -45,7 +45,7 @@ from failover import FAILURES, is_running
 from warm_up import RULE, Run, warm_up
 
 REPOSITORY = Path(__file__).parents[1]
-KAFKA_SH = REPOSITORY / "tests" / "kafka" / "kafka.sh"
+KAFKA_SH = REPOSITORY / "tests/support/apache_kafka/kafka.sh"
 REPORT = REPOSITORY / "docs" / "performance.md"
 #: The lines around a generated part of the report, with its name.
 SECTION = ("<!-- begin: {} -->", "<!-- end: {} -->")

@@ -32,7 +32,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 import headwater
 import pyarrow as pa
 import pyarrow.compute as pc
-from server import Server
+from support.server import Server
 
 LINGER_MS = 5
 BATCH_BYTES = 131_072

@@ -20,12 +20,12 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 
-import debezium
 import headwater
 import psycopg2
-from cluster import until
-from server import HEADWATER, Server
-from services import Database, Postgres
+from support import debezium
+from support.cluster import until
+from support.server import HEADWATER, Server
+from support.services import Database, Postgres
 
 # These override the options with which tests start Java quickly.
 JVM = ("-Xms256M", "-Xmx2G", "-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC")

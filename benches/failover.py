@@ -23,7 +23,12 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaAdminClient
 
 REPOSITORY = Path(__file__).parents[1]
-JAVA_PRODUCER = ["java", "-cp", REPOSITORY / ".cache/apache-kafka/lib/*", REPOSITORY / "tests/interop/Lines.java"]
+JAVA_PRODUCER = [
+    "java",
+    "-cp",
+    REPOSITORY / ".cache/apache-kafka/lib/*",
+    REPOSITORY / "tests/support/programs/Lines.java",
+]
 VALUE = "x" * 100
 SEND_INTERVAL = 0.005
 #: Longer than the session timeout of a broker, which is 9 seconds by default.

@@ -20,9 +20,9 @@ from statistics import median
 import headwater
 from compare_apache_kafka import REPOSITORY, Headwater, data_folder, machine
 
-sys.path += [str(REPOSITORY / "tests"), str(REPOSITORY / "tests/interop")]
-from members import Member
-from wire import Connection
+sys.path.insert(0, str(REPOSITORY / "tests"))
+from support.members import Member
+from support.wire import Connection
 
 
 def milliseconds_until_assigned(member: Member, owner: Member | None = None) -> float:

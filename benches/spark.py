@@ -43,15 +43,15 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "spark"))
 
 import headwater
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.datasource import DataSource, DataSourceReader, InputPartition
-from server import Server
-from spark_session import REPOSITORY, local_session
+from support import REPOSITORY
+from support.server import Server
+from support.spark.session import local_session
 
-KAFKA_SH = REPOSITORY / "tests" / "kafka" / "kafka.sh"
+KAFKA_SH = REPOSITORY / "tests/support/apache_kafka/kafka.sh"
 SMALL_BATCHES = 30
 SMALL_BATCH_RECORDS = 600
 # Records per partition at a time; small enough to fill the partitions of small topics evenly.

@@ -1,6 +1,6 @@
 # promtool test rules monitoring/alerts.test.yml
 # Each series is healthy for 30 minutes, and then shows a problem. Only the alert for that problem may fire.
-# tests/web/test_alerts.py checks that no alert resolves when its metrics vanish.
+# tests/metrics/test_alerts.py checks that no alert resolves when its metrics vanish.
 rule_files:
   - alerts.yml
 

@@ -290,7 +290,7 @@ def free_port_pair() -> Iterator[int]:
     """Reserves two consecutive free ports, for Kafka's broker and its controller, and yields the first.
 
     Both are below the ephemeral range, so outgoing connections cannot take them before Kafka starts. As in
-    tests/server.py, UDP sockets with the same numbers keep other tests away.
+    tests/support/server.py, UDP sockets with the same numbers keep other tests away.
     """
     for port in PORTS[::2]:
         with ExitStack() as reservation:
@@ -309,7 +309,7 @@ def free_port_pair() -> Iterator[int]:
 @contextmanager
 def apache_kafka(directory: Path) -> Iterator[str | None]:
     """Starts Apache Kafka and yields its address; yields None without a JDK, or without both the JARs and Maven."""
-    script = ROOT / "tests" / "kafka" / "kafka.sh"
+    script = ROOT / "tests/support/apache_kafka/kafka.sh"
     jars = Path(os.environ.get("KAFKA_HOME", ROOT / ".cache" / "apache-kafka"))
     if not shutil.which("java") or not ((jars / ".complete").exists() or shutil.which("mvn")):
         yield None

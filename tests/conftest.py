@@ -3,19 +3,26 @@
 The latter have the marker `external`, which a test also gets from its folder or from one of its fixtures. A test
 without it fails if it starts another program, so a missing marker is noticed on machines that have the program, too.
 
-Also loads our own pytest plug-in for all tests.
+Also loads our own pytest plug-in, and defines the fixtures that several folders use.
 """
 
 from __future__ import annotations
 
+import gc
+import itertools
 import os
 import re
+import secrets
 import sys
-from collections.abc import Generator
+import warnings
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import Any
 
+import headwater
 import pytest
+from headwater.testing import fresh_topic, wait_for_records
+from support.server import QUICK_GROUPS, shared_server
 
 EXTERNAL_FOLDERS = {"network", "spark"}
 EXTERNAL_FIXTURES = {"chromium", "postgres", "s3"}
@@ -23,6 +30,7 @@ EXTERNAL_FIXTURES = {"chromium", "postgres", "s3"}
 ALWAYS_INSTALLED = re.compile(r"python[\d.]*|headwater|cc|bash|sh|env|uname|ldconfig")
 
 _other_programs: set[str] = set()
+_numbers = itertools.count()
 
 
 def _note_program(event: str, arguments: tuple[Any, ...]) -> None:
@@ -41,6 +49,10 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_itemcollected(item: pytest.Function) -> None:
     if item.path.parent.name in EXTERNAL_FOLDERS or EXTERNAL_FIXTURES.intersection(item.fixturenames):
         item.add_marker(pytest.mark.external)
+    if item.get_closest_marker("strict_warnings"):
+        ignored = ["ignore::DeprecationWarning:kafka.*", "ignore::DeprecationWarning:importlib.*"]
+        # Before the filters of the test, because later ones take precedence.
+        item.add_marker(pytest.mark.filterwarnings("error", *ignored), append=False)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -61,3 +73,76 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
 def broker(headwater_broker: Any) -> Any:
     """The broker of the plug-in, unless a test module defines its own."""
     return headwater_broker
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _without_earlier_garbage(request: pytest.FixtureRequest) -> None:
+    """An open socket that another module has left would fail the strict test that happens to collect it."""
+    if request.node.get_closest_marker("strict_warnings"):
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            gc.collect()
+
+
+@pytest.fixture(scope="session")
+def headwater_broker_config() -> dict[str, object]:
+    return {**QUICK_GROUPS, "headwater.flush": "fsync"}
+
+
+@pytest.fixture(params=["memory", "tcp"])
+def target(request: pytest.FixtureRequest, broker: headwater.Broker) -> headwater.Broker | str:
+    """Runs a test twice: in memory and over TCP."""
+    if request.param == "memory":
+        return broker
+    assert broker.bootstrap_servers is not None
+    return broker.bootstrap_servers
+
+
+@pytest.fixture
+def topic(broker: headwater.Broker) -> Iterator[str]:
+    """A new topic with three partitions and unlimited retention."""
+    with fresh_topic(broker, partitions=3) as name:
+        yield name
+
+
+@pytest.fixture
+def read_all() -> Callable[..., list[headwater.Record]]:
+    return lambda target, topic, count: wait_for_records(topic, target, count, timeout=60)
+
+
+@pytest.fixture(scope="session")
+def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The address of a shared `headwater start`, or `HEADWATER_TEST_BOOTSTRAP`."""
+    data: Path = tmp_path_factory.mktemp("server") / "data"
+    with shared_server(data) as server:
+        yield server.bootstrap
+
+
+@pytest.fixture(scope="session")
+def run_id() -> str:
+    """A random id in the names of topics and groups, so that test runs can share a server."""
+    return secrets.token_hex(3)
+
+
+@pytest.fixture
+def fresh(run_id: str) -> Callable[[str], str]:
+    """Returns a function that creates unique names."""
+    return lambda stem: f"{stem}-{run_id}-{next(_numbers)}"
+
+
+@pytest.fixture(scope="module")
+def s3() -> Iterator[str]:
+    # These imports are slow, and few tests need them.
+    import boto3
+    from support.lakes import Minio
+
+    with Minio() as server, pytest.MonkeyPatch.context() as patch:
+        for name, value in server.variables.items():
+            patch.setenv(name, value)
+        boto3.Session().client("s3").create_bucket(Bucket="lake")
+        yield "s3://lake"
+
+
+@pytest.fixture(params=["disk", pytest.param("s3", marks=pytest.mark.external)])
+def store(request: pytest.FixtureRequest) -> str:
+    return request.param

@@ -10,9 +10,9 @@ from pathlib import Path
 import headwater
 import psycopg2
 import pytest
-from pipelines import Pipeline, SqliteFile
-from server import QUICK_GROUPS
-from services import Database, Postgres
+from support.pipelines import Pipeline, SqliteFile
+from support.server import QUICK_GROUPS
+from support.services import Database, Postgres
 
 _numbers = itertools.count()
 

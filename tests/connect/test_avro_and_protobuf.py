@@ -3,17 +3,17 @@
 import json
 from datetime import datetime
 
-import debezium
 import headwater
 import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
-from debezium import avro
 from headwater.connect import SqlSink
-from pipelines import Pipeline
-from protos import message_class
+from support import debezium
+from support.debezium import avro
+from support.pipelines import Pipeline
+from support.protos import message_class
 
 
 def scanned(pipeline, records, format):

@@ -12,12 +12,12 @@ from decimal import Decimal
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from cluster import until
 from headwater._secure import Secrets
 from headwater.connect import Context, FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
 from paho.mqtt import publish
-from pipelines import interrupted
-from services import Mosquitto, program
+from support.cluster import until
+from support.pipelines import interrupted
+from support.services import Mosquitto, program
 
 
 def append(path, text):

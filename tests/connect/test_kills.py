@@ -11,13 +11,13 @@ from contextlib import ExitStack, suppress
 
 import psycopg2
 import pytest
-from apache_kafka import Kafka
-from cluster import until
 from headwater import connect
 from paho.mqtt import publish
-from pipelines import Pipeline, SqliteFile
-from server import QUICK_GROUPS, Server
-from services import Mosquitto, Postgres
+from support.apache_kafka import Kafka
+from support.cluster import until
+from support.pipelines import Pipeline, SqliteFile
+from support.server import QUICK_GROUPS, Server
+from support.services import Mosquitto, Postgres
 
 PIPELINES = """
 cdc = {type="postgres-source", url="${PG}", tables=["accounts", "events"], partitions=2}

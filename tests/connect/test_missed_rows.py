@@ -11,7 +11,7 @@ from headwater.connect import Context, PipelineError, SqlSource
 from headwater.connect._json import dumps, loads
 from headwater.connect._sql import audit, clock
 from headwater.connect._sql import source as polling
-from pipelines import SqliteFile
+from support.pipelines import SqliteFile
 
 
 class Polls:

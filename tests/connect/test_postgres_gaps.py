@@ -6,16 +6,16 @@ import signal
 from contextlib import ExitStack, closing
 from dataclasses import replace
 
-import debezium
 import headwater
 import pyarrow as pa
 import pytest
-from cluster import until
 from headwater.connect import Context, PipelineError, PostgresSource, SqlSink
 from headwater.connect._postgres import replication as _replication
 from headwater.connect._postgres import source as _postgres
-from pipelines import Pipeline, interrupted
-from services import Postgres
+from support import debezium
+from support.cluster import until
+from support.pipelines import Pipeline, interrupted
+from support.services import Postgres
 
 PARTITIONED = """create table t (id int primary key, n int not null) partition by range (id);
     create table low partition of t for values from (0) to (10); insert into t values (1, 1);

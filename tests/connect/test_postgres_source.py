@@ -5,18 +5,18 @@ import signal
 from contextlib import closing
 from dataclasses import replace
 
-import debezium
 import headwater
 import psycopg2
 import pytest
-from cluster import until
 from headwater.connect import PipelineError, PostgresSource, SqlSink
 from headwater.connect._postgres import replication as _replication
 from headwater.connect._postgres import source as _postgres
 from headwater.connect._runner.topics import position_topic, put
-from pipelines import Pipeline, interrupted
-from server import QUICK_GROUPS
-from services import Postgres
+from support import debezium
+from support.cluster import until
+from support.pipelines import Pipeline, interrupted
+from support.server import QUICK_GROUPS
+from support.services import Postgres
 
 # What `interval.handling.mode=string` changes in the recording, which has Debezium's defaults.
 INTERVALS = {

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 
 import headwater
 import pytest
-import server
-from cluster import until
 from headwater import connect
 from headwater.connect import Batch, Message, PipelineError
 from headwater.connect._runner import status as _status
 from headwater.connect._runner import worker as _worker
-from pipelines import SqliteFile
+from support import server
+from support.cluster import until
+from support.pipelines import SqliteFile
 
 
 @dataclass(kw_only=True)

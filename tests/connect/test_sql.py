@@ -3,14 +3,14 @@
 import random
 from contextlib import closing
 
-import debezium
 import headwater
 import psycopg2
 import pytest
-from cluster import until
 from headwater.connect import Context, PipelineError, Row, SqlSink, SqlSource
 from headwater.connect._sql import source as _sql_source
-from pipelines import interrupted
+from support import debezium
+from support.cluster import until
+from support.pipelines import interrupted
 
 
 def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):

@@ -10,11 +10,11 @@ from decimal import Decimal
 import headwater
 import psycopg2
 import pytest
-from cluster import until
 from headwater import connect, streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
-from pipelines import Pipeline, SqliteFile
-from server import QUICK_GROUPS
+from support.cluster import until
+from support.pipelines import Pipeline, SqliteFile
+from support.server import QUICK_GROUPS
 
 BATCH = "headwater.connect._runner.merge.BATCH_RECORDS_MAX"
 

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import headwater
 import pytest
-from cluster import until
 from headwater import connect
 from headwater.connect import FileSource, LogSource, PipelineError, SqlSink, SqlSource
 from headwater.connect._runner.topics import position_topic, status_topic
-from pipelines import SqliteFile
-from server import QUICK_GROUPS
-from services import Postgres
+from support.cluster import until
+from support.pipelines import SqliteFile
+from support.server import QUICK_GROUPS
+from support.services import Postgres
 
 
 def orders(path, topic, count):

@@ -7,10 +7,10 @@ from contextlib import closing
 import headwater
 import psycopg2
 import pytest
-from cluster import until
 from headwater import connect
 from headwater.connect import FileSource, MqttSource, PostgresSource, SqlSource
 from headwater.connect._runner.topics import position_topic
+from support.cluster import until
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import polars as pl
 import pytest
 from headwater import streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
-from pipelines import SqliteFile
+from support.pipelines import SqliteFile
 
 ORDER = "id long, shop string, price decimal(10,2), created timestamp"
 

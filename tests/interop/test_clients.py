@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator
 from types import ModuleType
 
 import pytest
-from clients import aio, confluent, kafka_python, kcat
-from event import CODECS, Event, comparable, events, text_events
 from kafka.admin import KafkaAdminClient, NewTopic
-from server import shared_server
+from support.clients import aio, confluent, kafka_python, kcat
+from support.event import CODECS, Event, comparable, events, text_events
+from support.server import shared_server
 
 CLIENTS = [kafka_python, confluent, aio, kcat]
 PARTITIONS = 4

@@ -2,38 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
 from pathlib import Path
 
 import pytest
-from clients import confluent, kafka_python
-from event import CODECS, events
 from kafka.admin import KafkaAdminClient, NewTopic
-from server import Server
+from support.clients import confluent, kafka_python
+from support.dump_log import ERROR_PATTERN, dump, files
+from support.event import CODECS, events
+from support.server import Server
 
 pytestmark = pytest.mark.external
 
-KAFKA = Path(__file__).parents[1] / "kafka" / "kafka.sh"
 COUNT = 20_000
-ERROR_PATTERN = re.compile(
-    r"isvalid: false|corrupt|mismatch|exception|error|could not|not found|invalid", re.IGNORECASE
-)
-
-
-def dump(*arguments: str) -> str:
-    done = subprocess.run(
-        [str(KAFKA), "run", "org.apache.kafka.tools.DumpLogSegments", *arguments],
-        env=os.environ | {"KAFKA_QUICK": "1"},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=100,
-    )
-    output = done.stdout + done.stderr
-    assert done.returncode == 0, output
-    return output
 
 
 @pytest.fixture(scope="module")
@@ -50,12 +31,6 @@ def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
         seen = kafka_python.consume(server.bootstrap, ["dumped"], "readers", 5 * len(events(COUNT)), members=1)
         assert len(seen) == 5 * len(events(COUNT))
     return data
-
-
-def files(data: Path, folder: str, pattern: str) -> str:
-    found = sorted(data.glob(f"{folder}/{pattern}"))
-    assert found, f"no {pattern} in {folder}"
-    return ",".join(map(str, found))
 
 
 def test_segments(data: Path) -> None:

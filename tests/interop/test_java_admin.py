@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from java import java
+from support.java import java
 
 pytestmark = pytest.mark.external
 

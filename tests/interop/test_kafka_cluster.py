@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from apache_kafka import Kafka
-from cluster import until
 from headwater import Admin, BrokerError, Consumer
-from load import PARTITIONS, headwater_producer, under_load
-from test_status import DEGRADED, HEALTHY, UNAVAILABLE, until_status
+from support.apache_kafka import Kafka
+from support.cluster import until
+from support.load import PARTITIONS, headwater_producer, under_load
+from support.status import DEGRADED, HEALTHY, UNAVAILABLE, until_status
 
 NODES = 3
 

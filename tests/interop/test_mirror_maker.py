@@ -9,9 +9,9 @@ from pathlib import Path
 
 import headwater
 import pytest
-from apache_kafka import Kafka
-from java import MIRROR_MAKER, Java, java_process
-from server import shared_server
+from support.apache_kafka import Kafka
+from support.java import MIRROR_MAKER, Java, java_process
+from support.server import shared_server
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "mirror-maker.md"
 RECORDS = 100

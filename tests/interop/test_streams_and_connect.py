@@ -11,8 +11,9 @@ from pathlib import Path
 
 import headwater
 import pytest
-from java import CONNECT_LIBRARIES, java_process
-from server import free_port
+from support.java import CONNECT_LIBRARIES, java_process
+from support.programs import PROGRAMS
+from support.server import free_port
 
 pytestmark = pytest.mark.external
 
@@ -38,7 +39,7 @@ def test_kafka_streams_counts_every_word_once(bootstrap: str, fresh: Callable[[s
     with headwater.Admin(bootstrap) as admin:
         admin.create_topic(words, partitions=3)
         admin.create_topic(counts, partitions=3, config={"cleanup.policy": "compact"})
-    source = str(Path(__file__).with_name("WordCount.java"))
+    source = str(PROGRAMS / "WordCount.java")
     command = [source, bootstrap, words, counts, fresh("count"), str(tmp_path / "state")]
     draw = random.Random(7)
     expected: Counter[bytes] = Counter()

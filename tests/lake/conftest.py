@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
-import boto3
 import headwater
 import pytest
-from lakes import FORMATS, STORES, Lake, Minio
-from server import QUICK_GROUPS
+from support.lakes import FORMATS, Lake
+from support.server import QUICK_GROUPS
 
 _numbers = itertools.count()
 
@@ -18,15 +17,6 @@ _numbers = itertools.count()
 @pytest.fixture(scope="session")
 def headwater_broker_config() -> dict[str, object]:
     return dict(QUICK_GROUPS)
-
-
-@pytest.fixture(scope="module")
-def s3() -> Iterator[str]:
-    with Minio() as server, pytest.MonkeyPatch.context() as patch:
-        for name, value in server.variables.items():
-            patch.setenv(name, value)
-        boto3.Session().client("s3").create_bucket(Bucket="lake")
-        yield "s3://lake"
 
 
 @pytest.fixture
@@ -46,11 +36,6 @@ def directory(new_lake: Callable[..., Lake]) -> Lake:
 @pytest.fixture(params=FORMATS)
 def local(request: pytest.FixtureRequest, new_lake: Callable[..., Lake]) -> Lake:
     return new_lake(request.param)
-
-
-@pytest.fixture(params=STORES)
-def store(request: pytest.FixtureRequest) -> str:
-    return request.param
 
 
 @pytest.fixture(params=FORMATS)

@@ -15,7 +15,7 @@ import headwater
 import pytest
 from headwater import lake
 from headwater.lake._store import locked_directory
-from lakes import Lake
+from support.lakes import Lake
 
 # Every command of this file runs as if no optional package were installed.
 WITHOUT_EXTRAS = """

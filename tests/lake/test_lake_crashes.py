@@ -21,7 +21,7 @@ import pytest
 from botocore.client import BaseClient
 from headwater import StorageError, lake
 from headwater.lake._files import Commit
-from lakes import FORMATS, Lake
+from support.lakes import FORMATS, Lake
 
 Image = frozenset[tuple[Path, bytes]]
 

@@ -10,14 +10,13 @@ from datetime import datetime, timezone
 from decimal import Decimal
 from pathlib import Path
 
-import debezium
 import headwater
 import pyarrow as pa
 import pytest
-import server
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import MisuseError
-from lakes import MARCH_1_MS, Lake
+from support import debezium, server
+from support.lakes import MARCH_1_MS, Lake
 
 
 def test_a_forgotten_registry_is_an_error(directory: Lake) -> None:

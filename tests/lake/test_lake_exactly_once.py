@@ -7,12 +7,12 @@ from pathlib import Path
 
 import headwater
 import pytest
-from apache_kafka import Kafka
-from cluster import until
 from headwater import OffsetError, lake
-from lakes import FORMATS, Lake
 from pyiceberg.catalog.sql import SqlCatalog
-from server import Server
+from support.apache_kafka import Kafka
+from support.cluster import until
+from support.lakes import FORMATS, Lake
+from support.server import Server
 
 
 def test_the_slower_of_two_exporters_adds_nothing(anywhere: Lake, caplog: pytest.LogCaptureFixture) -> None:

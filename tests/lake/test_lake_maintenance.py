@@ -10,8 +10,8 @@ import pytest
 from deltalake import DeltaTable
 from deltalake.exceptions import DeltaError
 from headwater import MisuseError, OffsetError, lake
-from lakes import Lake
 from pyiceberg.catalog.sql import SqlCatalog
+from support.lakes import Lake
 
 NewLake = Callable[..., Lake]
 

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pytest
 from botocore.client import BaseClient
 from headwater import MisuseError, OffsetError
-from lakes import MARCH_1_MS, Lake
+from support.lakes import MARCH_1_MS, Lake
 
 SELECTIONS: list[dict[str, Any]] = [
     {},

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from lakes import Lake
+from support.lakes import Lake
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 from headwater import MisuseError, lake
-from lakes import Lake
+from support.lakes import Lake
 
 
 def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:

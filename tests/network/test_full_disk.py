@@ -9,11 +9,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, until
 from confluent_kafka.admin import NewTopic
-from load import PARTITIONS, under_load
-from machines import run
-from server import Server, headwater
+from support.cluster import Cluster, until
+from support.load import PARTITIONS, under_load
+from support.machines import run
+from support.server import Server, headwater
 
 DISK_BYTES = 64 << 20
 

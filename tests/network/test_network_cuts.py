@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, Machine
-from load import PARTITIONS, PRODUCERS, Loads, headwater_producer, under_load
-from machines import create_machines, cut
-from server import Server
+from support.cluster import Cluster, Machine
+from support.load import PARTITIONS, PRODUCERS, Loads, headwater_producer, under_load
+from support.machines import create_machines, cut
+from support.server import Server
 
 
 class Lab:

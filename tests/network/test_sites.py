@@ -8,10 +8,10 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from cluster import Cluster, Machine
 from confluent_kafka import Producer
-from machines import bytes_received, create_machines, cut, delayed
-from server import HEADWATER, headwater
+from support.cluster import Cluster, Machine
+from support.machines import bytes_received, create_machines, cut, delayed
+from support.server import HEADWATER, headwater
 
 LINK_MS = 10
 RECORDS = 300

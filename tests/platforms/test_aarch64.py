@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
-from snippets import ROOT, compare, snippets
+from support.snippets import ROOT, compare, snippets
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux("QEMU's user mode")]
 

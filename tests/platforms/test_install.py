@@ -8,7 +8,7 @@ import venv
 from pathlib import Path
 
 import pytest
-from snippets import EXAMPLES, ROOT, compare, snippets
+from support.snippets import EXAMPLES, ROOT, compare, snippets
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Fixtures for the Spark tests: a shared Spark session, a shared server and unique topic names.
+"""Fixtures for the Spark tests: a shared Spark session, a shared server and topics.
 
 `tests/spark/spark.sh pytest 4.0.5 tests/spark` runs the tests on another Spark version. Tests that compare with
 spark-sql-kafka need the Spark version of its jars and are skipped on any other.
@@ -6,16 +6,14 @@ spark-sql-kafka need the Spark version of its jars and are skipped on any other.
 
 from __future__ import annotations
 
-import itertools
-import secrets
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import headwater
 import pytest
 from pyspark.sql import SparkSession
-from server import ExternalServer, Server, shared_server
-from spark_session import WITH_SPARK_SQL_KAFKA, local_session
+from support.server import ExternalServer, Server, shared_server
+from support.spark.session import WITH_SPARK_SQL_KAFKA, local_session
 
 WITH_BOTH_SOURCES = [
     "test_option_table.py",
@@ -25,9 +23,6 @@ WITH_BOTH_SOURCES = [
     "test_spark_sql_kafka_streams.py",
 ]
 collect_ignore = [] if WITH_SPARK_SQL_KAFKA else WITH_BOTH_SOURCES
-
-_numbers = itertools.count()
-_run_id = secrets.token_hex(3)
 
 
 @pytest.fixture(scope="session")
@@ -54,12 +49,6 @@ def own_server(tmp_path: Path) -> Iterator[Server]:
     """A separate server, for tests that stop it or read its data directory."""
     with Server(tmp_path / "data") as own:
         yield own
-
-
-@pytest.fixture
-def fresh() -> Callable[[str], str]:
-    """Returns a function that creates unique names, also across test runs on the same server."""
-    return lambda stem: f"{stem}-{_run_id}-{next(_numbers)}"
 
 
 @pytest.fixture(scope="session")

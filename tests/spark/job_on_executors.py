@@ -9,8 +9,8 @@ from pathlib import Path
 import headwater
 import pytest
 from pyspark.errors import StreamingQueryException
-from spark_session import QUICK_JVM, local_session
-from streams import Stream
+from support.spark.session import QUICK_JVM, local_session
+from support.spark.streams import Stream
 
 work, options = Path(sys.argv[1]), json.loads(sys.argv[2])
 topic = options["topic"]

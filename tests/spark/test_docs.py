@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from pyspark.sql import SparkSession
-from server import Server
-from snippets import EXAMPLES, ROOT, needs_spark, pages, run_example, run_page
+from support.server import Server
+from support.snippets import EXAMPLES, ROOT, needs_spark, pages, run_example, run_page
 
 
 @pytest.fixture(autouse=True)

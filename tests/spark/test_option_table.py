@@ -12,14 +12,14 @@ from typing import NamedTuple
 
 import headwater
 import pytest
-from option_cases import BATCH, STREAM, WRITE, Case, Write
 from py4j.protocol import Py4JJavaError
 from pyspark.errors import PySparkException
 from pyspark.sql import SparkSession
 from pyspark.sql.types import StructType
 from pyspark_headwater.options import OPTIONS, Option, Relation, Use
-from spark_rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events
-from spark_session import SHORT_WAITS
+from support.spark.option_cases import BATCH, STREAM, WRITE, Case, Write
+from support.spark.rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events
+from support.spark.session import SHORT_WAITS
 
 SOURCES = ("kafka", "headwater")
 _ROWS = {name: option for option in OPTIONS for name in re.split(r",\s*", option.name)}

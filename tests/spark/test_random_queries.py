@@ -9,8 +9,8 @@ from typing import Any
 import headwater
 import pytest
 from pyspark.sql import DataFrame, SparkSession
-from spark_rows import FIRST_MS, STEP_MS, write_events
-from spark_session import SHORT_WAITS
+from support.spark.rows import FIRST_MS, STEP_MS, write_events
+from support.spark.session import SHORT_WAITS
 
 POSITION = ["topic", "partition", "offset"]
 FILTERS = [

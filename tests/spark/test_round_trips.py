@@ -1,4 +1,4 @@
-"""Every type keeps its values through every writer and reader, or is rejected. tests/python has those without Spark."""
+"""Every type keeps its values through every writer and reader, or is rejected. tests/tables has those without Spark."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from pyspark.ml.linalg import Vectors
 from pyspark.sql import DataFrame, SparkSession, types
 from pyspark_headwater.conversion import headwater_field
 from pyspark_headwater.errors import OptionError
-from random_tables import SPARK_TYPES, TYPES, differences, random_table, value_schema
-from streams import finish
+from support.random_tables import SPARK_TYPES, TYPES, differences, random_table, value_schema
+from support.spark.streams import finish
 
 pytestmark = pytest.mark.every_spark
 

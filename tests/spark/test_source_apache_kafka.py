@@ -12,9 +12,9 @@ import headwater
 import pytest
 from check import apache_kafka
 from pyspark.sql import DataFrame, SparkSession
-from spark_rows import FIRST_MS, PARTITIONS, STEP_MS, TopicRow, sort_key, spark_rows, write_events
-from spark_session import SHORT_WAITS
-from streams import Stream, finish
+from support.spark.rows import FIRST_MS, PARTITIONS, STEP_MS, TopicRow, sort_key, spark_rows, write_events
+from support.spark.session import SHORT_WAITS
+from support.spark.streams import Stream, finish
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ import headwater
 import pytest
 from pyspark.errors import AnalysisException
 from pyspark.sql import DataFrame, SparkSession
-from spark_rows import FIRST_MS, STEP_MS, TopicRow, sort_key, spark_rows, write_events, write_transactions
+from support.spark.rows import FIRST_MS, STEP_MS, TopicRow, sort_key, spark_rows, write_events, write_transactions
 
 Read = Callable[..., DataFrame]
 

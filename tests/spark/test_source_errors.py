@@ -17,9 +17,10 @@ from pyspark.errors import AnalysisException, PythonException, StreamingQueryExc
 from pyspark.sql import SparkSession
 from pyspark_headwater import DefaultSource, check_workers
 from pyspark_headwater.errors import MissingWheelError
-from server import Server
-from spark_rows import write_events
-from streams import Stream
+from support import TESTS
+from support.server import Server
+from support.spark.rows import write_events
+from support.spark.streams import Stream
 
 #: Short timeouts instead of the default of one minute.
 SHORT_TIMEOUTS = {"kafka.default.api.timeout.ms": "5000", "kafka.request.timeout.ms": "4000"}
@@ -181,7 +182,7 @@ def test_an_executor_without_headwater(bootstrap: str, topic: str, tmp_path: Pat
             f"""\
             import os
             from pathlib import Path
-            from spark_session import local_session
+            from support.spark.session import local_session
             os.environ["PYSPARK_PYTHON"] = {str(python)!r}
             spark = local_session(Path({str(tmp_path)!r}), quick=True)
             source = spark.read.format("headwater").option("kafka.bootstrap.servers", {bootstrap!r})
@@ -194,7 +195,7 @@ def test_an_executor_without_headwater(bootstrap: str, topic: str, tmp_path: Pat
             """
         )
     )
-    path = os.pathsep.join([str(Path(__file__).parent), os.environ["PYTHONPATH"]])
+    path = os.pathsep.join([str(TESTS), os.environ["PYTHONPATH"]])
     done = subprocess.run(
         [sys.executable, str(query)],
         env=os.environ | {"PYTHONPATH": path},

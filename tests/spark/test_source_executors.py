@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import headwater
 import pytest
+from support import TESTS
 
 
 @pytest.mark.slow
@@ -29,7 +31,8 @@ def test_the_driver_shows_losses_but_no_secrets(bootstrap: str, topic: str, tmp_
             "schemaRegistry.ssl.ca.location": login["ssl_cafile"],
         }
         job = [sys.executable, Path(__file__).with_name("job_on_executors.py"), tmp_path, json.dumps(options)]
-        done = subprocess.run(job, capture_output=True, text=True, check=False, timeout=580)
+        variables = os.environ | {"PYTHONPATH": os.pathsep.join([str(TESTS), os.environ["PYTHONPATH"]])}
+        done = subprocess.run(job, env=variables, capture_output=True, text=True, check=False, timeout=580)
     assert "rows: 18 13" in done.stdout, done.stderr[-5000:]
     assert [
         line.partition("may have been lost: ")[2] for line in done.stderr.splitlines() if "WARN headwater" in line

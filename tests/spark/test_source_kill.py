@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 from pyspark.sql import SparkSession
-from spark_rows import TopicRow, sort_key, spark_rows, write_events
-from streams import Stream
+from support import TESTS
+from support.spark.rows import TopicRow, sort_key, spark_rows, write_events
+from support.spark.streams import Stream
 
 SEED = 1
 KILLS = 2
@@ -23,7 +24,7 @@ SECONDS_MAX = 100
 QUERY = """\
     import sys
     from pathlib import Path
-    from spark_session import local_session
+    from support.spark.session import local_session
 
     work, bootstrap, topic = Path(sys.argv[1]), sys.argv[2], sys.argv[3]
     spark = local_session(work / "spark", quick=True)
@@ -75,7 +76,7 @@ def rows(stream: Stream) -> list[TopicRow]:
 
 def kill_at(moment: str, work: Path, bootstrap: str, topic: str) -> None:
     """Runs the query until it prints `moment`, then kills it with its JVM and workers."""
-    path = os.pathsep.join([str(Path(__file__).parent), os.environ["PYTHONPATH"]])
+    path = os.pathsep.join([str(TESTS), os.environ["PYTHONPATH"]])
     with subprocess.Popen(
         [sys.executable, "-c", textwrap.dedent(QUERY), str(work), bootstrap, topic],
         env=os.environ | {"PYTHONPATH": path},

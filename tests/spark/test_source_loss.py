@@ -16,8 +16,8 @@ from pyspark_headwater.errors import DataLossError
 from pyspark_headwater.options import ReadOptions, Use
 from pyspark_headwater.planning import OffsetRange, Task
 from pyspark_headwater.schema import Layout, fixed_schema
-from spark_rows import write_events
-from streams import Stream
+from support.spark.rows import write_events
+from support.spark.streams import Stream
 
 
 @pytest.fixture

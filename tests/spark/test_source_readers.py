@@ -10,7 +10,7 @@ from pyspark_headwater.options import ReadOptions, Use
 from pyspark_headwater.planning import OffsetRange, Task
 from pyspark_headwater.schema import Layout, fixed_schema
 from pyspark_headwater.stream import BEGINNING, new_stream_reader
-from without_jvm import Frame
+from support.spark.without_jvm import Frame
 
 PARTITIONS = 3
 COUNT = 300

@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from pyspark.sql.types import StructType
 from pyspark_headwater.errors import OptionError, SourceError
-from without_jvm import Frame, source
+from support.spark.without_jvm import Frame, source
 
 
 class Shop:

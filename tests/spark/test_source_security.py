@@ -12,8 +12,8 @@ from pyspark.sql.types import StructType
 from pyspark_headwater.cluster import Cluster
 from pyspark_headwater.errors import OptionError, SourceError
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions
-from secured_kafka import MODULES, PASSWORD, make_keys, secured_kafka
-from without_jvm import Frame, source
+from support.secured_kafka import MODULES, PASSWORD, make_keys, secured_kafka
+from support.spark.without_jvm import Frame, source
 
 JAAS = f'{MODULES}.scram.ScramLoginModule required username="alice" password="{PASSWORD}";'
 

@@ -13,8 +13,8 @@ from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, Row, SparkSession
 from pyspark.sql.functions import spark_partition_id
 from pyspark.sql.streaming import StreamingQuery
-from spark_rows import FIRST_MS, STEP_MS, spark_rows, write_events, write_transactions
-from streams import Stream, finish
+from support.spark.rows import FIRST_MS, STEP_MS, spark_rows, write_events, write_transactions
+from support.spark.streams import Stream, finish
 
 WITH_RATE_LIMITS = tuple(map(int, pyspark.__version__.split(".")[:2])) >= (4, 2)
 

@@ -13,7 +13,7 @@ from pyspark.errors import AnalysisException, PythonException, StreamingQueryExc
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming.readwriter import DataStreamReader
 from pyspark.sql.types import StructType
-from streams import Stream
+from support.spark.streams import Stream
 
 Read = Callable[..., DataFrame]
 VALUES = [

@@ -14,7 +14,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import WriteOptions
 from pyspark_headwater.writer import Columns
-from spark_rows import scan_rows, write_events
+from support.spark.rows import scan_rows, write_events
 
 Write = Callable[..., None]
 

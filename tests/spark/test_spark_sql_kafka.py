@@ -13,7 +13,7 @@ import pytest
 from py4j.protocol import Py4JJavaError
 from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, DataFrameReader, SparkSession
-from spark_rows import (
+from support.spark.rows import (
     FIRST_MS,
     STEP_MS,
     TopicRow,
@@ -24,7 +24,7 @@ from spark_rows import (
     write_events,
     write_transactions,
 )
-from spark_session import SHORT_WAITS
+from support.spark.session import SHORT_WAITS
 
 COUNT = 100
 # JVM exceptions that pyspark does not know are raised as Py4J errors.

@@ -14,9 +14,9 @@ import pytest
 from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming import StreamingQuery
-from server import Server
-from spark_rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events, write_transactions
-from spark_session import SHORT_WAITS
+from support.server import Server
+from support.spark.rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events, write_transactions
+from support.spark.session import SHORT_WAITS
 
 Batches = list[list[TopicRow]]
 

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import headwater
 import pytest
-import stream_jobs
-from apache_kafka import Kafka
-from cluster import until
-from server import QUICK_GROUPS, Server
-from stream_jobs import check_flights_job, create, flights_and_weather, flights_job, send
+from support import TESTS
+from support.apache_kafka import Kafka
+from support.cluster import until
+from support.server import server_with_quick_aborts
+from support.stream_jobs import check_flights_job, create, flights_and_weather, flights_job, send
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 OUTPUTS = ("totals", "hourly", "late", "joined")
@@ -43,7 +43,7 @@ class Instances:
 
     def add(self) -> None:
         before = self.members()
-        self.running.append(subprocess.Popen([sys.executable, stream_jobs.__file__, self.address]))
+        self.running.append(subprocess.Popen([sys.executable, "-m", "support.stream_jobs", self.address], cwd=TESTS))
         until(lambda: self.members() - before)
 
     def kill(self) -> None:
@@ -83,20 +83,15 @@ class Instances:
         check_flights_job(self.address, flights, weather)
 
 
-def server(data: Path) -> Server:
-    settings = {**QUICK_GROUPS, "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500}
-    return Server(data, *(f"{name}={value}" for name, value in settings.items()))
-
-
 def test_a_rebalance_ctrl_c_and_a_kill(tmp_path: Path) -> None:
-    with server(tmp_path) as broker:
+    with server_with_quick_aborts(tmp_path) as broker:
         job = Instances(broker.bootstrap)
         job.survive(4, [job.add, job.interrupt, job.kill])
 
 
 @pytest.mark.slow
 def test_pauses_and_kills_of_instances_and_the_broker(tmp_path: Path) -> None:
-    with server(tmp_path) as broker:
+    with server_with_quick_aborts(tmp_path) as broker:
 
         def crash() -> None:
             broker.kill()

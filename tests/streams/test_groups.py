@@ -11,8 +11,8 @@ from zoneinfo import ZoneInfo
 import polars as pl
 import pytest
 from headwater import streams
-from stream_jobs import assert_same_rows, events
-from test_operators import DATA, both, keyed, v, with_clock
+from support.stream_inputs import DATA, both, keyed, v, with_clock
+from support.stream_jobs import assert_same_rows, events
 
 any_batches = pytest.mark.parametrize("batch_size", [13, pytest.param(1000, marks=pytest.mark.slow)])
 AS_NUMBERS = pl.selectors.datetime().cast(pl.Int64)

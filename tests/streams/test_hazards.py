@@ -9,14 +9,13 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
-from cluster import until
 from headwater import Admin, Broker, MisuseError, Producer, streams
 from headwater.streams._runner.changelog import Restoration
 from headwater.streams._runner.topics import make_plan
-from stream_jobs import EVENTS, create, events, read, send
-from test_jobs import add, broker, changelog, totals  # noqa: F401
+from support.cluster import until
+from support.stream_jobs import EVENTS, create, events, read, send
+from support.totals_job import add, changelog, totals
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction")
 
 

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import date, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -15,34 +12,13 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
-from cluster import until
 from headwater import Admin, Broker, MisuseError, Producer, streams
-from server import QUICK_GROUPS
-from stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send
+from support.cluster import until
+from support.server import QUICK_GROUPS
+from support.stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send
+from support.totals_job import add, changelog, stuck_instance, totals
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction", "error:.*value_schema.* has the field")
-
-
-@pytest.fixture
-def broker() -> Iterator[Broker]:
-    with Broker(config={**QUICK_GROUPS, "log.cleaner.backoff.ms": 100}) as broker:
-        create(broker, one=1, two=2)
-        yield broker
-
-
-def totals(broker: Broker, topic: str = "one", **options: Any) -> tuple[streams.Job, streams.Stream]:
-    job = streams.Job("job", broker, **options)
-    result = job.stream(topic, EVENTS, key="k").agg(v=streams.sum("v"))
-    result.to("out")
-    return job, result
-
-
-def add(broker: Broker, value: int, keys: Any = "a", topic: str = "one") -> None:
-    send(broker, topic, events(*((str(key), 0, value) for key in keys)), key="k")
-
-
-def changelog(broker: Broker) -> pl.DataFrame:
-    return pl.DataFrame(headwater.scan("job-changelog", broker))
 
 
 def test_flights_with_restarts_and_partitions_that_arrive_one_after_another(broker: Broker) -> None:
@@ -77,28 +53,6 @@ def test_state_moves_between_instances(broker: Broker) -> None:
         add(broker, 100, "abcdef", "two")
         first.catch_up()
     assert sorted(read(broker, "out", "v long")["v"]) == [1] * 6 + [11] * 6 + [111] * 6
-
-
-@contextmanager
-def stuck_instance(broker: Broker, **options: Any) -> Iterator[streams.Job]:
-    """Starts an instance of `totals` that hangs in a batch with the value 1, until the end of the block."""
-    paused, resume = threading.Event(), threading.Event()
-
-    def pause(batch: pl.DataFrame) -> pl.DataFrame:
-        if len(batch):
-            paused.set()
-            resume.wait()
-        return batch
-
-    job = streams.Job("job", broker, **options)
-    job.stream("one", EVENTS, key="k").map_batches(pause).agg(v=streams.sum("v")).to("out")
-    add(broker, 1)
-    job.start()
-    try:
-        until(paused.is_set)
-        yield job
-    finally:
-        resume.set()
 
 
 def test_a_paused_instance_writes_nothing_after_it_was_replaced(

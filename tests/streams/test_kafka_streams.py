@@ -8,9 +8,9 @@ import headwater
 import polars as pl
 import pytest
 from headwater import streams
-from java import java_process
-from server import QUICK_GROUPS
-from stream_jobs import assert_same_rows, create, flights_and_weather, read, send
+from support.java import java_process
+from support.server import QUICK_GROUPS
+from support.stream_jobs import assert_same_rows, create, flights_and_weather, read, send
 
 WINDOW, PAIR = "origin string, window_start timestamp, n long", "id long, temp double"
 RESULTS = {"tumbling": WINDOW, "hopping": WINDOW, "inner": PAIR, "left": PAIR, "table": "id long, name string"}

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import polars as pl
 import pytest
-from cluster import until
 from headwater import Broker, Producer, streams
-from stream_jobs import EVENTS, events, read, send
-from test_jobs import broker  # noqa: F401
-
-# ruff: noqa: F811
+from support.cluster import until
+from support.stream_jobs import EVENTS, events, read, send
 
 
 @pytest.mark.parametrize("ending", ["catch_up", "stop", "none"])

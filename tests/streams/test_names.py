@@ -5,12 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from cluster import all_at_once
 from headwater import Admin, Broker, OffsetError, Producer, streams
-from stream_jobs import EVENTS, events, read, send
-from test_jobs import add, broker  # noqa: F401
-
-# ruff: noqa: F811
+from support.cluster import all_at_once
+from support.stream_jobs import EVENTS, events, read, send
+from support.totals_job import add
 
 
 def copy(broker: Broker, source: str = "one", to: str = "out", start: Any = "earliest", **options: Any) -> streams.Job:

@@ -12,10 +12,9 @@ import duckdb
 import headwater
 import polars as pl
 import pytest
-from cluster import until
-from server import QUICK_GROUPS
-from stream_jobs import assert_same_rows, create, read, read_current, send
-from test_faults import server
+from support.cluster import until
+from support.server import QUICK_GROUPS, server_with_quick_aborts
+from support.stream_jobs import assert_same_rows, create, read, read_current, send
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 EXAMPLE = Path(__file__).parents[2] / "examples" / "nexmark.py"
@@ -130,7 +129,7 @@ with arrivals:
 
 @pytest.mark.slow
 def test_with_kills(tmp_path: Path) -> None:
-    with server(tmp_path) as broker, headwater.Admin(broker.bootstrap) as admin:
+    with server_with_quick_aborts(tmp_path) as broker, headwater.Admin(broker.bootstrap) as admin:
 
         def ends(*topics: str, isolation: str = "read_uncommitted") -> int:
             latest = {(topic, partition): "latest" for topic in topics for partition in range(2)}

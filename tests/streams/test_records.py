@@ -15,10 +15,9 @@ import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from headwater import Broker, MisuseError, Producer, connect, streams
-from stream_jobs import EVENTS, assert_same_rows, events, read, read_current, send
-from test_jobs import add, broker, changelog  # noqa: F401
+from support.stream_jobs import EVENTS, assert_same_rows, events, read, read_current, send
+from support.totals_job import add, changelog
 
-# ruff: noqa: F811
 v = pl.col("v")
 
 

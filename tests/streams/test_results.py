@@ -10,10 +10,8 @@ import polars as pl
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import Broker, streams
-from stream_jobs import EVENTS, create, events, read, send
-from test_jobs import broker  # noqa: F401
+from support.stream_jobs import EVENTS, create, events, read, send
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.filterwarnings("error:.*value_schema.* has the field")
 HOUR, DAY = 3_600_000, 86_400_000
 

@@ -6,13 +6,11 @@ import os
 import threading
 
 import pytest
-from cluster import until
 from headwater import Admin, Broker, Producer, TimedOutError, streams
-from server import QUICK_GROUPS
-from stream_jobs import EVENTS, create, events, read, send
-from test_jobs import add, broker, stuck_instance, totals  # noqa: F401
-
-# ruff: noqa: F811
+from support.cluster import until
+from support.server import QUICK_GROUPS
+from support.stream_jobs import EVENTS, create, events, read, send
+from support.totals_job import add, stuck_instance, totals
 
 
 @pytest.fixture(autouse=True)

@@ -11,8 +11,8 @@ runs:
         cache-dependency-path: pyproject.toml
     - uses: actions/setup-go@44694675825211faa026b3c33043df3e48a5fa00 # v6.0.0
       with:
-        go-version-file: tests/interop/go/go.mod
-        cache-dependency-path: tests/interop/go/go.sum
+        go-version-file: tests/support/programs/go/go.mod
+        cache-dependency-path: tests/support/programs/go/go.sum
     - name: Install micromamba
       shell: bash
       run: |
@@ -30,7 +30,7 @@ runs:
       uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       with:
         path: ~/.m2/repository
-        key: maven-${{ hashFiles('tests/kafka/*', 'tests/spark/pom.xml', 'tests/spark/spark.sh') }}
+        key: maven-${{ hashFiles('tests/support/apache_kafka/pom.xml', 'tests/support/apache_kafka/kafka.sh', 'tests/spark/pom.xml', 'tests/spark/spark.sh') }}
     - name: Install the programs that tests use
       shell: bash
       run: sudo apt-get update && sudo apt-get install --yes kcat prometheus postgresql mosquitto qemu-user

@@ -1,4 +1,4 @@
-//! Sequences of calls, without a broker. `tests/web/test_schema_registry.py` covers HTTP and the topic.
+//! Sequences of calls, without a broker. `tests/registry/test_schema_registry.py` covers HTTP and the topic.
 
 use serde_json::Value::Null;
 use serde_json::{Value, json};

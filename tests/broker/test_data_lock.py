@@ -1,0 +1,178 @@
+"""The lock of data directories: errors name the process that holds it, and it is released however that process ends."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import textwrap
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import headwater
+import pyarrow as pa
+import pytest
+from support.server import free_port
+
+pytestmark = pytest.mark.strict_warnings
+
+HOLD_LOCK = """
+    import sys, headwater
+    broker = headwater.Broker(sys.argv[1], listen=f"127.0.0.1:{sys.argv[2]}")
+    with headwater.Producer(broker) as producer:
+        producer.produce("kept", b"value")
+    print(broker.bootstrap_servers, flush=True)
+    sys.stdin.read()
+"""
+# Like HOLD_LOCK, but forks a child while the broker runs. The child lives until its input ends.
+HOLD_LOCK_AND_FORK = """
+    import os, sys, headwater
+    broker = headwater.Broker(sys.argv[1], listen=f"127.0.0.1:{sys.argv[2]}")
+    with headwater.Producer(broker) as producer:
+        producer.produce("kept", b"value")
+    address = broker.bootstrap_servers
+    # Only the child prints: by then it has closed the inherited descriptors.
+    if os.fork() == 0:
+        print(address, os.getpid(), flush=True)
+    sys.stdin.read()
+    os._exit(0)
+"""
+
+
+@contextmanager
+def holder(code: str, data: Path) -> Iterator[tuple[subprocess.Popen[str], list[str]]]:
+    """Runs a broker on `data` in another process; yields the process and the words it prints when it is ready."""
+    command = [
+        sys.executable,
+        "-W",
+        "ignore",
+        "-c",
+        textwrap.dedent(code),
+        str(data),
+        str(free_port()),
+        "holder-of-the-test",
+    ]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    assert process.stdout is not None
+    assert process.stdin is not None
+    try:
+        yield process, process.stdout.readline().split()
+    finally:
+        process.kill()
+        process.wait()
+        process.stdout.close()
+        process.stdin.close()
+
+
+def values(target: headwater.Broker | str) -> list[bytes]:
+    values: list[bytes] = pa.table(headwater.scan("kept", target, columns=["value"]))["value"].to_pylist()
+    return values
+
+
+def test_the_error_names_the_process_and_what_it_runs(tmp_path: Path) -> None:
+    with holder(HOLD_LOCK, tmp_path) as (process, _):
+        with pytest.raises(headwater.StorageError) as caught:
+            headwater.Broker(tmp_path)
+        with pytest.raises(headwater.StorageError, match=f"process {process.pid}"):
+            pa.table(headwater.scan("kept", tmp_path))
+    message = str(caught.value)
+    assert f"process {process.pid}" in message
+    assert "stop that process, or use another directory" in message
+    assert caught.value.retriable
+    if sys.platform == "linux":
+        # The message contains the start of a long command line.
+        assert f"(`{sys.executable} -W ignore -c" in message
+
+
+def test_a_killed_process_releases_the_lock(tmp_path: Path) -> None:
+    for number in range(3):
+        with holder(HOLD_LOCK, tmp_path) as (process, printed):
+            process.send_signal(signal.SIGKILL)
+            process.wait()
+            with headwater.Broker(tmp_path, listen=printed[0]) as broker:
+                assert values(broker) == [b"value"] * (number + 1)
+
+
+def test_a_forked_child_does_not_keep_the_lock(tmp_path: Path) -> None:
+    with holder(HOLD_LOCK_AND_FORK, tmp_path) as (process, printed):
+        address, child = printed[0], int(printed[1])
+        process.send_signal(signal.SIGKILL)
+        process.wait()
+        os.kill(child, 0)
+        # The child holds neither the lock nor the port.
+        with headwater.Broker(tmp_path, listen=address) as broker:
+            assert values(broker) == [b"value"]
+            assert values(address) == [b"value"]
+            os.kill(child, 0)
+
+
+def test_a_second_broker_in_the_same_process(tmp_path: Path) -> None:
+    with headwater.Broker(tmp_path) as first:
+        with pytest.raises(headwater.StorageError, match=r"call stop\(\) on that Broker"):
+            headwater.Broker(tmp_path, listen=None)
+        # The same directory by another path.
+        (tmp_path / "link").symlink_to(tmp_path)
+        with pytest.raises(headwater.StorageError, match="this process itself"):
+            headwater.Topic("served", tmp_path / "link").count()
+        assert headwater.Broker(tmp_path / "link").bootstrap_servers == first.bootstrap_servers
+        headwater.Admin(first).create_topic("served")
+        # These attempts did not release the lock: another process still fails.
+        done = subprocess.run(
+            [sys.executable, "-W", "ignore", "-c", "import sys, headwater; headwater.Broker(sys.argv[1])", tmp_path],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == 1
+        assert f"process {os.getpid()}" in done.stderr
+    with headwater.Broker(tmp_path) as again:
+        assert "served" in again.topics
+
+
+def test_dropping_a_broker_releases_the_lock(tmp_path: Path) -> None:
+    broker = headwater.Broker(tmp_path, listen=None)
+    del broker
+    with headwater.Broker(tmp_path, listen=None):
+        pass
+
+
+def test_a_failed_start_releases_the_lock(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        with pytest.raises(headwater.ConnectionFailedError):
+            headwater.Broker(tmp_path, listen=f"127.0.0.1:{taken.getsockname()[1]}")
+        with headwater.Broker(tmp_path):
+            pass
+
+
+@pytest.mark.parametrize("content", [f"{os.getppid()}\n", "1\n", "", "no number"])
+def test_the_content_of_an_unlocked_lock_file_is_ignored(tmp_path: Path, content: str) -> None:
+    headwater.Broker(tmp_path, listen=None).stop()
+    locks = list(tmp_path.rglob(".lock"))
+    assert locks
+    for lock in locks:
+        lock.write_text(content)
+    with headwater.Broker(tmp_path, listen=None):
+        pass
+
+
+def test_headwater_start_names_the_process_too(tmp_path: Path) -> None:
+    command = [
+        sys.executable,
+        "-W",
+        "ignore",
+        "-m",
+        "headwater",
+        "start",
+        "--listen",
+        "127.0.0.1:0",
+        "--data",
+        tmp_path,
+    ]
+    with holder(HOLD_LOCK, tmp_path) as (process, _):
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    assert done.returncode != 0
+    assert f"process {process.pid}" in done.stderr
+    assert "hint: stop that process" in done.stderr

@@ -1,0 +1,280 @@
+"""Consumer groups: assignment, commits and rebalances."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+import headwater
+import pytest
+from headwater.kafka import KafkaConsumer
+
+pytestmark = pytest.mark.strict_warnings
+
+Target = headwater.Broker | str
+
+
+def produce(target: Target, topic: str, count: int) -> None:
+    with headwater.Producer(target) as producer:
+        producer.produce_many(topic, [f"{n}" for n in range(count)], [f"{n % 31}" for n in range(count)])
+
+
+def drain(consumer: headwater.Consumer, seconds: float = 0.1) -> list[int]:
+    return [int(record.value) for record in consumer.poll(max_records=10_000, timeout=seconds)]
+
+
+def share(first: headwater.Consumer, second: headwater.Consumer, deadline: float) -> list[int]:
+    """Polls both consumers until each has partitions; returns the values they read."""
+    seen: list[int] = []
+    while not (first.assignment() and second.assignment()):
+        assert time.monotonic() < deadline, "the partitions were never shared"
+        seen += drain(first) + drain(second)
+    return seen
+
+
+@pytest.mark.parametrize("name", ["group", "group_id", "group.id"])
+def test_every_name_of_the_group_setting_commits_offsets(target: Target, topic: str, name: str) -> None:
+    produce(target, topic, 1)
+    with headwater.Consumer(target, topic, auto_offset_reset="earliest", **{name: topic}) as consumer:
+        assert drain(consumer, 60) == [0]
+    produce(target, topic, 1)
+    with headwater.Consumer(target, topic, auto_offset_reset="earliest", group=topic) as consumer:
+        assert [record.offset for record in consumer.poll(timeout=60)] == [1]
+
+
+@pytest.mark.parametrize("strategy", ["range", "roundrobin", "sticky", "cooperative-sticky"])
+def test_two_members_share_and_one_takes_over(target: Target, topic: str, strategy: str) -> None:
+    produce(target, topic, 1_000)
+    settings = {
+        "group": f"{topic}-{strategy}",
+        "auto_offset_reset": "earliest",
+        "partition_assignment_strategy": strategy,
+        "heartbeat_interval_ms": 100,
+    }
+    seen: list[int] = []
+    first = headwater.Consumer(target, topic, **settings)
+    second = headwater.Consumer(target, topic, **settings)
+    deadline = time.monotonic() + 60
+    seen += share(first, second, deadline)
+    assert len(first.assignment()) + len(second.assignment()) == 3
+    while len(seen) < 1_000 and time.monotonic() < deadline:
+        seen += drain(first) + drain(second)
+    assert sorted(seen) == list(range(1_000)), "a rebalance duplicated or skipped records"
+    second.close()
+    produce(target, topic, 300)
+    after: list[int] = []
+    while len(after) < 300 and time.monotonic() < deadline:
+        after += drain(first)
+    assert len(first.assignment()) == 3
+    assert sorted(after) == list(range(300)), (
+        "records committed by the closed member were redelivered, or records are missing"
+    )
+    first.close()
+
+
+@pytest.mark.parametrize("mirror", [False, True], ids=["headwater", "headwater.kafka"])
+def test_a_member_removed_while_it_processes_records_can_close(target: Target, topic: str, mirror: bool) -> None:
+    produce(target, topic, 100)
+    settings = {"auto_offset_reset": "earliest", "heartbeat_interval_ms": 100, "enable_auto_commit": False}
+    address = target if isinstance(target, str) else target.bootstrap_servers
+    if mirror:
+        consumer = KafkaConsumer(topic, bootstrap_servers=address, group_id=topic, **settings)
+    else:
+        consumer = headwater.Consumer(target, topic, group=topic, **settings)
+    # The other records of this poll stay in the iteration buffer.
+    next(iter(consumer))
+    with headwater.Admin(target) as admin:
+        [before] = [member.member_id for member in admin.describe_group(topic).members]
+        admin.remove_group_members(topic, [before])
+        deadline = time.monotonic() + 30
+        while [member.member_id for member in admin.describe_group(topic).members] in ([], [before]):
+            assert time.monotonic() < deadline, "the consumer never rejoined"
+            time.sleep(0.05)
+        consumer.close()
+        while admin.describe_group(topic).members:
+            assert time.monotonic() < deadline, "the consumer has not left the group"
+            time.sleep(0.05)
+
+
+@pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
+@pytest.mark.parametrize("keeps_one", [False, True], ids=["unsubscribe", "assign"])
+def test_a_rebalance_does_not_undo_leaving_the_group(
+    target: Target, topic: str, strategy: str, keeps_one: bool
+) -> None:
+    produce(target, topic, 30)
+    settings = {
+        "auto_offset_reset": "earliest",
+        "heartbeat_interval_ms": 100,
+        "partition_assignment_strategy": strategy,
+    }
+    kept: list[list[headwater.TopicPartition]] = []
+
+    def leave(revoked: list[headwater.TopicPartition]) -> None:
+        if not kept:
+            kept.append(revoked[:1] if keeps_one else [])
+            if keeps_one:
+                first.assign(kept[0])
+            else:
+                first.unsubscribe()
+
+    deadline = time.monotonic() + 30
+    with (
+        headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as first,
+        headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as second,
+    ):
+        first.subscribe(topic, on_revoke=leave)
+        assert first.poll(timeout=30)
+        second.subscribe(topic)
+        while len(second.assignment()) < 3:
+            assert time.monotonic() < deadline, "the second member never received all partitions"
+            if not kept:
+                first.poll(timeout=0.05)
+            second.poll(timeout=0.05)
+        assert first.assignment() == kept[0]
+        if keeps_one:
+            first.seek_to_beginning()
+            assert first.poll(timeout=30)
+
+
+def test_a_restarted_member_continues_after_its_commit(target: Target, topic: str) -> None:
+    produce(target, topic, 100)
+    with headwater.Consumer(
+        target, topic, group=topic, auto_offset_reset="earliest", enable_auto_commit=False
+    ) as first:
+        seen = [int(next(first).value) for _ in range(60)]
+        first.commit()
+    with headwater.Consumer(target, topic, group=topic, auto_offset_reset="earliest") as second:
+        seen += [int(next(second).value) for _ in range(40)]
+    assert sorted(seen) == list(range(100))
+
+
+def test_commits_store_metadata(target: Target, topic: str) -> None:
+    partition = headwater.TopicPartition(topic, 1)
+    with headwater.Consumer(target, group=f"meta-{topic}", enable_auto_commit=False) as consumer:
+        consumer.assign([partition])
+        consumer.commit({partition: headwater.OffsetAndMetadata(17, "a note")})
+        assert consumer.committed([partition]) == {partition: (17, "a note", None)}
+        other = headwater.TopicPartition(topic, 0)
+        assert consumer.committed([other]) == {other: None}
+    offsets = headwater.Admin(target).list_group_offsets(f"meta-{topic}")
+    assert offsets[partition] is not None
+    assert offsets[partition].offset == 17
+
+
+def test_unsubscribe_does_not_wait_for_a_rebalance(target: Target, topic: str) -> None:
+    # The timeout of the call is longer than that of the test.
+    settings = {"group": f"leaves-{topic}", "heartbeat_interval_ms": 100, "default_api_timeout_ms": 600_000}
+    deadline = time.monotonic() + 60
+    with headwater.Consumer(target, topic, **settings) as first:
+        with headwater.Consumer(target, topic, **settings) as second:
+            share(first, second, deadline)
+        first.unsubscribe()
+        assert first.member_id is None
+        assert first.assignment() == []
+
+
+def test_the_subscription_can_change_during_a_rebalance(target: Target, topic: str) -> None:
+    other = f"{topic}-other"
+    headwater.Admin(target).create_topic(other, partitions=2)
+    settings = {"group": f"changes-{topic}", "heartbeat_interval_ms": 100}
+    deadline = time.monotonic() + 60
+    with headwater.Consumer(target, topic, **settings) as first:
+        with headwater.Consumer(target, topic, **settings) as second:
+            share(first, second, deadline)
+        first.subscribe(other)
+        while {partition.topic for partition in first.assignment()} != {other}:
+            assert time.monotonic() < deadline, "the new subscription was ignored"
+            drain(first)
+        assert len(first.assignment()) == 2
+
+
+def test_listeners_are_called_in_poll(target: Target, topic: str) -> None:
+    events: list[tuple[str, int]] = []
+    consumer = headwater.Consumer(target, group=f"listen-{topic}")
+    consumer.subscribe(
+        [topic],
+        on_assign=lambda partitions: events.append(("assign", len(partitions))),
+        on_revoke=lambda partitions: events.append(("revoke", len(partitions))),
+    )
+    deadline = time.monotonic() + 30
+    while not events and time.monotonic() < deadline:
+        consumer.poll(timeout=0.1)
+    assert events == [("assign", 3)]
+    consumer.close()
+
+
+def test_a_pattern_finds_topics(target: Target, topic: str) -> None:
+    produce(target, topic, 10)
+    consumer = headwater.Consumer(target, group=f"pattern-{topic}", auto_offset_reset="earliest")
+    consumer.subscribe(pattern=topic[:-1] + "[" + topic[-1] + "]")
+    seen: list[int] = []
+    deadline = time.monotonic() + 30
+    while len(seen) < 10 and time.monotonic() < deadline:
+        seen += drain(consumer)
+    assert sorted(seen) == list(range(10))
+    assert consumer.subscription() == [topic]
+    consumer.close()
+
+
+def test_groups_are_described_and_deleted(target: Target, topic: str) -> None:
+    admin = headwater.Admin(target)
+    group = f"described-{topic}"
+    consumer = headwater.Consumer(target, topic, group=group)
+    deadline = time.monotonic() + 30
+    while not consumer.assignment() and time.monotonic() < deadline:
+        consumer.poll(timeout=0.1)
+    described = admin.describe_group(group)
+    assert described.state == "Stable"
+    assert [len(member.assignment) for member in described.members] == [3]
+    with pytest.raises(headwater.BrokerError) as error:
+        admin.delete_groups(group)
+    assert error.value.code == "NON_EMPTY_GROUP"
+    consumer.close()
+    assert group in [listing.group for listing in admin.list_groups()]
+    admin.delete_groups(group)
+    assert group not in [listing.group for listing in admin.list_groups()]
+
+
+def test_a_consumer_dropped_without_close_leaves_its_group(target: Target, topic: str) -> None:
+    with headwater.Producer(target) as producer:
+        producer.produce_many(topic, ["0", "1"], partition=0)
+    settings = {"group": topic, "auto_offset_reset": "earliest"}
+    consumer = headwater.Consumer(target, topic, **settings)
+    assert drain(consumer, 20) == [0, 1]
+    # The new member joins first, as when a notebook cell runs again. If the old one did not leave the group, the new
+    # one would wait for the session timeout of 45 s.
+    consumer = headwater.Consumer(target, topic, **settings)
+    assert drain(consumer, 20) == [0, 1], "the program may not have processed them"
+    consumer.close()
+
+
+def test_an_exception_leaves_the_last_records_uncommitted(target: Target, topic: str) -> None:
+    with headwater.Producer(target) as producer:
+        producer.produce_many(topic, [f"{n}" for n in range(10)], partition=0)
+    settings = {"group": f"fails-{topic}", "auto_offset_reset": "earliest"}
+
+    def fail_after(process: Callable[[headwater.Consumer], object]) -> None:
+        with headwater.Consumer(target, topic, **settings) as consumer:
+            process(consumer)
+            raise LookupError
+
+    def poll(consumer: headwater.Consumer) -> None:
+        for expected in ([0, 1], [2, 3, 4, 5, 6]):
+            records = consumer.poll(max_records=len(expected), timeout=20)
+            assert [record.offset for record in records] == expected
+
+    def iterate(consumer: headwater.Consumer) -> None:
+        assert [next(consumer).offset for _ in range(3)] == [2, 3, 4], "the last poll is repeated"
+
+    def commit(consumer: headwater.Consumer) -> None:
+        assert [next(consumer).offset for _ in range(2)] == [4, 5], "the last record is repeated"
+        consumer.commit()
+
+    def poll_arrow(consumer: headwater.Consumer) -> None:
+        assert consumer.poll_arrow(timeout=20).num_rows == 4, "commits of the program are kept"
+
+    for process in (poll, iterate, commit, poll_arrow):
+        with pytest.raises(LookupError):
+            fail_after(process)
+    with headwater.Consumer(target, topic, **settings) as consumer:
+        assert next(consumer).offset == 6

@@ -1,0 +1,105 @@
+"""Parquet export, read by four libraries, and cleanup after a killed or failed export."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import duckdb
+import headwater
+import polars as pl
+import pyarrow.dataset as ds
+import pyarrow.parquet as pq
+import pytest
+
+pytestmark = pytest.mark.strict_warnings
+
+Target = headwater.Broker | str
+COUNT = 3_000
+
+
+@pytest.fixture
+def filled(broker: headwater.Broker, topic: str) -> str:
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, [f"value {n}" for n in range(COUNT)], [f"{n}" for n in range(COUNT)])
+    return topic
+
+
+def test_all_libraries_read_the_same_records(target: Target, filled: str, tmp_path: Path) -> None:
+    to = tmp_path / "out.parquet"
+    report = headwater.export(filled, target, to)
+    assert report.records == COUNT
+    assert sorted(p.name for p in to.iterdir()) == ["_headwater", f"topic={filled}"]
+    assert [file.stat().st_size for file in to.glob("*/*.parquet")] == [report.bytes_written]
+    arrow = ds.dataset(to, partitioning="hive").to_table()
+    polars = pl.scan_parquet(f"{to}/**/*.parquet", hive_partitioning=True).collect()
+    duck = duckdb.sql(
+        f"""select partition, "offset", key, value from read_parquet('{to}/*/*.parquet', hive_partitioning=true)"""
+    )
+    expected = {(r.partition, r.offset, r.key, r.value) for r in read(target, filled)}
+    assert len(expected) == COUNT
+    columns = ["partition", "offset", "key", "value"]
+    assert set(zip(*(arrow.column(c).to_pylist() for c in columns), strict=True)) == expected
+    assert set(polars.select(columns).rows()) == expected
+    assert set(duck.fetchall()) == expected
+
+
+def read(target: Target, topic: str) -> list[headwater.Record]:
+    with headwater.Consumer(target, topic) as consumer:
+        return [next(consumer) for _ in range(COUNT)]
+
+
+def test_statistics_and_compression(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:
+    headwater.export(filled, broker, tmp_path, partitions=[0])
+    group = pq.ParquetFile(next(tmp_path.glob("*/*.parquet"))).metadata.row_group(0)
+    columns = {group.column(i).path_in_schema: group.column(i) for i in range(group.num_columns)}
+    assert columns["offset"].statistics.min == 0
+    assert columns["offset"].statistics.max == group.num_rows - 1
+    assert columns["timestamp"].statistics.has_min_max
+    assert columns["value"].compression == "ZSTD"
+
+
+def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:
+    to = tmp_path / "out"
+    headwater.export(filled, broker, to, partitions=[0], partition_by="timestamp")
+    assert headwater.export(filled, broker, to, overwrite=True).records == COUNT
+    with pytest.raises(headwater.CorruptRecordError):
+        headwater.export(filled, broker, to, overwrite=True, value_format="json", value_schema="n long")
+    assert len(pl.read_parquet(to)) == COUNT
+    assert list(tmp_path.iterdir()) == [to], "temporary files remain"
+    (notes := to / f"topic={filled}" / "notes.csv").write_text("precious")
+    for place, message in [(to, r"contains `topic=.*/notes\.csv`"), (notes.parent, "contains"), (notes, "is a file")]:
+        with pytest.raises(headwater.MisuseError, match=message):
+            headwater.export(filled, broker, place, overwrite=True)
+    assert notes.read_text() == "precious"
+
+
+def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    headwater.export(topic, broker, tmp_path, columns=["value"])
+    assert duckdb.sql(f"SELECT value FROM '{tmp_path}/*/*.parquet'").fetchall() == []
+    assert pq.read_table(tmp_path)["value"].to_pylist() == pl.read_parquet(tmp_path)["value"].to_list() == []
+
+
+def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
+    data, to = tmp_path / "data", tmp_path / "out"
+    with headwater.Broker(data, listen=None) as broker:
+        headwater.Admin(broker).create_topic("large", partitions=2)
+        with headwater.Producer(broker) as producer:
+            producer.produce_many("large", [os.urandom(1_000) for _ in range(1_000)] * 100)
+    command = [sys.executable, "-m", "headwater", "export", "large", "--data", str(data), "--to", str(to)]
+    process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
+    deadline = time.monotonic() + 30
+    while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:
+        time.sleep(0.005)
+    process.send_signal(signal.SIGKILL)
+    process.wait()
+    assert ds.dataset(to).count_rows() in (0, 100_000)
+    before = sorted(data.rglob("*"))
+    subprocess.run(command, check=True)
+    assert sorted(data.rglob("*")) == before
+    assert list(tmp_path.rglob("*unfinished*")) == []
+    assert ds.dataset(to, partitioning="hive").count_rows() == 100_000

@@ -1,0 +1,70 @@
+"""The Python code for macOS, run with the differences of macOS patched in, and the extras of the wheel."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import subprocess
+import sys
+from contextlib import closing
+from importlib.metadata import requires
+from pathlib import Path
+
+import headwater
+import pytest
+from headwater import lake
+from headwater.connect._sql.database import Sqlite
+from packaging.requirements import Requirement
+
+pytestmark = pytest.mark.strict_warnings
+
+
+def test_a_table_is_flushed_with_f_fullfsync_where_it_exists(
+    broker: headwater.Broker, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, "value")
+    flushed = []
+    with monkeypatch.context() as patch:
+        patch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+        patch.setattr(
+            fcntl, "fcntl", lambda descriptor, command: flushed.append((os.fstat(descriptor).st_ino, command))
+        )
+        patch.delattr(os, "fsync")
+        lake.Exporter(topic, broker, tmp_path / "table").catch_up()
+    folders = {(file.parent.stat().st_ino, 51) for file in (tmp_path / "table").rglob("*.parquet")}
+    assert folders
+    assert folders <= set(flushed)
+
+
+def test_sqlite_flushes_with_f_fullfsync(tmp_path: Path) -> None:
+    with closing(Sqlite(tmp_path / "db", create=True).connection) as connection:
+        assert connection.execute("pragma fullfsync").fetchone() == (1,)
+
+
+def test_isolate_says_that_it_needs_linux(monkeypatch: pytest.MonkeyPatch) -> None:
+    with headwater.Cluster(1) as cluster, monkeypatch.context() as patch:
+        patch.setattr(sys, "platform", "darwin")
+        with pytest.raises(headwater.MisuseError, match=r"only works on Linux.*\nhint: use pause\(0\)"):
+            cluster.isolate(0)
+        assert cluster.nodes[0].state == "running"
+
+
+def test_all_dependencies_are_optional_and_part_of_the_extra_all() -> None:
+    needed = list(map(Requirement, requires("headwater")))
+
+    def installed_by(extra: str) -> set[str]:
+        setup = {"extra": extra, "python_version": "3.10", "python_full_version": "3.10.0"}
+        return {f"{one.name}{one.specifier}" for one in needed if not one.marker or one.marker.evaluate(setup)}
+
+    assert installed_by("") == set()
+    assert installed_by("all") == {f"{one.name}{one.specifier}" for one in needed}
+    # pip might look for this name on PyPI.
+    assert "headwater" not in {one.name for one in needed}
+
+
+def test_the_command_imports_no_exporter_sql_or_cluster() -> None:
+    """A server that starts from the wheel would keep them in memory."""
+    program = "import sys, headwater.__main__; print(*sys.modules); from headwater import *; headwater.copies.promote"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert {f"headwater.{name}" for name in ("lake", "copies", "_query", "_cluster")}.isdisjoint(modules)

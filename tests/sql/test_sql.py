@@ -1,0 +1,522 @@
+"""SQL and lazy frames: names, formats, what they read, and random queries compared with the exported records."""
+
+from __future__ import annotations
+
+import gc
+import json
+import operator
+import os
+import pty
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import headwater
+import polars as pl
+import pyarrow as pa
+import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from headwater import CorruptRecordError, MisuseError, QueryError, Topic
+from headwater._query import cli, formats, parts, sampling
+from support.apache_kafka import Kafka
+
+pytestmark = pytest.mark.strict_warnings
+
+BEGIN = datetime(2024, 1, 1, tzinfo=timezone.utc)
+BEGIN_MS = int(BEGIN.timestamp() * 1000)
+EVENT = {"before": None, "after": {"id": 1}, "source": {"ts_ms": 5}, "op": "c"}
+OFFSET, PARTITION, TIME = map(pl.col, ("offset", "partition", "timestamp"))
+
+
+def send(target: Any, topic: str, values: list[Any]) -> None:
+    with headwater.Producer(target) as producer:
+        for value in values:
+            producer.produce(topic, json.dumps(value) if isinstance(value, dict) else value, key="k", partition=0)
+
+
+def rows(query: str, target: Any, **options: Any) -> list[tuple[Any, ...]]:
+    return headwater.sql(query, target, **options).fetchall()
+
+
+@pytest.fixture(scope="module")
+def ordered(broker: headwater.Broker) -> str:
+    """Three partitions with 1,000 records each, one per second."""
+    headwater.Admin(broker).create_topic("ordered", partitions=3, config={"retention.ms": -1})
+    with headwater.Producer(broker, batch_size=1000) as producer:
+        for n in range(3000):
+            value = json.dumps({"n": n, "a": n % 7, "b": "x"})
+            producer.produce("ordered", value, partition=n % 3, timestamp=BEGIN_MS + n // 3 * 1000)
+    return "ordered"
+
+
+@pytest.fixture
+def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """Counts the decoded values of each column, and the `offsets` that scans were asked to fetch."""
+    counts, batches = Counter[str](), parts.batches
+
+    def counting(part: headwater.Scan, *limit: Any) -> Iterator[Any]:
+        counts["offsets"] += sum(end - first for _, first, end, _ in part._records()[1])
+        for batch in batches(part, *limit):
+            counts.update(dict.fromkeys(part.columns, len(batch)))
+            yield batch
+
+    monkeypatch.setattr(parts, "batches", counting)
+    return counts
+
+
+@pytest.fixture
+def _large(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes every topic count as large."""
+    monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
+    monkeypatch.setattr(sampling, "SAMPLE_BYTES", 1000)
+
+
+@pytest.mark.parametrize(
+    ("condition", "predicate", "offsets", "decoded"),
+    [
+        ("partition = 1", PARTITION == 1, 1000, 1000),
+        ("partition IN (0, 2, 9)", PARTITION.is_in([0, 2, 9]), 2000, 2000),
+        ('"offset" BETWEEN 10 AND 19', OFFSET.is_between(10, 19), 30, 30),
+        ('"offset" IN (10, 19)', OFFSET.is_in([10, 19]), 30, 30),
+        ('5 = "offset" AND partition > 1', (pl.lit(5) == OFFSET) & (PARTITION > 1), 1, 1),
+        ('"offset" > 5000', OFFSET > 5000, 0, 0),
+        ("timestamp > '2024-01-01 00:16:29.0005'", BEGIN + timedelta(seconds=989.0005) < TIME, 30, 30),
+        ("timestamp > now() - INTERVAL 1 MINUTE", TIME.dt.date() > BEGIN.date(), 0, 0),
+        # An older record can follow at any offset.
+        ("timestamp < '2024-01-01 00:00:10'", BEGIN + timedelta(seconds=10) > TIME, 3000, 30),
+    ],
+    ids=range(9),
+)
+def test_only_what_a_condition_needs_is_read(
+    broker: Any, ordered: str, read: Counter[str], *, condition: str, predicate: pl.Expr, offsets: int, decoded: int
+) -> None:
+    options = {"value_format": "json", "value_schema": "n long, a long, b string"}
+    found = rows(f"SELECT n FROM ordered WHERE {condition} AND a < 6", broker, **options)
+    assert [read[name] for name in ("offsets", "n", "a", "b", "key")] == [offsets, decoded, decoded, 0, 0]
+    read.clear()
+    frame = Topic(ordered, broker).lazy(**options).filter(predicate, pl.col("a") < 6)
+    assert frame.select("n").collect().rows() == found
+    assert [read[name] for name in ("offsets", "n", "a", "b", "key")] == [offsets, decoded, decoded, 0, 0]
+
+
+@pytest.mark.usefixtures("_large")
+def test_a_limit_ends_the_read(
+    target: Any, ordered: str, read: Counter[str], monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
+    monkeypatch.setattr(formats, "BATCH_SIZE", 20)
+    assert len(rows("SET threads = 2; FROM ordered LIMIT 10", target)) == 10
+    assert read.pop("n") <= 100
+    assert Topic(ordered, target).lazy().head(10).collect().height == read["n"] == 10
+    assert capsys.readouterr().err.count("from a sample of 24 records: n long, a long, b string") == 2
+
+
+def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]) -> None:
+    assert rows("SELECT count(*) FROM ordered", broker) == [(3000,)]
+    assert not read.keys() & {"n", "a", "b"}
+
+
+@pytest.mark.usefixtures("_large", "recwarn")
+@pytest.mark.parametrize(
+    ("odd", "select"),
+    [
+        ({"n": 1.5}, "n"),
+        ({"n": 1.5}, "n = 1.5"),
+        ({"n": "none"}, "n = 'none'"),
+        ({"n": "7"}, "n"),
+        ({"x": 2**63 - 1}, "x, n"),
+        ({"never": 3}, "never + 1"),
+        ({"never": 3}, "never"),
+        ({"s": {"new": 1}}, "s"),
+        ({"rare": 1}, "rare"),
+        ({"rare": 1}, "*"),
+        ({"user": "Ann"}, "user"),
+        ({"rare": 1}, "(SELECT sum(rare) FROM (FROM TOPIC UNION ALL BY NAME SELECT 2 rare))"),
+        ({"rare": 1}, "(SELECT count(*) FROM range(3) r(rare) WHERE rare IN (SELECT rare FROM TOPIC))"),
+        ({"rare": 1}, "* EXCLUDE (n)"),
+        ({"rare": 1}, "n AS rare, rare + 1"),
+        ({"rare": 1}, "(SELECT sum((SELECT sum(n + rare) FROM TOPIC)) FROM range(3) r(rare))"),
+    ],
+)
+def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, select: str, capsys: Any) -> None:
+    usual = [{"n": 1, "x": 0.5, "never": None, "s": {"a": 1}}] * 30
+    send(broker, topic, [*usual, odd, *usual])
+    query = f'SELECT {select} FROM TOPIC WHERE "offset" > 20'.replace("TOPIC", f'"{topic}"')
+    found = rows(query, broker)
+    assert "inferring the fields from" in capsys.readouterr().err
+    assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
+
+
+@pytest.mark.usefixtures("_large")
+def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str, capsys: Any) -> None:
+    send(broker, topic, [*[{"n": 1}] * 30, {"n": 2, "user": "Ann"}, *[{"n": 1}] * 30])
+    assert rows(f"""SELECT n FROM "{topic}" WHERE n::text = 'user' AND "offset" < 5""", broker) == []
+    assert "all records" not in capsys.readouterr().err
+    assert rows(f"""SELECT n FROM "{topic}" WHERE user = 'Ann'""", broker) == [(2,)]
+
+
+@pytest.mark.usefixtures("_large")
+def test_values_that_a_sample_has_missed_are_reported(broker: Any, topic: str) -> None:
+    send(broker, topic, [*[{"n": 1}] * 30, {"n": 0.5}, "oops", *[{"n": 1}] * 30])
+    with pytest.raises(CorruptRecordError, match=r"(?s)offset 30 is bad.*inferred from a sample"):
+        Topic(topic, broker).lazy().collect()
+    with pytest.raises(CorruptRecordError, match="offset 31"):
+        rows(f'SELECT sum(n) FROM "{topic}"', broker, bad_rows="fail")
+    with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
+        assert rows(f'SELECT sum(n) FROM "{topic}"', broker) == [(60.5,)]
+    with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
+        frame = Topic(topic, broker).scan(envelope="auto").lazy()
+    assert frame.select(pl.sum("n"), pl.count("value_error")).collect().rows() == [(60.5, 1)]
+
+
+@pytest.mark.usefixtures("_large")
+def test_a_lazy_frame_with_some_fields_reports_a_new_one(broker: Any, topic: str) -> None:
+    usual = [{"n": 1, "x": 1}] * 30
+    send(broker, topic, [*usual, {"x": "skipped", "empty": None}, {"rare": 1}, *usual])
+    with pytest.raises(CorruptRecordError, match=r"(?s)offset 31 is bad: field `rare`.*inferred from a sample"):
+        Topic(topic, broker).lazy().drop("x").collect()
+    assert Topic(topic, broker).lazy(sample=1, columns=["n"]).collect().height == 62
+
+
+def test_a_field_can_have_a_name_that_pyarrow_uses(broker: Any, topic: str) -> None:
+    send(broker, topic, [{"__filename": "a", "n": 1}, {"__filename": "b", "n": 2}])
+    assert rows(f"""SELECT n FROM "{topic}" WHERE __filename = 'b' AND "offset" < 5""", broker) == [(2,)]
+    assert rows(f'SELECT __filename FROM "{topic}" WHERE n = 1', broker) == [("a",)]
+
+
+def test_a_narrow_terminal_shows_the_fields(broker: Any, topic: str, capsys: Any, monkeypatch: Any) -> None:
+    send(broker, topic, [{"carrier": "UA", "origin": "JFK", "delay": 1}])
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    cli.main(target=broker, config={}, lake=[], topic_option=[], raw=False, json=False, query=f'FROM "{topic}"')
+    assert {"carrier", "origin", "delay", "offset"} <= set(capsys.readouterr().out.split())
+
+
+def test_one_query_sees_one_range(target: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    send(target, topic, [{"n": 1}, {"n": 2}])
+    frame, batches = Topic(topic, target).lazy(), parts.batches
+    monkeypatch.setattr(parts, "batches", lambda *part: send(target, topic, [{"n": 9}]) or batches(*part))
+    query = f'SELECT sum(a.n), sum(b.offset), max(c.n) FROM "{topic}" a, "{topic}" b, current_state(\'{topic}\') c'
+    assert rows(query, target) == [(6, 2, 2)]
+    for _ in range(2):
+        assert frame.join(frame.filter(OFFSET > 0), on="key").select("n").sort("n").collect().rows() == [(1,), (2,)]
+
+
+def test_an_open_transaction_is_left_out(target: Any, topic: str) -> None:
+    send(target, topic, [{"n": 1}])
+    with headwater.Producer(target, transactional_id=topic) as producer, producer.transaction():
+        producer.send(topic, '{"n": 2}', partition=0).result(60)
+        with pytest.warns(RuntimeWarning, match="still open"):
+            assert rows(f'SELECT n FROM "{topic}"', target) == [(1,)]
+        assert rows(f'SELECT n FROM "{topic}"', target, isolation_level="read_uncommitted") == [(1,), (2,)]
+
+
+def test_a_frame_notices_deleted_records(target: Any, topic: str) -> None:
+    send(target, topic, [{"n": 1}, {"n": 2}])
+    frame = Topic(topic, target).lazy()
+    headwater.Admin(target).delete_records({(topic, 0): 1})
+    assert frame.filter(OFFSET > 0).collect().height == 1
+    with pytest.raises(headwater.OffsetError, match="offset 0"):
+        frame.filter(TIME > BEGIN).collect()
+
+
+def test_names(broker: Any, tmp_path: Path) -> None:
+    for name in ("orders", "shop.orders", "Big-Orders", "rows.json", "twin", "TWIN"):
+        send(broker, name, [{"name": name, "id": 1}])
+        assert rows(f'SELECT name FROM "{name}"', broker) == [(name,)]
+    send(broker, "unclear", [{"n": 1}, "text"])
+    (tmp_path / "file.csv").write_text("id,c\n1,file\n")
+    for query, expected in {
+        'SELECT name FROM "big-orders" -- ;': "Big-Orders",
+        "SELECT name AS unclear FROM ORDERS unclear": "orders",
+        "WITH unclear AS (SELECT 'é;') FROM unclear;": "é;",
+        "WITH orders AS (SELECT name || '!' FROM orders) FROM orders": "orders!",
+        "SELECT (WITH orders AS (SELECT 'cte ') FROM orders) || name FROM orders": "cte orders",
+        f"SELECT c || d FROM orders JOIN '{tmp_path}/file.csv' USING (id) JOIN frame USING (id)": "fileframe",
+        "CREATE VIEW v AS FROM orders; SELECT name FROM v": "orders",
+        "CREATE TABLE orders AS SELECT upper(name) FROM orders; FROM orders": "ORDERS",
+        "PIVOT (SELECT name, id FROM orders) ON id USING first(name)": "orders",
+        "SELECT column_type FROM (DESCRIBE orders) WHERE column_name = 'id'": "BIGINT",
+        "SELECT twin.name || other.name FROM twin, other": "twinTWIN",
+    }.items():
+        tables = {"frame": pl.DataFrame({"id": [1], "d": ["frame"]}), "other": Topic("TWIN", broker)}
+        assert rows(query, broker, tables=tables) == [(expected,)], query
+    assert rows("SELECT name FROM orders WHERE id = ?", broker, params=[1]) == [("orders",)]
+    assert rows("SELECT name FROM current_state(?)", broker, params=["orders"]) == [("orders",)]
+    assert {("shop.orders",), ("unclear",)} < set(rows("SHOW TABLES", broker))
+    for query, hint in {
+        "FROM shop.orders": 'double quotes: "shop.orders"',
+        "FROM Big-Orders": 'double quotes: "Big-Orders"',
+        "SELECT offset FROM orders": 'double quotes: "offset"',
+        "FROM ordrs": "did you mean the topic `orders`",
+        "FROM current_state('ordrs')": "name ordrs does not exist!\nhint",
+        "orders": "to read the topic",
+        "query.sql": "to run a file",
+        "DELETE FROM orders": "read-only",
+        "INSERT INTO orders (id) VALUES (1)": "read-only",
+        "FROM orders WHERE key LIKE 'a%'": "are bytes",
+        "SELECT value FROM orders": "--raw",
+        "SELECT date_trunc('day', name) FROM orders": "cast them",
+        "FROM orders EMIT CHANGES": "exist now",
+        "BEGIN": "not supported",
+        "FROM self": "SHOW TABLES",
+        'FROM twin a, "TWIN" b': "cannot tell the topics",
+    }.items():
+        with pytest.raises((QueryError, MisuseError), match=hint):
+            rows(query, broker)
+
+
+@pytest.mark.parametrize("call", [headwater.scan, headwater.infer_schema, headwater.sql])
+def test_swapped_arguments_get_a_hint(target: Any, call: Any) -> None:
+    with pytest.raises(MisuseError, match=r"hint: the \w+ comes first, then the cluster"):
+        call(target, "flights")
+
+
+@pytest.mark.parametrize(
+    ("values", "shown", "column"),
+    [
+        ([{"id": 1, "op": "c", "after": 3}, None], "as JSON", "op"),
+        ([{"schema": None, "payload": {"id": 1}}], "as Kafka Connect's JSON", "id"),
+        ([EVENT, None], "as Debezium's change events in JSON", "__op"),
+        ([*[None] * 20, EVENT, *[None] * 20], "as Debezium's change events", "__op"),
+        ([{"schema": None, "payload": EVENT}], "change events in Kafka Connect's JSON", "id"),
+        (pa.table({"id": [1]}), "as Avro", "id"),
+        (pa.Table.from_pylist([EVENT | {"before": {"id": 1}}]), "change events in Avro", "__op"),
+        (["text", "17", b"\xff", ""], "as bytes", "value"),
+        ([], "as the format of each value", "key"),
+    ],
+)
+def test_formats_are_recognized(broker: Any, topic: str, capsys: Any, *, values: Any, shown: str, column: str) -> None:
+    if isinstance(values, list):
+        send(broker, topic, values)
+    else:
+        with headwater.Producer(broker) as producer:
+            producer.send_arrow(topic, values, value_format="avro")
+    result = headwater.sql(f'FROM "{topic}"', broker)
+    assert shown in capsys.readouterr().err
+    assert column in result.columns
+    assert len(result) == len(values)
+    assert Topic(topic, broker).lazy().collect().columns == result.columns
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "shown"),
+    [
+        (Schema('syntax = "proto3"; message M { int32 n = 1; }', "PROTOBUF"), b"\0\x08\5", "as Protobuf"),
+        (Schema('{"type": "object", "properties": {"n": {"type": "integer"}}}', "JSON"), b'{"n": 5}', "JSON Schema"),
+    ],
+    ids=["protobuf", "json-schema"],
+)
+def test_schemas_are_recognized(broker: Any, topic: str, capsys: Any, *, schema: Any, value: bytes, shown: str) -> None:
+    with SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        number = registry.register_schema(f"{topic}-value", schema)
+    send(broker, topic, [number.to_bytes(5, "big") + value])
+    assert rows(f'SELECT n FROM "{topic}"', broker) == [(5,)]
+    assert shown in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("values", "option"),
+    [
+        ([{"id": 1}, "text"], "value_format"),
+        ([EVENT, {"id": 1}], "envelope"),
+        ([{"op": "edit", "before": {}, "after": {}}], "envelope"),
+        ([b"\0\0\0\7\7abc"], "schema_registry"),
+    ],
+)
+def test_an_ambiguous_topic_asks_for_an_option(broker: Any, topic: str, values: Any, option: str) -> None:
+    send(broker, topic, values)
+    with pytest.raises(MisuseError, match=f"hint: .*`{option}"):
+        rows(f'FROM "{topic}"', broker)
+    assert rows(f'SELECT count(value) FROM "{topic}"', broker, value_format=None) == [(len(values),)]
+
+
+def test_scans_and_exports_recognize_the_envelope(broker: Any, topic: str, tmp_path: Path) -> None:
+    with pytest.raises(MisuseError, match="no values yet"):
+        headwater.export(topic, broker, tmp_path, envelope="auto")
+    for _ in range(2):
+        send(broker, topic, [EVENT])
+        headwater.export(topic, broker, tmp_path, envelope="auto")
+    assert pl.read_parquet(tmp_path)["__op"].to_list() == ["c", "c"]
+    assert "__op" in headwater.scan(topic, broker, envelope="auto").columns
+    assert "__op" in headwater.infer_schema(topic, broker, envelope="auto").names
+
+
+def random_condition(rng: random.Random, depth: int = 2) -> tuple[str, pl.Expr]:
+    if depth and rng.random() < 0.6:
+        (one, left), (other, right) = random_condition(rng, depth - 1), random_condition(rng, depth - 1)
+        both = f"({one} AND {other})", left & right
+        return rng.choice([both, both, (f"({one} OR {other})", left | right), (f"(NOT {one})", ~left)])
+    name, top = rng.choice([("partition", 3), ("offset", 70), ("timestamp", 200), ("n", 9), ("x", 3)])
+    values: list[Any] = sorted(rng.randint(-1, top) for _ in range(2))
+    if name == "timestamp":
+        values = [BEGIN + timedelta(milliseconds=value + rng.choice([0, 0.5])) for value in values]
+    column, (low, high) = pl.col(name), (f"'{value}'" for value in values)
+    signs = {"<": "lt", "<=": "le", ">": "gt", ">=": "ge", "=": "eq", "<>": "ne"}
+    sign, compare = rng.choice([(sign, getattr(operator, call)) for sign, call in signs.items()])
+    forms = [
+        (f'"{name}" {sign} {low}', compare(column, values[0])),
+        (f'{high} {sign} "{name}"', compare(pl.lit(values[1]), column)),
+        (f'"{name}" BETWEEN {low} AND {high}', column.is_between(*values)),
+    ]
+    if name in ("partition", "offset", "n"):
+        forms += [
+            (f'"{name}" IN ({low}, {high})', column.is_in(values)),
+            (f'"{name}" % 5 {sign} 1.5', compare(column % 5, 1.5)),
+            (f'"{name}" {sign} s.a', compare(column, pl.col("s").struct["a"])),
+        ]
+    return rng.choice(forms)
+
+
+def compare_random_queries(target: Any, topic: str, folder: Path, count: int) -> None:
+    """The topic has times out of order, aborted transactions and tombstones. A table has its first half."""
+    rng = random.Random(count)
+    with headwater.Producer(target, transactional_id=topic) as producer:
+        producer.init_transactions()
+        for step in range(6):
+            producer.begin_transaction()
+            for n in range(30):
+                fields = {"n": rng.choice([None, *range(9)]), "x": rng.choice([0.5, 2, float("nan")]), "s": {"a": n}}
+                time = BEGIN_MS + 30 * step + rng.randint(-40, 60)
+                value = json.dumps(fields) if n % 11 else None
+                producer.produce(topic, value, key=str(n), partition=n % 3, timestamp=time)
+            producer.flush()
+            producer.abort_transaction() if step % 3 == 0 else producer.commit_transaction()
+            # The markers are written after the commit has returned.
+            while any(each.end < 11 * (step + 1) for each in Topic(topic, target).partitions):
+                pass
+            if step in (2, 5):
+                headwater.export(topic, target, folder / str(step), value_format="json")
+    reference = duckdb.connect().execute(f"CREATE TABLE \"{topic}\" AS FROM '{folder}/5/*/*.parquet'")
+    frames = [Topic(topic, target).lazy(), Topic(topic, target).lazy(lake=folder / "2")]
+    eager = [Topic(topic, target).to_polars(value_format="json"), Topic(topic, target).to_polars(lake=folder / "2")]
+    for _ in range(count):
+        (one, first), (other, second) = random_condition(rng), random_condition(rng)
+        names, limit = rng.sample(["key", "n", "s", "partition", "offset", "timestamp"], 2), rng.randrange(60)
+        columns, source = '"' + '", "'.join(names) + '"', f'FROM "{topic}" WHERE'
+        query = rng.choice(
+            [
+                f"SELECT {columns} {source} {one}",
+                f"SELECT {columns}, count(*), sum(s.a) {source} {one} GROUP BY ALL",
+                f"SELECT {columns} {source} {one} ORDER BY ALL DESC LIMIT {limit}",
+                f"SELECT count(*) FROM ({source} {one} LIMIT {limit})",
+                f"SELECT a.offset, b.n FROM ({source} {one}) a LEFT JOIN ({source} {other}) b USING (key)",
+                f'SELECT {columns} {source} "offset" IN (SELECT s.a {source} {one})',
+            ]
+        )
+        has_lake, query = rng.random() < 0.3, f"FROM ({query}) ORDER BY ALL"
+        assert rows(query, target, lake=folder / "2" if has_lake else None) == reference.sql(query).fetchall(), query
+        steps = [("filter", first), *rng.sample([("filter", second), ("head", limit), ("slice", 3, limit)], 1)]
+        lazy, expected = frames[has_lake], eager[has_lake]
+        for name, *arguments in [*rng.sample(steps, 2), ("select", names)]:
+            lazy, expected = (getattr(frame, name)(*arguments) for frame in (lazy, expected))
+        assert lazy.collect(engine=rng.choice(["streaming", "in-memory"])).rows() == expected.rows(), lazy.explain()
+
+
+@pytest.mark.parametrize("count", [6, pytest.param(120, marks=pytest.mark.slow)])
+def test_random_queries(broker: headwater.Broker, topic: str, tmp_path: Path, count: int) -> None:
+    compare_random_queries(broker.bootstrap_servers, topic, tmp_path, count)
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_apache_kafka(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    kafka = Kafka(tmp_path / "kafka", 1)
+    request.addfinalizer(lambda: kafka.run("stop"))
+    target = kafka.start()
+    with headwater.Admin(target) as admin:
+        admin.create_topic("Shop.events", partitions=3, config={"retention.ms": -1})
+        while not admin.list_topics():
+            pass
+        assert rows('FROM "Shop.events"', target) == []
+        compare_random_queries(target, "Shop.events", tmp_path, 20)
+        assert rows("SELECT count(*) FROM current_state('Shop.events')", target) == [(27,)]
+        assert admin.list_topics() == ["Shop.events"]
+
+
+def test_the_directory_of_a_stopped_broker(tmp_path: Path) -> None:
+    with headwater.Broker(tmp_path) as broker:
+        send(broker, "a-1", [{"n": 1}, {"n": 2}])
+    assert rows('SELECT sum(a.n + b.offset) FROM "a-1" a, "a-1" b', tmp_path) == [(8,)]
+
+
+def test_a_missing_library_names_the_extra(broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "duckdb", None)
+    with pytest.raises(headwater.MissingLibraryError, match="the extra `sql`"):
+        rows("SELECT 1", broker)
+
+
+def test_a_field_that_is_named_like_a_column_gets_a_note(broker: Any, topic: str, capsys: Any) -> None:
+    send(broker, topic, [{"timestamp": 1}])
+    for column, has_note in {"timestamp": True, "value_timestamp": False}.items():
+        rows(f'SELECT {column} FROM "{topic}"', broker)
+        assert ("`value_timestamp`" in capsys.readouterr().err) == has_note
+
+
+def test_a_failed_read_frees_its_database(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, '{"n": 1}')
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    with pytest.raises(MisuseError, match="no valid key"):
+        rows(f"FROM current_state('{topic}')", broker)
+    gc.collect()
+    assert not list(tmp_path.glob("headwater-sql-*"))
+
+
+def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> None:
+    def run(*arguments: str) -> str:
+        _, given = headwater._headwater.run_cli(["sql", "-b", broker.bootstrap_servers, *arguments])
+        assert cli.main(**{name: value for name, value in json.loads(given).items() if value is not None}) == 0
+        return capfd.readouterr().out
+
+    send(broker, topic, [{"n": 1}, {"n": 2}])
+    query, file = f'SELECT n FROM "{topic}"', tmp_path / "it's.parquet"
+    assert "│     2 │" in run(query)
+    assert run(query, "--format", "csv", "--start", "-1") == "n\n2\n"
+    assert run(query, "--json", "--topic-option", f"{topic}:value-schema=n string") == '{"n":"1"}\n{"n":"2"}\n'
+    assert run(f'SELECT count(value) n FROM "{topic}"', "--raw", "--json") == '{"n":2}\n'
+    assert run(query, "--to", str(file)) == ""
+    with pytest.raises(QueryError):
+        run("SELECT error('no')", "--to", str(file))
+    assert pl.read_parquet(file).rows() == [(1,), (2,)]
+    assert list(tmp_path.iterdir()) == [file]
+
+
+@pytest.mark.slow
+def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
+    send(broker, topic, [{"n": 1}])
+    keyboard, terminal = pty.openpty()
+    command = [sys.executable, "-m", "headwater", "sql", "-b", broker.bootstrap_servers, "--json"]
+    with subprocess.Popen(
+        command, stdin=terminal, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as shell:
+
+        def enter(text: str, expected: str) -> None:
+            os.write(keyboard, text.encode())
+            assert any(expected in line for line in shell.stdout)
+
+        try:
+            enter(f'CREATE VIEW v AS SELECT sum(n)::int n\nFROM "{topic}"; FROM v;\n', '{"n":1}')
+            enter("help\n", "DESCRIBE")
+            enter("FROM missing;\n", "hint: ")
+            # Ctrl-C arrives while the query is planned, while it reads, and while it computes.
+            for seconds in (0, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3):
+                enter(f'SELECT max(hash(n + range)) FROM "{topic}", range(1_000_000_000_000);\n', "value schema")
+                time.sleep(seconds)
+                shell.send_signal(signal.SIGINT)
+                enter("", "interrupted")
+            send(broker, topic, [{"n": 2}])
+            enter("FROM v;\n\x04", '{"n":3}')
+            assert shell.wait() == 0
+        finally:
+            shell.kill()
+            os.close(keyboard)
+            os.close(terminal)

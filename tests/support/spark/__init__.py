@@ -1,0 +1,1 @@
+"""Spark sessions, and the rows and queries that tests compare."""

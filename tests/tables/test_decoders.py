@@ -1,0 +1,288 @@
+"""The Avro and Protobuf decoders, compared with fastavro and protobuf on generated, damaged and hostile data."""
+
+from __future__ import annotations
+
+import datetime as dt
+import io
+import json
+import random
+import uuid
+from decimal import Decimal
+
+import fastavro
+import headwater
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from support.protos import message_class
+
+pytestmark = pytest.mark.strict_warnings
+
+EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.timezone.utc)
+
+
+@pytest.fixture
+def read(broker):
+    def read(values, value_format, schema, **options):
+        topic = uuid.uuid4().hex
+        with headwater.Producer(broker) as producer:
+            producer.produce_many(topic, values, partition=0)
+        scan = headwater.scan(
+            topic, broker, value_format=value_format, value_schema=schema, columns=["value"], **options
+        )
+        table = pa.table(scan)
+        table.validate(full=True)
+        return table.to_pylist(maps_as_pydicts="strict")
+
+    return read
+
+
+def signed(rng, bits):
+    return rng.choice([0, -(2 ** (bits - 1)), 2 ** (bits - 1) - 1, rng.getrandbits(rng.randrange(1, bits))])
+
+
+def text(rng):
+    return "".join(rng.choices('aß"\\\0😀', k=rng.randrange(5)))
+
+
+def record(name, /, **fields):
+    return {"type": "record", "name": name, "fields": [{"name": key, "type": kind} for key, kind in fields.items()]}
+
+
+def avro_type(rng, depth):
+    """Returns a random type, and a function that makes values of it."""
+    name = f"n{rng.getrandbits(40)}"
+    if depth == 0 or (depth < 3 and rng.random() < 0.2):
+        fields = {f"f{index}": avro_type(rng, depth + 1) for index in range(3 if depth else 20)}
+        return record(name, **{key: kind for key, (kind, _) in fields.items()}), lambda: {
+            key: make() for key, (_, make) in fields.items()
+        }
+    if depth < 4 and rng.random() < 0.4:
+        kind, make = avro_type(rng, depth + 1)
+        return rng.choice(
+            [
+                ({"type": "array", "items": kind}, lambda: [make() for _ in range(rng.randrange(3))]),
+                ({"type": "map", "values": kind}, lambda: {text(rng): make() for _ in range(rng.randrange(3))}),
+                (kind if isinstance(kind, list) else rng.sample(["null", kind], 2), lambda: rng.choice([None, make()])),
+            ]
+        )
+
+    def moment():
+        return EPOCH + dt.timedelta(milliseconds=signed(rng, 42))
+
+    decimal = {"logicalType": "decimal", "precision": 20, "scale": 3}
+    return rng.choice(
+        [
+            ("boolean", lambda: rng.random() < 0.5),
+            ("int", lambda: signed(rng, 32)),
+            ("long", lambda: signed(rng, 64)),
+            ("float", rng.random),
+            ("double", rng.random),
+            ("string", lambda: text(rng)),
+            ("bytes", lambda: rng.randbytes(rng.randrange(4))),
+            ({"type": "fixed", "name": name, "size": 3}, lambda: rng.randbytes(3)),
+            ({"type": "enum", "name": name, "symbols": ["A", "B"]}, lambda: rng.choice("AB")),
+            ({"type": "bytes", **decimal}, lambda: Decimal(signed(rng, 64)).scaleb(-3)),
+            ({"type": "fixed", "name": name, "size": 9, **decimal}, lambda: Decimal(signed(rng, 64)).scaleb(-3)),
+            ({"type": "int", "logicalType": "date"}, lambda: moment().date()),
+            ({"type": "int", "logicalType": "time-millis"}, lambda: moment().time()),
+            ({"type": "long", "logicalType": "timestamp-millis"}, moment),
+            ({"type": "long", "logicalType": "local-timestamp-micros"}, lambda: moment().replace(tzinfo=None)),
+        ]
+    )
+
+
+def avro(schema, value):
+    fastavro.schemaless_writer(out := io.BytesIO(), schema, value)
+    return out.getvalue()
+
+
+def check_mutations(broker, topic, rng, values, **options):
+    """Damages every second value. The others must stay as they are, and a bad one must keep its bytes."""
+    mixed = []
+    for value in values * 5:
+        at = rng.randrange(len(value) + 1)
+        mixed += [
+            value,
+            value[:at] + rng.choice([b"", b"\xff" * 9, rng.randbytes(1)]) + value[at + rng.choice([1, 1, 99]) :],
+        ]
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, values * 5 + mixed, partition=0)
+    table = pa.table(headwater.scan(topic, broker, columns=["value"], bad_rows="column", **options))
+    table.validate(full=True)
+    clean, table = table[: len(values) * 5], table[len(values) * 5 :]
+    assert table[::2].equals(clean)
+    raw = table["value_raw"].to_pylist()
+    assert any(raw)
+    assert all(kept in (None, value) for kept, value in zip(raw, mixed, strict=True))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_avro_equals_fastavro(read, broker, topic, seed):
+    rng = random.Random(seed)
+    schema, make = avro_type(rng, 0)
+    values = [avro(schema, make()) for _ in range(50)]
+    assert read(values, "avro", schema) == [fastavro.schemaless_reader(io.BytesIO(one), schema) for one in values]
+    check_mutations(broker, topic, rng, values, value_format="avro", value_schema=schema)
+
+
+def test_avro_unions_uuids_and_recursion(read):
+    token = uuid.UUID(int=2**100 + 5)
+    schema = record(
+        "R",
+        u=["int", "null", "string"],
+        id={"type": "fixed", "name": "U", "size": 16, "logicalType": "uuid"},
+        next=["null", "R"],
+    )
+    inner = {"u": None, "id": token.bytes, "next": None}
+    (row,) = read([avro(schema, inner | {"u": "x", "next": inner})], "avro", schema)
+    assert json.loads(row.pop("next")) == inner | {"id": str(token)}
+    assert row == {"u": {"int": None, "string": "x"}, "id": str(token)}
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "reason"),
+    [
+        ({"type": "array", "items": "null"}, avro("long", 200_000_000) + b"\0", "too many values"),
+        ("string", avro("long", 2**62), "ends too early"),
+        ("bytes", avro("long", -1), "negative"),
+        (["null", "R"], b"\2" * 100_000, "nested too deeply"),
+        ("R", b"", "nested too deeply"),
+        ("int", b"\2\2", "bytes are left"),
+    ],
+    ids=range(6),
+)
+def test_hostile_avro_values(read, kind, value, reason):
+    assert reason in read([value], "avro", record("R", a=kind), bad_rows="column")[0]["value_error"]
+
+
+def test_a_schema_of_exponential_size(read):
+    schema = record("R0", a="null")
+    for level in range(28):
+        schema = record(f"R{level + 1}", a=schema, b=f"R{level}")
+    with pytest.raises(headwater.CorruptRecordError, match="more than 4096"):
+        read([b""], "avro", schema)
+    assert "too many values" in read([b""], "avro", (schema, "a string"), bad_rows="column")[0]["value_error"]
+
+
+SCALARS = {
+    **dict.fromkeys(["int32", "sint32", "sfixed32"], lambda rng: signed(rng, 32)),
+    **dict.fromkeys(["int64", "sint64", "sfixed64"], lambda rng: signed(rng, 64)),
+    **dict.fromkeys(["uint32", "fixed32"], lambda rng: signed(rng, 32) % 2**32),
+    **dict.fromkeys(["uint64", "fixed64"], lambda rng: signed(rng, 64) % 2**64),
+    **dict.fromkeys(["float", "double"], random.Random.random),
+    "bool": lambda rng: rng.random() < 0.5,
+    "string": text,
+    "bytes": lambda rng: rng.randbytes(2),
+    "Color": lambda rng: rng.randrange(2),
+}
+
+
+def as_row(message):
+    def single(field, value):
+        if field.enum_type:
+            return field.enum_type.values_by_number[value].name
+        return as_row(value) if field.message_type else value
+
+    row = {}
+    for field in message.DESCRIPTOR.fields:
+        value = getattr(message, field.name)
+        if hasattr(value, "items"):
+            row[field.name] = {str(key): as_row(item) for key, item in value.items()}
+        elif field.is_repeated:
+            row[field.name] = [single(field, item) for item in value]
+        else:
+            row[field.name] = None if field.has_presence and not message.HasField(field.name) else single(field, value)
+    return row
+
+
+@pytest.mark.parametrize(("syntax", "label"), [("proto3", ""), ("proto3", "optional"), ("proto2", "optional")])
+def test_protobuf_equals_protobuf(read, broker, topic, tmp_path, *, syntax, label):
+    rng = random.Random(1)
+    fields = "".join(
+        f"{label} {kind} one_{kind} = {n}; repeated {kind} many_{kind} = {n * 100};"
+        for n, kind in enumerate(SCALARS, 1)
+    )
+    (tmp_path / "inner.proto").write_text(
+        f'syntax = "{syntax}"; enum Color {{ RED = 0; BLUE = 1; }} message Inner {{ {fields} }}'
+    )
+    proto = """syntax = "proto3"; import "inner.proto"; message Other {}
+        message Outer { Inner one = 1; repeated Inner many = 2; map<sint32, Inner> named = 3;
+            oneof either { string word = 4; Inner chosen = 5; } }"""
+    outer = message_class(tmp_path / "outer.proto", proto, "Outer")
+
+    def inner():
+        ones = {f"one_{kind}": make(rng) for kind, make in SCALARS.items() if rng.random() < 0.5}
+        return ones | {f"many_{kind}": [make(rng) for _ in range(rng.randrange(3))] for kind, make in SCALARS.items()}
+
+    def piece():
+        choices = [
+            {"one": inner()},
+            {"many": [inner()]},
+            {"named": {-rng.randrange(2): inner()}},
+            {"word": "w"},
+            {"chosen": inner()},
+        ]
+        return outer(**rng.choice(choices)).SerializeToString()
+
+    unknown = b"\x78\x05\x7b\x08\x01\x7c"
+    values = [unknown.join(piece() for _ in range(rng.randrange(6))) for _ in range(80)]
+    schema = f"{tmp_path}/outer.proto#Outer"
+    assert read(values, "protobuf", schema) == [as_row(outer.FromString(one)) for one in values]
+    check_mutations(broker, topic, rng, values, value_format="protobuf", value_schema=schema)
+
+
+def test_well_known_types_and_deep_nesting(read, tmp_path):
+    imports = "".join(f'import "google/protobuf/{name}.proto";' for name in ("timestamp", "wrappers", "struct"))
+    proto = f"""syntax = "proto3"; {imports} message M {{ M next = 1; google.protobuf.Timestamp at = 2;
+        google.protobuf.Int32Value count = 3; google.protobuf.Struct extra = 4; }}"""
+    message = message_class(tmp_path / "m.proto", proto, "M")(at={"seconds": -1, "nanos": 5000}, count={"value": 0})
+    message.extra.update({"a": [1.5, None, "x"]})
+    deep = b""
+    for _ in range(2000):
+        deep = bytes([10, len(deep) & 127 | 128, len(deep) >> 7]) + deep
+    good, bad = read([message.SerializeToString(), deep], "protobuf", proto, bad_rows="column")
+    assert (good["at"], good["count"], good["extra"]) == (EPOCH + dt.timedelta(0, -1, 5), 0, '{"a":[1.5,null,"x"]}')
+    assert "nested too deeply" in bad["value_error"]
+
+
+def test_a_frame_that_also_reads_as_fields(read):
+    schema = record("R", a="int", b="int", c="int", d="int", s="string")
+    rows = [{"a": 1, "b": 2, "c": 3, "d": 4, "s": "x" * length} for length in (1, 58)]
+    # As fields, this frame is four zeros and the length of the second record.
+    assert read([b"\0\0\0\0\x7e" + avro(schema, row) for row in rows], "avro", schema) == rows
+    (alone,) = read([b"\0\0\0\0\x7e" + avro(schema, rows[1])], "avro", schema, bad_rows="column")
+    assert "can be fields or the schema id 126" in alone["value_error"]
+    plain = read([avro(schema, rows[0]), b"\0\0\0\0\x7e" + avro(schema, rows[1])], "avro", schema)
+    assert [row["a"] for row in plain] == [1, 0]
+
+
+# A null of one byte takes 32 kB in a table.
+WIDE = "a array<struct<" + ", ".join(f"f{index}: decimal(38, 0)" for index in range(2000)) + ">>, n long"
+NULLS = record("R", a={"type": "array", "items": "null"}, n="long")
+
+
+def test_a_row_cannot_be_far_larger_than_its_record(read):
+    values = [avro(NULLS, {"a": [None] * count, "n": count}) for count in (1, 500, 2)]
+    rows = read(values, "avro", (NULLS, WIDE), bad_rows="column")
+    assert [(row["a"], row["n"]) for row in rows] == [([None], 1), (None, 500), ([None] * 2, 2)]
+    assert "far larger than the record" in rows[1]["value_error"]
+
+
+def test_large_rows_are_spread_over_batches(broker, topic):
+    with headwater.Producer(broker) as producer:
+        for n in range(7):
+            producer.produce(topic, json.dumps({"a": [None] * 750, "n": n}), key=str(n), partition=0)
+    options = {"value_format": "json", "value_schema": WIDE, "key_format": "json"}
+    with headwater.Consumer(broker, [topic]) as consumer:
+        for source in (headwater.scan(topic, broker, **options), consumer.poll_arrow(**options)):
+            table = pa.table(source)
+            for name in ("key", "n", "offset"):
+                assert [chunk.to_pylist() for chunk in table[name].chunks] == [[0, 1, 2], [3, 4, 5], [6]]
+
+
+def test_an_export_limits_the_decoded_size_of_row_groups(broker, topic, tmp_path):
+    with headwater.Producer(broker, compression_type="zstd") as producer:
+        producer.produce_many(topic, [bytes(500_000)] * 800, partition=0)
+    headwater.export(topic, broker, tmp_path / "out")
+    assert pq.read_metadata(next(tmp_path.glob("out/*/*.parquet"))).num_row_groups == 2

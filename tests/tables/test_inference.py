@@ -1,0 +1,253 @@
+"""Inferred schemas lose and change no value: in scans, in polls, and across the exports of a topic."""
+
+from __future__ import annotations
+
+import datetime as dt
+import json
+import pickle
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import headwater
+import polars as pl
+import pyarrow as pa
+import pyarrow.dataset as ds
+import pytest
+
+pytestmark = pytest.mark.strict_warnings
+
+Target = headwater.Broker | str
+JSON: dict[str, Any] = {"value_format": "json", "columns": ["value"]}
+UTC = dt.timezone.utc
+
+
+def fill(broker: headwater.Broker, topic: str, values: list[Any], day: int = 1) -> None:
+    with headwater.Producer(broker) as producer:
+        for value in values:
+            text = json.dumps(value) if isinstance(value, dict) else value
+            producer.produce(topic, text, partition=0, timestamp=dt.datetime(2026, 3, day, tzinfo=UTC))
+
+
+#: A value that repeats, a later one, and the problem if the schema comes from the first ones only.
+SURPRISES = {
+    "a new field": ({"id": 1}, {"id": 2, "coupon": "A"}, "field `coupon` is not in the inferred schema"),
+    "a nested field": ({"a": [{"b": 1}]}, {"a": [{"b": 1, "c": 2}]}, "field `a.c` is not in the inferred schema"),
+    "a fraction": ({"a": 20}, {"a": 20.5}, "field `a`: expected long, got 20.5"),
+    "null first": ({"a": None}, {"a": 10}, "field `a`: expected null, got 10"),
+    "an empty list first": ({"a": []}, {"a": [1]}, "field `a`: expected null, got 1"),
+    "an empty object first": ({"a": {}}, {"a": {"b": 1}}, "field `a.b` is not in the inferred schema"),
+    "too many digits": ({"a": 0.5}, {"a": 2**53 + 1}, "field `a`: expected double, got 9007199254740993"),
+}
+
+
+@pytest.mark.parametrize(("usual", "late", "problem"), SURPRISES.values(), ids=SURPRISES.keys())
+def test_a_late_surprise(broker: headwater.Broker, topic: str, usual: Any, late: Any, problem: str) -> None:
+    fill(broker, topic, [usual] * 1_500)
+    guess = pickle.loads(pickle.dumps(headwater.infer_schema(topic, broker)))
+    fill(broker, topic, [late])
+    table = broker.topics[topic].to_arrow
+    assert table(**JSON).to_pylist()[-1] == late
+    for options in ({"sample": 1_000}, {"value_schema": guess}):
+        with pytest.raises(headwater.CorruptRecordError, match=f"offset 1500 is bad: {problem}"):
+            table(**JSON, **options)
+        kept = table(**JSON, **options, bad_rows="column")
+        assert kept["value_error"].drop_null().to_pylist() == [problem]
+        assert [json.loads(raw) for raw in kept["value_raw"].drop_null().to_pylist()] == [late]
+
+
+def test_a_table_equals_that_of_duckdb(broker: headwater.Broker, target: Target, topic: str, tmp_path: Path) -> None:
+    values: list[Any] = [{"id": n, "amount": 20, "score": None} for n in range(1_200)]
+    values += [{"id": 1_200, "amount": 20.5, "score": 2}, {"id": 1_201, "score": 10, "tags": [{"name": "x"}]}]
+    fill(broker, topic, values)
+    (tmp_path / "values.json").write_text("\n".join(map(json.dumps, values)))
+    expected = duckdb.sql(f"from read_json('{tmp_path}/values.json', sample_size=-1)")
+    found = duckdb.from_arrow(headwater.Topic(topic, target).to_arrow(**JSON))
+    assert (found.columns, found.types, found.fetchall()) == (expected.columns, expected.types, expected.fetchall())
+
+
+def test_a_sample_only_guards_the_selected_fields(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, [{"id": 1, "name": "a"}, {"id": 2.0, "name": 7, "new": 1, "none": None}])
+    table = broker.topics[topic].to_arrow
+    assert table(value_format="json", sample=1, columns=["id"])["id"].to_pylist() == [1, 2]
+    with pytest.raises(headwater.CorruptRecordError, match="field `name`: expected string, got 7\nhint: `bad_rows"):
+        table(value_format="json", sample=1, columns=["name"])
+
+
+def test_values_that_are_not_objects_are_kept(broker: headwater.Broker, target: Target, topic: str) -> None:
+    bad = [b"", b"42", b"[1]", b'"text"', b"null", b"\x00\xff", b'{"a": 1', b'{"a": 1, "a": 2}', b'{"a": nul}']
+    bad += [b'{"\xff": 1}', b'{"a": 1, "b": "\xff"}', rb'{"a\u0000": 1}']
+    fill(broker, topic, [{"a": 1, "b": "x"}, None, *bad])
+    with pytest.warns(RuntimeWarning, match=f"not valid JSON objects: {len(bad)}; the column `value_error`"):
+        table = headwater.Topic(topic, target).to_arrow(**JSON)
+    assert table.schema.names == ["a", "b", "value_error", "value_raw"]
+    assert table["value_raw"].to_pylist() == [None, None, *bad]
+    assert table["value_error"].null_count == 2
+    with pytest.raises(headwater.CorruptRecordError, match="offset 2 is bad"):
+        headwater.Topic(topic, target).to_arrow(**JSON, bad_rows="fail")
+
+
+def test_a_topic_without_objects(broker: headwater.Broker, topic: str) -> None:
+    assert broker.topics[topic].to_polars(value_format="json").shape == (0, 7)
+    fill(broker, topic, ["1", "{}"])
+    with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
+        assert broker.topics[topic].to_arrow(**JSON)["value_raw"].to_pylist() == [b"1", None]
+
+
+def test_an_empty_range_has_the_columns_of_the_topic(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, [{"a": 1}])
+    table = broker.topics[topic].to_arrow(**JSON, start="2026-03-02")
+    assert (table.num_rows, table.schema) == (0, pa.schema([("a", pa.int64())]))
+
+
+def test_numbers_keep_their_digits_and_text_is_reported(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, ['{"exact": 12345678901234567.89, "mixed": 2}', '{"exact": 0.5, "mixed": "n/a"}'])
+    with pytest.warns(RuntimeWarning, match="no type holds all values of `mixed`, so they are read as text"):
+        table = broker.topics[topic].to_arrow(**JSON)
+    assert table.to_pydict() == {"exact": [Decimal("12345678901234567.89"), Decimal("0.5")], "mixed": ["2", "n/a"]}
+
+
+def test_the_schema_of_polls_grows(
+    broker: headwater.Broker, target: Target, topic: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    values = [{"a": 20, "b": None}, {"a": 21}, {"a": 20.5, "b": 10, "c": "x"}, {"b": 2}]
+    fill(broker, topic, [*values, "junk"])
+    with headwater.Consumer(target, topic) as consumer:
+        batches = [pa.table(consumer.poll_arrow(max_records=1, timeout=30, **JSON)) for _ in values]
+        with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
+            assert pa.table(consumer.poll_arrow(timeout=30, **JSON))["value_raw"].to_pylist() == [b"junk"]
+    table = pa.concat_tables(batches, promote_options="permissive")
+    assert table.to_pylist() == [dict.fromkeys("abc") | value for value in values]
+    assert capsys.readouterr().err.splitlines() == [
+        f"headwater: value schema of {topic}, from 1 record: a long, b void",
+        f"headwater: value schema of {topic}, from 3 records: a double, b long, c string",
+    ]
+
+
+def export_day(broker: headwater.Broker, topic: str, to: Path, day: int, **options: Any) -> headwater.lake.Progress:
+    start = dt.date(2026, 3, day)
+    bounds: dict[str, Any] = {"start": start, "end": start + dt.timedelta(days=1)}
+    return headwater.export(topic, broker, to, **bounds, value_format="json", progress=False, **options)
+
+
+def amounts(folder: Path) -> list[Any]:
+    return [row[0] for row in duckdb.sql(f"select amount from '{folder}/**/*.parquet' order by \"offset\"").fetchall()]
+
+
+def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    days: list[list[Any]] = [
+        [],
+        [{"amount": 20, "score": None, "legs": [{"to": "A"}], "extra": {}, "key": 1}],
+        [{"amount": 0.4, "score": 2, "legs": [{"miles": 1}], "extra": {"x": 1}}, {"amount": 19.99, "value_key": 2}],
+        [],
+        [{"score": 10, "coupon": "A"}],
+    ]
+    for day, values in enumerate(days, start=1):
+        fill(broker, topic, values, day)
+        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
+    fill(broker, topic, ["junk"], 6)
+    with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
+        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
+    headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
+
+    with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
+        expected = broker.topics[topic].to_arrow(value_format="json")
+    names, files = expected.schema.names, f"{tmp_path}/**/*.parquet"
+    assert ds.dataset(tmp_path).to_table().sort_by("offset").to_pylist() == expected.to_pylist()
+    assert pl.read_parquet(files).sort("offset").select(names).rows() == pl.DataFrame(expected).rows()
+    assert amounts(tmp_path) == [20, 0.4, 19.99, None, None]
+    assert duckdb.sql(f"select max(score), max(coupon) from '{files}'").fetchall() == [(10, "A")]
+
+
+@pytest.mark.parametrize("layout", ["march-{}", "day={}", "month={0}/day={0}"])
+def test_an_export_never_changes_another(broker: headwater.Broker, topic: str, tmp_path: Path, layout: str) -> None:
+    fill(broker, topic, [{"amount": 20}], day=1)
+    export_day(broker, topic, tmp_path / layout.format(1), 1)
+    before = {file: file.read_bytes() for file in tmp_path.rglob("*.parquet")}
+    fill(broker, topic, [{"amount": 1, "coupon": "A"}], day=2)
+    with pytest.warns(RuntimeWarning, match=f"other columns than .*{layout.format(1)}"):
+        export_day(broker, topic, tmp_path / layout.format(2), 2)
+    fill(broker, topic, [{"amount": 19.99}], day=3)
+    for overwrite in (False, True):
+        with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*\nhint: `partition_by`"):
+            export_day(broker, topic, tmp_path / layout.format(3), 3, overwrite=overwrite)
+    assert {file: file.read_bytes() for file in before} == before
+
+
+def test_differences_that_remain_are_reported(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    fill(broker, topic, [{"amount": 20, "Day": "Monday"}])
+    with pytest.warns(RuntimeWarning, match="a directory `Day=…` hides the column `Day`"):
+        export_day(broker, topic, tmp_path / "hidden" / "day=1", 1)
+    export_day(broker, topic, tmp_path / "run=1", 1)
+    with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*run=1"):
+        export_day(broker, topic, tmp_path / "run=2", 1, value_schema="amount double, Day string")
+
+    # Another topic with the same name changes no export of the first one.
+    before = {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")}
+    with headwater.Broker(listen=None) as other:
+        headwater.Admin(other).create_topic(topic, config={"retention.ms": -1})
+        fill(other, topic, [{"amount": 0.5, "Day": "Friday"}])
+        with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*run=1"):
+            export_day(other, topic, tmp_path / "run=3", 1)
+    assert {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")} == before
+
+
+def test_selected_columns_still_show_bad_values(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, [{"a": 1}, {"a": 1.5}])
+    table = broker.topics[topic].to_arrow(value_format="json", sample=1, columns=["a"], bad_rows="column")
+    assert table.drop_columns("value_error").to_pydict() == {"a": [1, None], "value_raw": [None, b'{"a": 1.5}']}
+
+
+def test_pandas_keeps_nested_integers(broker: headwater.Broker, topic: str) -> None:
+    large = 2**53 + 1
+    fill(broker, topic, [{"row": {"id": large}, "ids": [large, None]}, {"row": {"id": None}}])
+    frame = broker.topics[topic].to_pandas(**JSON)
+    assert (str(frame["row"][0]["id"]), str(frame["ids"][0][0])) == (str(large), str(large))
+
+
+MOMENT = dt.datetime(2026, 1, 2, 3, 4, 5, 678_000, tzinfo=UTC)
+SECOND = MOMENT.replace(microsecond=0)
+FORMS = [
+    ("timestamp", "1767323045", SECOND),
+    ("timestamp", "1767323045.678", MOMENT),
+    ("timestamp", "1767323045678", MOMENT),
+    ("timestamp", '"1767323045678"', MOMENT),
+    ("timestamp", "1.767323045678e15", MOMENT),
+    ("timestamp", "1767323045678000000", MOMENT),
+    ("timestamp", "0", dt.datetime(1970, 1, 1, tzinfo=UTC)),
+    ("timestamp_ntz", "1767323045678", MOMENT.replace(tzinfo=None)),
+    # Numbers whose unit is unclear: a birthday and the last day of 9999 in ms, and a date in digits.
+    ("timestamp", "86400000", None),
+    ("timestamp", "253402214400000", None),
+    ("timestamp", "20260102", None),
+    ("timestamp[s, UTC]", "1767323045", SECOND),
+    ("timestamp[s, UTC]", "1767323045678", None),
+    ("timestamp[ms, UTC]", "-86400000", dt.datetime(1969, 12, 31, tzinfo=UTC)),
+    ("timestamp[us, UTC]", "86400000000", dt.datetime(1970, 1, 2, tzinfo=UTC)),
+    ("array<timestamp[us, UTC]>", "[86400000000]", [dt.datetime(1970, 1, 2, tzinfo=UTC)]),
+    ("date", "20487", dt.date(2026, 2, 3)),
+    ("date", "-1", dt.date(1969, 12, 31)),
+    ("date", "1767312000000", dt.date(2026, 1, 2)),
+    ("date", "1767323045678", None),
+    ("date", "20260102", None),
+    ("decimal(10, 2)", '"12.34"', Decimal("12.34")),
+    ("decimal(10, 2)", '{"scale": 1, "value": "/w=="}', Decimal("-0.1")),
+    ("decimal(10, 2)", '"BNI="', None),
+    ("decimal(10, 2)[base64]", '"BNI="', Decimal("12.34")),
+    ("decimal(10, 2)[base64]", '"1234"', Decimal("-26588.24")),
+    ("decimal(3, 2)[base64]", '"BNI="', None),
+]
+
+
+def test_forms_of_times_and_decimals(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    fill(broker, topic, ["{" + ", ".join(f'"f{n}": {text}' for n, (_, text, _) in enumerate(FORMS)) + "}"])
+    schema = ", ".join(f"f{n} {kind}" for n, (kind, _, _) in enumerate(FORMS))
+    options: dict[str, Any] = {**JSON, "value_schema": schema, "bad_rows": "column"}
+    scan = headwater.scan(topic, broker, **options)
+    headwater.export(topic, broker, tmp_path / "out", progress=False, **options)
+    again = headwater.scan(topic, broker, **options | {"value_schema": str(scan.value_schema)})
+    for table in (pa.table(scan), pa.table(again), ds.dataset(tmp_path / "out").to_table()):
+        (row,) = table.to_pylist()
+        assert [(kind, text, row[f"f{n}"]) for n, (kind, text, _) in enumerate(FORMS)] == FORMS
+        assert "expected timestamp, got 86400000 (name the unit of the number in the type" in row["value_error"]

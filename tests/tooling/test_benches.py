@@ -1,0 +1,110 @@
+"""The benchmarks compare with Apache Kafka only once it is warm, and report what they measured."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import os
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import compare_apache_kafka
+import produce_load
+import pytest
+from compare_apache_kafka import REPORT, Contestant, Kafka, Sample, compare, warm_up_note, write_section
+from warm_up import Run, warm_up
+
+pytestmark = pytest.mark.strict_warnings
+
+
+def runs_until_warm(runs: Iterable[Run]) -> int | None:
+    """Returns the number of runs after which the warm-up ends, or `None` if 30 are not enough."""
+    remaining, done = iter(runs), []
+
+    def run() -> Run:
+        done.append(next(remaining))
+        return done[-1]
+
+    return len(done) if warm_up(run, 30, clock=lambda: len(done)) else None
+
+
+def rates(*values: float) -> Iterator[Run]:
+    """Returns runs without compilation. The last rate repeats."""
+    return (Run([rate], 1, 0) for rate in itertools.chain(values, itertools.repeat(values[-1])))
+
+
+def test_the_warm_up_lasts_until_the_rate_has_stopped_rising() -> None:
+    assert runs_until_warm(rates(100)) == 6
+    assert runs_until_warm(rates(10, 20, 40, 60, 80, 100)) == 10
+
+
+def test_one_slow_run_does_not_end_the_warm_up() -> None:
+    assert runs_until_warm(rates(10, 20, 30, 40, 50, 1, 70, 80, 90, 100)) == 14
+
+
+def test_a_rate_that_rises_slowly_is_not_warm() -> None:
+    assert runs_until_warm(Run([1.02**n], 1, 0) for n in itertools.count()) is None
+
+
+def test_every_part_of_a_workload_must_be_warm() -> None:
+    assert runs_until_warm(Run([100, 1.1**n], 1, 0) for n in itertools.count()) is None
+
+
+def test_a_level_rate_is_not_warm_while_the_jvm_compiles() -> None:
+    assert runs_until_warm(itertools.chain([Run([100], 1, 0.4)] * 10, rates(100))) == 13
+
+
+class FakeKafka(Kafka):
+    """Has no process, and a warm-up with a given result."""
+
+    def __init__(self, *, becomes_warm: bool) -> None:
+        self.becomes_warm = becomes_warm
+
+    def warm_up(self, *_: object) -> bool:
+        return self.becomes_warm
+
+
+@pytest.mark.parametrize("becomes_warm", [True, False])
+def test_there_is_a_ratio_only_if_kafka_became_warm(becomes_warm: bool) -> None:
+    kafka = FakeKafka(becomes_warm=becomes_warm)
+    contestants = [Contestant("Apache Kafka", kafka), Contestant("Headwater", None)]
+
+    def workload(contestant: Contestant) -> list[Sample]:
+        return [Sample("produce", contestant.name, {"rate": 100 if contestant.server is kafka else 150})]
+
+    samples = compare(kafka, contestants, workload, argparse.Namespace(rounds=1, warm_up_seconds=60))
+    expected = "100 | 150 | **1.50**" if becomes_warm else "not warm | 150 | "
+    assert compare_apache_kafka.table(samples).splitlines()[2:] == [f"| produce | records/s | {expected} |"]
+    assert warm_up_note(samples, 60).endswith("no comparison for: produce.") != becomes_warm
+
+
+def test_durable_writes_are_compared_with_the_faster_way_to_write_to_the_disk() -> None:
+    measured = {"Headwater": 1000, produce_load.APPEND: 500, produce_load.OVERWRITE: 2000}
+    others = {"median": 1, "99th": 2, "server": 0.5, "generator": 0.1}
+    samples = [Sample("one at a time", server, {"rate": rate, **others}) for server, rate in measured.items()]
+    kafka, headwater = produce_load.table(samples, ["Apache Kafka", "Headwater"]).splitlines()[2:4]
+    assert kafka.startswith("| one at a time | Apache Kafka | not warm |")
+    assert headwater == "| one at a time | Headwater | 1,000 | 1.0 | 1.00 / 2.00 | 0.50 / 0.10 |  | **0.50** |"
+
+
+@pytest.mark.parametrize(("overwrites", "file_bytes"), [(False, 600), (True, 3000)])
+def test_the_disk_syncs_the_values_of_all_requests_in_flight(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, overwrites: bool, file_bytes: int
+) -> None:
+    synced = []
+    monkeypatch.setattr(os, "fdatasync", lambda file: synced.append(os.fstat(file).st_size), raising=False)
+    monkeypatch.setattr(produce_load, "OVERWRITTEN_BYTES", 3000)
+    workload = produce_load.Workload(connections=2, in_flight=5, partitions=3, batch_records=2, record_bytes=10)
+    values = produce_load.write_synchronously(tmp_path / "disk", workload, 0, overwrites=overwrites)
+    assert synced == [file_bytes]
+    assert values["rate"] == pytest.approx(60 / (values["median"] / 1000))
+
+
+@pytest.mark.parametrize("section", ["bench-load", "bench-kafka, 1", "bench-kafka, 3"])
+def test_a_benchmark_replaces_its_section_of_the_page(tmp_path: Path, section: str) -> None:
+    page, original = tmp_path / "page.md", REPORT.read_text()
+    page.write_text(original)
+    write_section("results\n", section, page)
+    before, after = page.read_text().split(f"<!-- begin: {section} -->\nresults\n<!-- end: {section} -->")
+    assert original.startswith(before)
+    assert original.endswith(after)
