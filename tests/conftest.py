@@ -8,6 +8,8 @@ Also loads our own pytest plug-in, and defines the fixtures that several folders
 
 from __future__ import annotations
 
+import atexit
+import fcntl
 import gc
 import itertools
 import os
@@ -16,6 +18,7 @@ import secrets
 import sys
 import warnings
 from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -42,8 +45,38 @@ def _note_program(event: str, arguments: tuple[Any, ...]) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     sys.addaudithook(_note_program)
+    # Each process that imports numpy would start a spinning thread for each core.
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     # For a source tree without an installed wheel. Does nothing if the entry point has loaded it.
     config.pluginmanager.import_plugin("pytest_headwater")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Hides the imported libraries from the garbage collector, which would spend 0.4 s on them in each full run."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+        # DuckDB reports leaks if its objects are not collected at the exit.
+        atexit.register(gc.unfreeze)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Lets one worker at a time import a module. In a new environment, all would compile the same libraries."""
+    if isinstance(collector, pytest.Session):
+        return (yield)
+    descriptor = os.open(collector.path, os.O_RDONLY)
+    try:
+        # Some file systems have no locks.
+        with suppress(OSError):
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        return (yield)
+    finally:
+        os.close(descriptor)
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
