@@ -1,4 +1,4 @@
-"""The SQL sink stores the right rows: exact values, in the order of each key, and despite foreign keys."""
+"""The SQL sink stores the right rows: exact values, in the order of each key, and under constraints that can hold."""
 
 import json
 import random
@@ -177,48 +177,146 @@ def rows(*pairs):
     return [({"id": id}, None if parent is ... else {"parent": parent}) for id, parent in pairs]
 
 
-@pytest.mark.parametrize("options", ["", "on delete restrict", "initially deferred"])
-def test_children_wait_for_their_parents_and_deletions_for_the_children(pipeline, pg, options):
-    pg("create table parents (id int primary key, parent int unique)")
-    pg(f"create table t (id int primary key, parent int references parents {options}, detail jsonb)")
-    parents = Pipeline(pipeline.target, f"{pipeline.name}-parents")
-    sinks = {
-        each.name: sink_of(each, pg, table, dead_letters=pipeline.dead)
-        for each, table in ((pipeline, "t"), (parents, "parents"))
-    }
-    pipeline.send(*rows((1, 1), (2, None), (3, 404), (4, 404)), ({"id": 5}, {"parent": 2, "detail": {"a": "%s'"}}))
-    with pytest.raises(PipelineError, match=r"holds back 4 changes.*offset 0: Key \(parent\)=\(1\)"):
-        pipeline.run(replace(sinks[pipeline.name], retries=0))
-    pipeline.send(*rows((3, ...), (4, 2)))
-    parents.send(*rows((1, 1), (2, 2)))
-    connect.Runner(sinks, pipeline.target).catch_up()
-    assert pg("select * from t order by id") == [(1, 1, None), (2, None, None), (4, 2, None), (5, 2, {"a": "%s'"})]
+def swap_addresses(pipeline, partitions):
+    """Sends 20 rows, and then valid changes that swap the addresses of each pair. Returns the resulting rows."""
+    changes = [(id, f"{id}@example.com") for id in range(20)]
+    for id in range(0, 20, 2):
+        changes += [(id, "none"), (id + 1, f"{id}@example.com"), (id, f"{id + 1}@example.com")]
+    headwater.Admin(pipeline.target).create_topic(pipeline.name, partitions=partitions, config={"retention.ms": -1})
+    with headwater.Producer(pipeline.target) as producer:
+        for id, email in changes:
+            value = json.dumps({"id": id, "email": email})
+            producer.produce(pipeline.name, value, partition=id % partitions, timestamp=1000)
+    return sorted(dict(changes).items())
 
-    # The new parent needs the unique value of the deleted one.
-    parents.send(*rows((1, ...), (3, 1)))
-    with connect.Runner(sinks, pipeline.target) as runner:
-        until(lambda: "holds back 2 changes" in str(runner.progress[parents.name].warnings))
-        pipeline.send(*rows((1, ...)))
-        assert [status.warnings for status in runner.catch_up().values()] == [[], []]
-    assert pg("select id from parents order by id") == [(2,), (3,)]
-    assert pg("select * from headwater_deferred") == []
+
+@pytest.mark.parametrize("index", ["(email)", "(lower(email))", "(email) where id > 0"])
+def test_unique_values_in_several_partitions_are_rejected_at_the_start(pipeline, sql, index):
+    sql(f"create table t (id int primary key, email text); create unique index emails on t {index}")
+    expected, sink = swap_addresses(pipeline, 3), sink_of(pipeline, sql, dead_letters=pipeline.dead)
+    with pytest.raises(PipelineError, match=r"(?s)`emails` of `t` cannot hold.*3 partitions.*not unique"):
+        pipeline.run(sink)
+    assert "`emails`" in pipeline.check(sink)
+    assert sql("select * from t") == []
+    sql("drop index emails")
+    assert pipeline.run(sink).dead_letters == 0
+    assert sql("select * from t order by id") == expected
+
+
+def test_unique_values_hold_until_the_topic_gets_a_second_partition(pipeline, sql, monkeypatch):
+    monkeypatch.setattr(BATCH, 20)
+    sql("create table t (id int primary key, email text unique)")
+    expected, runner = swap_addresses(pipeline, 1), pipeline.start(sink_of(pipeline, sql))
+    runner.catch_up()
+    headwater.Admin(pipeline.target).create_partitions(pipeline.name, 2)
+    with headwater.Producer(pipeline.target) as producer:
+        producer.produce(pipeline.name, '{"id": 20}', partition=1)
+    with pytest.raises(PipelineError, match=r"email.*2 partitions"), runner:
+        runner.catch_up()
+    assert sql("select * from t order by id") == expected
+
+
+def test_a_replica_swaps_the_values_of_a_deferrable_constraint(pipeline, pg, monkeypatch):
+    monkeypatch.setattr(BATCH, 3)
+    pg("create table t (id int primary key, email text unique deferrable)")
+    expected = swap_addresses(pipeline, 3)
+    assert "`replica = true`" in pipeline.check(sink_of(pipeline, pg))
+    pipeline.run(sink_of(pipeline, pg, replica=True))
+    assert pg("select * from t order by id") == expected
+    pg("reindex table t; alter table t add exclude (email with =)")
+    assert "`t_email_excl`" in pipeline.check(sink_of(pipeline, pg, replica=True))
+
+
+def test_constraints_on_the_key_or_on_a_serial_id_hold(pipeline, sql):
+    serial = "integer" if isinstance(sql, SqliteFile) else "serial"
+    sql(f"create table t (number {serial} primary key, ID int unique, email text, unique (email, id))")
+    expected = swap_addresses(pipeline, 3)
+    pipeline.run(sink_of(pipeline, sql, key=["id"]))
+    assert sql("select id, email from t order by id") == expected
+
+
+@pytest.mark.parametrize(("mode", "hint"), [("upsert", "not unique"), ("append", "upsert")])
+def test_a_change_that_conflicts_with_another_row_is_never_a_dead_letter(pipeline, sql, mode, hint):
+    sql("create table t (id int primary key, n int not null unique); insert into t values (1, 1), (2, 2)")
+    changes = [{"id": 3, "n": None}, {"id": 1, "n": 2}]
+    pipeline.send(*((None, {"op": "u", "source": {}, "after": row}) for row in changes))
+    with pytest.raises(PipelineError, match=f"(?s)offset 1: the change conflicts.*{hint}"):
+        pipeline.run(sink_of(pipeline, sql, mode=mode, envelope="debezium", dead_letters=pipeline.dead))
+    assert [letter["after"] for letter in pipeline.values(pipeline.dead)] == changes[:1]
+
+
+def test_an_appended_duplicate_is_a_bad_record(pipeline, sql):
+    sql("create table t (parent int unique)")
+    pipeline.send(*rows((1, 1), (1, 1)))
+    assert pipeline.run(sink_of(pipeline, sql, mode="append", dead_letters=pipeline.dead)).dead_letters == 1
+
+
+def test_foreign_keys_are_rejected_at_the_start(pipeline, pg):
+    pg("create table parents (id int primary key); create schema other")
+    pg('create table other."T" (id int primary key, parent int) partition by range (id)')
+    pg('create table part partition of other."T" default; alter table part add foreign key (parent) references parents')
+    assert pipeline.check(sink_of(pipeline, pg, "parents", "append")) is None
+    for table, mode in (("parents", "upsert"), ("part", "append"), ("other.T", "upsert")):
+        assert "`part_parent_fkey` of `part`" in pipeline.check(sink_of(pipeline, pg, table, mode))
+    headwater.Admin(pipeline.target).create_topic(pipeline.name)
+    with pytest.raises(PipelineError, match="set `replica = true`"):
+        pipeline.run(sink_of(pipeline, pg, "parents"))
+
+
+@pytest.mark.parametrize("action", ["cascade", "set null"])
+def test_a_copy_of_a_parent_and_a_child_table(pipeline, pg, action):
+    pg("create schema copy")
+    for schema in ("public", "copy"):
+        pg(f"create table {schema}.customers (id int primary key)")
+        pg(f"create table {schema}.orders (id int primary key, c int references {schema}.customers on delete {action})")
+    for changes in (
+        "insert into customers values (1), (2); insert into orders values (10, 1), (20, 2)",
+        "delete from customers where id = 2",
+        "delete from customers; insert into customers values (1); insert into orders values (11, 1)",
+    ):
+        pg(changes)
+        pipeline.run(PostgresSource(url=pg.url, tables=["orders", "customers"]))
+        for table in ("orders", "customers"):
+            sink = sink_of(pipeline, pg, f"copy.{table}", replica=True)
+            assert pipeline.run(replace(sink, topic=f"{pipeline.name}.public.{table}"), table).warnings == []
+        for table in ("orders", "customers"):
+            assert pg(f"table copy.{table} order by id") == pg(f"table {table} order by id")
+
+
+def test_a_replica_names_its_permission_and_the_triggers_that_it_skips(pipeline, pg):
+    pg("create table t (id int primary key, parent int); create view v as table t")
+    pg("create function fail() returns trigger language plpgsql as $$ begin raise 'fired'; end $$")
+    pg("create trigger audit before insert on t execute function fail()")
+    pg("create user report; grant all on t to report; grant all on schema public to report")
+    assert "is a view" in pipeline.check(sink_of(pipeline, pg, "v", replica=True))
+    sink = replace(sink_of(pipeline, pg, replica=True), url=pg.url.replace("postgres@", "report@"))
+    pg(pipeline.check(sink).split("`")[-2])
+    pipeline.send(*rows((1, 1)))
+    assert "`audit`" in pipeline.run(sink).warnings[0]
+    assert pg("table t") == [(1, 1)]
+
+
+def test_sqlite_checks_no_foreign_keys(pipeline, lite):
+    lite("create table t (id int primary key, parent int references t)")
+    pipeline.send(*rows((1, 404)))
+    assert "needs PostgreSQL" in pipeline.check(sink_of(pipeline, lite, replica=True))
+    assert pipeline.run(sink_of(pipeline, lite)).records == 1
 
 
 @pytest.mark.parametrize("mode", ["append", "upsert"])
 def test_rows_that_refer_to_later_rows_of_the_same_topic(pipeline, pg, monkeypatch, mode):
     monkeypatch.setattr(BATCH, 20)
-    monkeypatch.setattr("headwater.connect._sql.deferred.PAGE_ROWS_MAX", 30)
     pg("create table t (id int primary key, parent int references t)")
     chance = random.Random(0)
     tree = [(id, chance.randrange(id) if id else None) for id in range(100)]
     # The first and the last row refer to each other.
     sent = [(100, 101), *chance.sample(tree, 100), (101, 100)]
     pipeline.send(*((None, {"id": id, "parent": parent}) for id, parent in sent))
-    pipeline.run(sink_of(pipeline, pg, mode=mode, retries=0))
+    pipeline.run(sink_of(pipeline, pg, mode=mode, replica=True))
     assert pg("select * from t order by id") == sorted(sent)
     if mode == "upsert":
         pipeline.send(*rows(*((id, ...) for id, _ in sent)))
-        pipeline.run(sink_of(pipeline, pg, retries=0))
+        pipeline.run(sink_of(pipeline, pg, replica=True))
         assert pg("select * from t") == []
 
 
@@ -250,66 +348,6 @@ def test_a_lost_position_does_not_append_rows_twice(pipeline, lite):
         pipeline.run(sink)
     pipeline.reset(sink)
     assert pipeline.run(sink).records == 1
-
-
-def test_a_cascade_spares_rows_that_have_moved(pipeline, pg):
-    for table in ("t", "notes"):
-        pg(f"create table {table} (id int primary key, parent int references t on delete cascade)")
-    pg("insert into t values (1, null), (2, 1), (3, 2); insert into notes values (1, 1)")
-    pipeline.send(*rows((2, None), (1, ...)))
-    assert pipeline.run(sink_of(pipeline, pg)).warnings == []
-    assert pg("select * from notes") == []
-    assert pg("select * from t order by id") == [(2, None), (3, 2)]
-
-
-@pytest.mark.parametrize("action", ["cascade", "set null"])
-def test_a_deletion_does_not_cascade_to_the_rows_of_another_pipeline(pipeline, pg, action):
-    pg("create table t (id int primary key, parent int); insert into t values (1), (2), (3); create schema other")
-    pg(f'create table other."Notes" (id int primary key, parent int references t on delete {action})')
-    children, sink = Pipeline(pipeline.target, f"{pipeline.name}-children"), sink_of(pipeline, pg, retries=0)
-    children.send(*rows((10, 1), (20, 2)))
-    children.run(of_children := sink_of(children, pg, "other.Notes"))
-    pipeline.send(*rows((3, ...), (1, ...), (2, ...)))
-    with pytest.raises(PipelineError, match=r"holds back 2 changes.*rows in `Notes`"):
-        pipeline.run(sink)
-    # The child 10 belongs to a new parent 1, which this sink had not reached yet.
-    pipeline.send(*rows((1, 7)))
-    children.send(*rows((20, ...)))
-    children.run(of_children)
-    pipeline.run(sink)
-    pipeline.send((None, {"op": "t", "source": {}}))
-    with pytest.raises(PipelineError, match="cannot empty `t`"):
-        pipeline.run(replace(sink, envelope="debezium", on_truncate="delete"))
-    assert (pg("select * from t"), pg('select * from other."Notes"')) == ([(1, 7)], [(10, 1)])
-
-
-def test_a_cascade_through_a_table_of_the_user_is_held_back(pipeline, pg):
-    for table, parent in (("t", "t"), ("middle", "t"), ("notes", "middle")):
-        pg(f"create table {table} (id int primary key, parent int references {parent} on delete cascade)")
-    pg("insert into t values (1, 1), (2, 2); insert into middle values (1, 1)")
-    pipeline.send(*rows((1, 1)))
-    pipeline.run(sink_of(pipeline, pg, "notes"), "-notes")
-    pipeline.send(*rows((1, ...), (2, ...)))
-    with pytest.raises(PipelineError, match=r"holds back 1 change .*rows of `middle`.*in `notes`"):
-        pipeline.run(sink_of(pipeline, pg, retries=0))
-
-
-@pytest.mark.parametrize(("column", "warns"), [("id", False), ("code", True)])
-def test_updates_that_cascade_from_outside_the_key_are_reported(pipeline, pg, column, warns):
-    pg("create table parents (id int primary key, code int unique); insert into parents values (1, 1)")
-    pg(f"create table t (id int primary key, parent int references parents ({column}) on update cascade)")
-    pipeline.send(*rows((1, 1)))
-    assert ("`ON UPDATE` lets `parents` change" in str(pipeline.run(sink_of(pipeline, pg)).warnings)) == warns
-
-
-def test_rows_swap_unique_values_while_another_is_deferred(pipeline, pg):
-    pg("create table t (id int primary key, parent int unique references t); insert into t values (1, 1), (2, 2)")
-    pipeline.send(*rows((3, 404)))
-    with pytest.raises(PipelineError, match="holds back 1 change"):
-        pipeline.run(sink := sink_of(pipeline, pg, retries=0))
-    pipeline.send(*rows((1, None), (2, 1), (1, 2), (3, ...)))
-    pipeline.run(sink)
-    assert pg("select * from t order by id") == [(1, 2), (2, 1)]
 
 
 def test_a_table_of_the_user_gets_loosely_typed_json(pipeline, sql):

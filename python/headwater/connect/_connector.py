@@ -129,8 +129,8 @@ class Connector:
                 return file_id(value)
         return None if _LOOPBACK.search(str(found.get("url"))) else "remote"
 
-    def check(self, name: str) -> None:
-        """Raises an exception if the pipeline `name` cannot work. Changes nothing."""
+    def check(self, context: Context) -> None:
+        """Raises an exception if the pipeline cannot work. Changes nothing. `context` has no position."""
 
     def reset(self, context: Context) -> None:
         """Removes the position that the pipeline keeps in the other system, unless it belongs to another cluster."""
@@ -205,12 +205,8 @@ class Sink(Connector, ABC):
             BadRecordError: nothing was stored. The runner finds the bad record by writing smaller batches.
         """
 
-    def flush(self) -> str | None:
-        """Is called at the end of the topic, to apply changes that `write` has stored for later.
-
-        Returns what the remaining ones are waiting for. The sink has caught up only if that is None.
-        """
-        return None
+    def on_caught_up(self) -> None:
+        """Is called whenever the sink has reached the end of the topic."""
 
     def close(self) -> None:
         """Disconnects. Also called if `open` has failed."""

@@ -66,7 +66,7 @@ class FileSource(Source):
     def identity(self) -> dict[str, Any]:
         return super().identity() | {"pattern": self.pattern}
 
-    def check(self, name: str) -> None:
+    def check(self, context: Context) -> None:
         path = Path(self.path)
         if path.is_file() or (set(str(path)) & set("*?") and not path.exists()):
             raise ConfigError("`path` must be a directory", hint='select its files with `pattern`, such as "*.csv"')
@@ -95,7 +95,7 @@ class FileSource(Source):
             yield Batch(caught_up=True)
 
     def _list(self, context: Context) -> Iterator[tuple[str, list[int]]]:
-        self.check(context.name)
+        self.check(context)
         for path in Path(self.path).glob(self.pattern):
             name = path.relative_to(self.path)
             if not path.is_file() or any(part.startswith((".", "_")) for part in name.parts):

@@ -51,7 +51,7 @@ class LakeSink(Connector):
         to = os.fspath(self.to).rstrip("/")
         return {"topic": self.topic, "to": to if "://" in to or "catalog" in self.options else Path(to).resolve()}
 
-    def check(self, name: str) -> None:
+    def check(self, context: Context) -> None:
         _check_options(self.options)
         if (table := self._describe()) and table.topic != self.topic:
             raise PipelineError(f"the table holds the topic `{table.topic}`")

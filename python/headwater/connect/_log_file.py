@@ -86,7 +86,7 @@ class LogSource(Source):
         # The file itself changes with each rotation.
         return file_id(Path(self.path).parent)
 
-    def check(self, name: str) -> None:
+    def check(self, context: Context) -> None:
         with ExitStack() as stack:
             self._open(stack)
 

@@ -63,7 +63,7 @@ class MqttSource(Source):
     def identity(self) -> dict[str, Any]:
         return super().identity() | {"client_id": self.client_id}
 
-    def check(self, name: str) -> None:
+    def check(self, context: Context) -> None:
         # An anonymous session, which leaves that of a running pipeline alone.
         with closing(_Session(self, "", keep=False)) as session:
             session.subscribe(self.filters)

@@ -96,11 +96,11 @@ class PostgresSource(DatabaseConnector, Source):
     def identity(self) -> dict[str, Any]:
         return super().identity() | {"tables": self._tables, "topic_prefix": self.topic_prefix}
 
-    def check(self, name: str) -> None:
+    def check(self, context: Context) -> None:
         with self._open() as database, self._open(replication=True):
             # Closing the connection rolls this back.
             database.begin()
-            self._publish(database, _slot(name))
+            self._publish(database, _slot(context.name))
 
     def reset(self, context: Context) -> None:
         slot = _slot(context.name)

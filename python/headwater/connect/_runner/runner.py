@@ -83,8 +83,6 @@ class Runner(Runnable[PipelineWorker, Statuses]):
             PipelineWorker(Cluster(self._target, self._config), name, connector, _transfer(connector))
             for name, connector in _validated(self._pipelines).items()
         ]
-        for worker in workers:
-            worker.peers = workers
         return sorted(workers, key=lambda worker: not isinstance(worker.connector, Source))
 
     @property
@@ -144,8 +142,9 @@ def check(
     return problems
 
 
-def _check(_: Cluster, name: str, connector: Connector) -> None:
-    connector.check(name)
+def _check(cluster: Cluster, name: str, connector: Connector) -> None:
+    redact = Redactor(vars(connector))
+    connector.check(Context(name, {}, lambda text: log.warning("%s: %s", name, redact(text)), cluster.admin))
 
 
 def reset(pipelines: Mapping[str, Connector], target: Target, *, config: Mapping[str, Any] | None = None) -> None:

@@ -22,10 +22,9 @@ from headwater.connect._rows import RowSink
 from headwater.connect._runner.identity import IDENTITY
 from headwater.connect._runner.merge import Merge
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
-from headwater.connect._runner.worker import TEXT_LENGTH_MAX, PipelineWorker
+from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import AuthorizationError, BrokerError, HeadwaterError, OffsetError
 
-_WAITING = "waiting for "
 BUFFER_BYTES_MAX = 8 << 20
 _DAY_MS = 86_400_000
 # Every change stays for Kafka's usual 7 days, and the last one of each row stays for good. Tombstones stay for 10
@@ -327,27 +326,8 @@ class _Delivery:
                     self._worker.warn(warning)
                 self._write(self._parse(records), offsets)
         self._is_first_run = False
-        if self._flush():
-            self._worker.end_round(0)
-
-    def _flush(self) -> bool:
-        """Returns whether the sink has applied all changes. Until then, a warning says what it is waiting for."""
-        worker, what = self._worker, self._sink.flush()
-        note = what and worker.redact(_WAITING + what)[:TEXT_LENGTH_MAX]
-        if note not in worker.status.warnings:
-            worker.status.warnings = [each for each in worker.status.warnings if not each.startswith(_WAITING)]
-            if note:
-                # The note has changed, so the sink has made progress.
-                worker.succeeded()
-                worker.warn(note)
-        if note and worker.retries is not None and worker.open_goals():
-            # Count this as a failed attempt, so that `catch_up` ends. Restart the count while other pipelines make
-            # progress, because they may still write the missing rows.
-            if worker.have_peers_advanced():
-                worker.succeeded()
-            hint = "run this pipeline again when the rows are there; it keeps the changes until then"
-            raise PipelineError(note, retriable=True, hint=hint)
-        return not note
+        self._sink.on_caught_up()
+        self._worker.end_round(0)
 
     def _parse(self, records: Sequence[Record]) -> list[tuple[Record, Any]]:
         parsed = []

@@ -37,7 +37,6 @@ class PipelineWorker(Worker):
 
     Attributes:
         rounds: how often the pipeline has caught up.
-        peers: all pipelines of the runner.
         has_position: whether the pipeline has stored something, which reserves its name.
         has_run: whether an earlier run has stored something, or this one has moved records.
     """
@@ -51,8 +50,7 @@ class PipelineWorker(Worker):
         self.identity = Identity(name, connector)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
-        self.rounds = self._peer_records = 0
-        self.peers = [self]
+        self.rounds = 0
         self.has_position = self.has_run = self._is_fenced = self._is_finished = False
         self._goals_of_round: list[Goal] = []
         self._topic = status_topic(name)
@@ -116,12 +114,6 @@ class PipelineWorker(Worker):
             self.identity.complete()
             self.has_position = self.has_run = True
             self.succeeded()
-
-    def have_peers_advanced(self) -> bool:
-        """Returns whether another pipeline has worked on its backlog since the last call."""
-        before = self._peer_records
-        self._peer_records = sum(peer.status.records for peer in self.peers if peer is not self and peer.status.lag)
-        return self._peer_records != before
 
     def warn(self, text: str) -> None:
         text = self.redact(text)[:TEXT_LENGTH_MAX]

@@ -49,6 +49,9 @@ _SESSION = (
     "set timezone = 'UTC'; set datestyle = 'ISO'; set intervalstyle = 'iso_8601'; set bytea_output = 'hex';"
     "set extra_float_digits = 3"
 )
+# Starts a query in which `tree` is a table and its partitions, which can have their own constraints and triggers.
+_WITH_TREE = f"""with root(id) as (select to_regclass({MARK})),
+    tree as (select id from root union select relid from root, pg_partition_tree(id))"""
 
 
 def quote(*names: str) -> str:
@@ -161,6 +164,17 @@ class Database(ABC):
         """Returns the columns of the primary key."""
 
     @abstractmethod
+    def unique_constraints(self, table: str) -> list[tuple[str, list[str]]]:
+        """Returns the name and the plain columns of each unique or exclusion constraint that this transaction checks.
+
+        Leaves out those whose columns the table can fill itself, such as a serial id.
+        """
+
+    def foreign_keys(self, table: str, *, with_incoming: bool) -> list[tuple[str, str]]:
+        """Returns the name and the child table of each foreign key that writing `table` would check."""
+        return []
+
+    @abstractmethod
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         """Yields each row as JSON, with its values of `order` in a form that works as parameters. Close it soon."""
 
@@ -175,6 +189,10 @@ class Database(ABC):
     @abstractmethod
     def rejects_data(self, error: Exception) -> bool:
         """Returns whether the values of a row have caused the error."""
+
+    @abstractmethod
+    def is_conflict(self, error: Exception) -> bool:
+        """Returns whether a constraint between rows has caused the error."""
 
     @abstractmethod
     def holds_numbers(self, kind: str) -> bool:
@@ -205,6 +223,8 @@ class Sqlite(Database):
         self.execute("pragma fullfsync = on")
         # A batch stays in memory until its commit, so that only `begin` and `commit` wait for locks.
         self.execute("pragma cache_spill = off")
+        # Rows can arrive before their parents. This is the default, except in some builds of SQLite.
+        self.execute("pragma foreign_keys = off")
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         deadline = time.monotonic() + _LOCK_SECONDS_MAX
@@ -235,6 +255,14 @@ class Sqlite(Database):
             name for (name,) in self.execute(f"select name from pragma_table_info({MARK}) where pk order by pk", table)
         ]
 
+    def unique_constraints(self, table: str) -> list[tuple[str, list[str]]]:
+        sql = f"""select case origin when 'c' then i.name else 'unique (' || group_concat(c.name, ', ') || ')' end,
+            json_group_array(coalesce(c.name, ''))
+            from pragma_index_list({MARK}) i join pragma_index_info(i.name) k
+            left join pragma_table_xinfo({MARK}) c on c.cid = k.cid
+            where i."unique" group by i.name having max(lower(coalesce(dflt_value, 'null')) = 'null')"""
+        return [(name, json.loads(columns)) for name, columns in self.execute(sql, table, table)]
+
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         flags = [name for name, kind in self.columns(table).items() if kind.lower() in ("bool", "boolean")]
         with closing(self.execute(f"select * from {quote_table(table)} {rest}", *parameters)) as cursor:
@@ -260,6 +288,10 @@ class Sqlite(Database):
     def rejects_data(self, error: Exception) -> bool:
         is_value = isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
         return is_value or "too many columns" in str(error)
+
+    def is_conflict(self, error: Exception) -> bool:
+        # Python 3.10 does not expose SQLite's error codes.
+        return isinstance(error, sqlite3.IntegrityError) and str(error).startswith("UNIQUE constraint failed")
 
     def holds_numbers(self, kind: str) -> bool:
         # These are SQLite's rules of type affinity.
@@ -358,6 +390,27 @@ class Postgres(Database):
     def primary_key(self, table: str) -> list[str]:
         return self.index_columns(table, "indisprimary")
 
+    def unique_constraints(self, table: str) -> list[tuple[str, list[str]]]:
+        sql = f"""{_WITH_TREE} select indexrelid::regclass::text, array_agg(coalesce(attname::text, ''))
+            from pg_index cross join unnest(indkey) with ordinality as k(number, place)
+            left join pg_attribute on attrelid = indrelid and attnum = number
+            where indrelid in (table tree) and (indisunique or indisexclusion) and place <= indnkeyatts
+            and (indimmediate or current_setting('session_replication_role') <> 'replica') group by indexrelid
+            having bool_or((attidentity <> '' or atthasdef and attgenerated = '') is not true) order by indexrelid"""
+        return list(self.execute(sql, quote_table(table)))
+
+    def foreign_keys(self, table: str, *, with_incoming: bool) -> list[tuple[str, str]]:
+        sql = f"""{_WITH_TREE} select conname, conrelid::regclass::text from pg_constraint
+            where contype = 'f' and (conrelid in (table tree) or {MARK} and confrelid in (table tree))
+            and current_setting('session_replication_role') <> 'replica' order by oid"""
+        return list(self.execute(sql, quote_table(table), with_incoming))
+
+    def ordinary_triggers(self, table: str) -> list[str]:
+        """Returns the user's triggers that do not fire for a replica."""
+        sql = f"""{_WITH_TREE} select distinct tgname from pg_trigger
+            where tgrelid in (table tree) and tgenabled = 'O' and not tgisinternal order by tgname"""
+        return [name for (name,) in self.execute(sql, quote_table(table))]
+
     def index_columns(self, table: str, condition: str) -> list[str]:
         sql = f"""select attname from pg_index, unnest(indkey) with ordinality as k(number, place), pg_attribute
             where indrelid = to_regclass({MARK}) and {condition} and place <= indnkeyatts
@@ -397,43 +450,14 @@ class Postgres(Database):
         self.execute("close arrays")
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
-        return int(
-            self.execute(f"{before} {select_rows(types, MARK)} {after}", dumps(for_postgres(types, rows))).rowcount
-        )
+        selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
+        defined = ", ".join(f"{quote(name)} {'text' if kind in _DOCUMENTS else kind}" for name, kind in types.items())
+        query = f"select {selected} from json_to_recordset({MARK}) as r({defined})"
+        return int(self.execute(f"{before} {query} {after}", dumps(_for_postgres(types, rows))).rowcount)
 
-    def try_rows(
-        self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str, codes: Sequence[str]
-    ) -> tuple[int, dict[int, str]]:
-        """Works like `for_rows`, but skips the rows that fail with these codes, and returns their reasons by index."""
-        self.execute("set constraints all immediate; savepoint attempt")
-        try:
-            count = self.for_rows(before, types, rows, after)
-        except self.driver.Error as error:
-            if error.pgcode not in codes:
-                raise
-        else:
-            self.execute("release attempt")
-            return count, {}
-        # The server loops over the rows, which saves three round trips for each. A block has no parameters and no
-        # result, so a setting carries both.
-        block = f"""#variable_conflict use_column
-            declare headwater_row json; reasons text[] = '{{}}'; detail text;
-            begin
-                for headwater_row in select json_array_elements(current_setting('headwater.rows')::json) loop
-                    begin
-                        {before} {select_rows(types, "json_build_array(headwater_row)")} {after};
-                        reasons = array_append(reasons, '');
-                    exception when {" or ".join(f"sqlstate '{code}'" for code in codes)} then
-                        get stacked diagnostics detail = pg_exception_detail;
-                        reasons = array_append(reasons, coalesce(nullif(detail, ''), sqlerrm));
-                    end;
-                end loop;
-                perform set_config('headwater.rows', reasons::text, true);
-            end"""
-        self.execute("rollback to attempt; release attempt")
-        sql = f"set local headwater.rows = {MARK}; do {MARK}; select current_setting('headwater.rows')::text[]"
-        reasons = self.value(sql, dumps(for_postgres(types, rows)), block)
-        return reasons.count(""), {index: reason for index, reason in enumerate(reasons) if reason}
+    def is_conflict(self, error: Exception) -> bool:
+        # Restrict, foreign key, unique, exclusion.
+        return getattr(error, "pgcode", None) in ("23001", "23503", "23505", "23P01")
 
     def holds_numbers(self, kind: str) -> bool:
         return kind.startswith(("numeric", "decimal", "smallint", "integer", "bigint", "real", "double", "float8"))
@@ -449,14 +473,7 @@ class Postgres(Database):
         return set(self.execute(sql))
 
 
-def select_rows(types: Mapping[str, str], rows: str) -> str:
-    """Returns a query for the result of `for_postgres`, whose JSON is the expression `rows`."""
-    selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
-    defined = ", ".join(f"{quote(name)} {'text' if kind in _DOCUMENTS else kind}" for name, kind in types.items())
-    return f"select {selected} from json_to_recordset({rows}) as r({defined})"
-
-
-def for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[Row]:
+def _for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[Row]:
     """Returns the fields of each row, with text as the values of JSON and binary columns."""
     documents = [name for name, kind in types.items() if kind in _DOCUMENTS]
     binary = [name for name, kind in types.items() if kind.startswith("bytea")]

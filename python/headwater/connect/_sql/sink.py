@@ -5,46 +5,27 @@ The state is only replaced if it is still the one that this runner read, so two 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from itertools import groupby
 from typing import Any, Literal
 
 from headwater._headwater import Record
 from headwater._runtime.dead_letters import place
-from headwater._runtime.waits import sleep, waiting
+from headwater._runtime.waits import waiting
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row, RowSink
-from headwater.connect._sql import deferred
 from headwater.connect._sql.binary import restore_binary
-from headwater.connect._sql.cascades import cascades_to_itself, cascading_updates
-from headwater.connect._sql.database import (
-    MARK,
-    POSITIONS,
-    Database,
-    DatabaseConnector,
-    Postgres,
-    marks,
-    quote,
-    quote_table,
-)
+from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
+from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, marks, quote, quote_table
 from headwater.connect._sql.key_order import KeyOrder
 from headwater.connect._sql.renames import Renames
 from headwater.connect._sql.table import Changes, Key, Table, latest
 from headwater.errors import ConfigError, TransactionError
 
-_DEFERRED, _KEYS = "headwater_deferred", "headwater_keys"
+_KEYS = "headwater_keys"
 _POSITION_COLUMNS = "pipeline text primary key, state text"
-# Error codes of PostgreSQL.
-_FOREIGN_KEY = ("23503", "23001")
-# A row whose change is deferred may still hold a unique value that a later row needs.
-_FOREIGN_OR_UNIQUE_KEY = (*_FOREIGN_KEY, "23505", "23P01")
-_RETRY_SECONDS_MIN = 1.0
-# Retrying deferred changes without success takes at most this part of the time.
-_RETRY_SHARE = 0.2
 _NULL_KEY_HINT = (
     "a primary key cannot be null, so set `dead_letters` to skip such records; if a job writes them, use `fill_null` or"
     " `filter` before its `key_by`"
@@ -69,6 +50,8 @@ class SqlSink(DatabaseConnector, RowSink):
             topic with one partition. By default, "upsert" warns, and "append" adds a row that has only `__op`.
         on_unknown_order: what "upsert" does if a key is in several partitions, and the timestamps do not show which
             record is newer. "fail" stops the pipeline. "warn" continues, so a row may keep an older value.
+        replica: writes as PostgreSQL's logical replication does: without checks of foreign keys and deferrable
+            constraints, without cascades, and without ordinary triggers. Tables with foreign keys need this.
     """
 
     table: str
@@ -76,25 +59,24 @@ class SqlSink(DatabaseConnector, RowSink):
     key: list[str] = field(default_factory=list)
     on_truncate: Literal["warn", "delete"] | None = None
     on_unknown_order: Literal["fail", "warn"] = "fail"
+    replica: bool = False
 
     def __post_init__(self) -> None:
         if self.key and self.mode == "append":
             raise ConfigError('`key` needs `mode = "upsert"`')
 
-    def is_temporary(self, error: Exception) -> bool:
-        # A truncate event has to wait until the rows of other tables no longer refer to this one.
-        return getattr(error, "pgcode", None) in _FOREIGN_KEY or super().is_temporary(error)
-
-    def check(self, name: str) -> None:
+    def check(self, context: Context) -> None:
         if self._is_new_file():
             return
+        partition_count = self._partition_count(context)
         with closing(self._connect()) as database:
             # Closing the connection rolls this back.
             database.begin()
             database.create(self._beside(POSITIONS), _POSITION_COLUMNS)
-            self._read_state(database, name)
+            self._read_state(database, context.name)
+            key = self._table_key(database)
+            self._prepare(database, key, partition_count, context)
             if columns := database.columns(self.table):
-                key = self.key or database.primary_key(self.table)
                 if self.mode == "upsert" and not key:
                     raise ConfigError(f"`{self.table}` has no primary key, which upserts need")
                 names, table = quote(*(key or columns)), quote_table(self.table)
@@ -107,7 +89,7 @@ class SqlSink(DatabaseConnector, RowSink):
             return
         with closing(self._connect()) as database:
             database.begin()
-            tables = [table for table in map(self._beside, (POSITIONS, _DEFERRED, _KEYS)) if database.columns(table)]
+            tables = [table for table in map(self._beside, (POSITIONS, _KEYS)) if database.columns(table)]
             if self._beside(POSITIONS) in tables and (state := self._read_state(database, context.name)):
                 owner = loads(state)["position"].get("origin", {}).get("cluster")
                 if context.admin and owner not in (None, self.replaces, context.admin.describe_cluster().cluster_id):
@@ -118,6 +100,24 @@ class SqlSink(DatabaseConnector, RowSink):
             for table in tables:
                 database.execute(f"delete from {quote_table(table)} where pipeline = {MARK}", context.name)
             database.execute("commit")
+
+    def _table_key(self, database: Database) -> list[str]:
+        return (self.key or database.primary_key(self.table)) if self.mode == "upsert" else []
+
+    def _partition_count(self, context: Context) -> int:
+        """Returns 1 if the topic does not exist yet."""
+        with waiting(f"the partitions of `{self.topic}`"):
+            if context.admin and self.topic in context.admin.list_topics(internal=True):
+                return len(context.admin.describe_topic(self.topic).partitions)
+        return 1
+
+    def _prepare(self, database: Database, key: list[str], partition_count: int, context: Context) -> None:
+        """Applies `replica` to the current transaction, and rejects constraints that valid changes could violate."""
+        if self.replica:
+            act_as_replica(database, self.table, context.warn)
+        check_foreign_keys(database, self.table, changes_rows=self.mode == "upsert")
+        if key:
+            check_unique(database, self.table, key, partition_count)
 
     def _beside(self, name: str) -> str:
         """Returns the name of a table in the same schema as the target."""
@@ -138,22 +138,14 @@ class SqlSink(DatabaseConnector, RowSink):
     def open(self, context: Context) -> Mapping[str, Any]:
         database = self._database = self._connect(create=True)
         self._context = context
-        self._deferred = deferred.Deferred(database, self._beside(_DEFERRED), context.name)
-        self._has_foreign_keys, self._retry_at = False, 0.0
-        self._waiting_for: str | None = None
-        self._key = (self.key or database.primary_key(self.table)) if self.mode == "upsert" else []
+        self._key, partition_count = self._table_key(database), self._partition_count(context)
         database.begin()
         database.create(self._beside(POSITIONS), _POSITION_COLUMNS)
+        self._prepare(database, self._key, partition_count, context)
         sql = f"insert into {quote_table(self._beside(POSITIONS))} values ({marks(2)}) on conflict do nothing"
         database.execute(sql, context.name, dumps({"columns": [], "created": [], "position": {}}))
         self._state = self._read_state(database, context.name)
         database.execute("commit")
-        self._cascades = isinstance(database, Postgres) and cascades_to_itself(database, self.table)
-        for parent in cascading_updates(database, self.table) if isinstance(database, Postgres) else ():
-            context.warn(
-                f"`ON UPDATE` lets `{parent}` change rows of `{self.table}`, so a pipeline that writes `{parent}` "
-                "can overwrite newer values while it is behind"
-            )
         with self._transaction() as (state, table):
             self._order = KeyOrder(database, self._beside(_KEYS), context.name)
             self._renames = Renames(state.get("fields", {}), table.had_column, context.warn)
@@ -245,34 +237,37 @@ class SqlSink(DatabaseConnector, RowSink):
             self._check_keys(keyed, partition_count)
         try:
             with self._transaction() as (state, table):
+                # The topic can gain partitions, and the table constraints, while the pipeline runs.
+                self._prepare(self._database, self._key, partition_count, self._context)
                 state["position"], state["fields"] = position, self._renames.state
                 if truncates:
                     table.clear()
-                    if state.pop("deferred", False):
-                        self._deferred.clear()
-                if self._cascades and self._key:
-                    # A deletion must not cascade to the rows that an earlier record has moved to another parent.
-                    for _, run in groupby(keyed, lambda change: change[1].op == "d"):
-                        self._apply(list(run), state, table)
-                else:
-                    self._apply(keyed, state, table)
+                self._apply(keyed, state, table)
                 state["has_rows"] = table.has_rows()
                 self._order.store()
         except Exception as error:
             if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
                 raise
             self._database.execute("rollback")
-            if getattr(error, "pgcode", None) not in _FOREIGN_KEY:
-                raise BadRecordError(str(error).partition("\n")[0]) from None
-            if self._has_foreign_keys:
-                raise
-            # Deferring rows needs savepoints, which are slow, so they are only used after the first such error.
-            self._has_foreign_keys = True
-            self.write(records, position)
+            raise self._rejection(error, rows) from None
         self._order.remember()
         if self._order.is_full:
             with self._transaction():
                 self._order.shrink()
+
+    def _rejection(self, error: Exception, rows: list[Row]) -> PipelineError:
+        """Returns the error for rows that the database has rejected. A `BadRecordError` makes the runner split them."""
+        reason = str(error).partition("\n")[0]
+        # A batch skips the earlier versions of its rows, so its parts may have no conflict.
+        if len(rows) != 1 or not self._database.is_conflict(error):
+            return BadRecordError(reason)
+        hint = unique_hint(self._database)
+        if self.mode == "append":
+            hint = 'set `mode = "upsert"` to replace rows, or drop the constraint to keep every record'
+            if rows[0].op is None:
+                return BadRecordError(reason, hint=hint)
+        # The other row may be the outdated one, so the change must not become a dead letter.
+        return PipelineError(f"{place(rows[0].record)}: the change conflicts with another row: {reason}", hint=hint)
 
     def _key_of(self, row: Row) -> Key:
         if self._key:
@@ -320,51 +315,12 @@ class SqlSink(DatabaseConnector, RowSink):
         table.extend(changes.values())
         table.check_values(changes.values())
         state["columns"], state["created"] = list(table.types), table.created
-        tolerated: Sequence[str] = _FOREIGN_KEY if self._has_foreign_keys else ()
-        if state.get("deferred") and changes:
-            changes = latest([*self._deferred.take(changes, table.types).items(), *changes.items()])
-            # Rows that swap unique values need the skipped versions in between, so let the runner split such a batch.
-            tolerated = _FOREIGN_KEY if len(changes) < len(keyed) else _FOREIGN_OR_UNIQUE_KEY
-        if reasons := table.apply(changes, tolerated):
-            self._database.create(self._deferred.table, deferred.COLUMNS)
-            self._deferred.add(changes, reasons, table.types)
-            state["deferred"] = True
+        table.apply(changes.values())
 
-    def flush(self) -> str | None:
+    def on_caught_up(self) -> None:
         if self._order.known and self._has_read_all():
             with self._transaction():
                 self._order.forget()
-        if not loads(self._state).get("deferred"):
-            return None
-        if time.monotonic() < self._retry_at:
-            return self._waiting_for
-        # Changing the direction resolves a chain of rows in two passes, whichever way its references point.
-        is_backwards, started = False, time.monotonic()
-        while self._retry_deferred(is_backwards):
-            is_backwards, started = not is_backwards, time.monotonic()
-        if not (count := self._deferred.count()):
-            with self._transaction() as (state, _):
-                del state["deferred"]
-            return None
-        self._retry_at = started + max(_RETRY_SECONDS_MIN, (time.monotonic() - started) / _RETRY_SHARE)
-        self._waiting_for = (
-            f"related rows: a foreign key holds back {count:,} change{'' if count == 1 else 's'} in `{_DEFERRED}`,"
-            f" first that of {self._deferred.first_reason()}"
-        )
-        return self._waiting_for
-
-    def _retry_deferred(self, is_backwards: bool) -> bool:
-        """Tries each deferred change once, and returns whether any has succeeded."""
-        after, has_progress = None, False
-        while True:
-            sleep(0)
-            with self._transaction() as (_, table):
-                changes, after = self._deferred.page(after, is_backwards, table.types)
-                if applied := changes.keys() - table.apply(changes, _FOREIGN_OR_UNIQUE_KEY).keys():
-                    self._deferred.take(applied, table.types)
-                    has_progress = True
-            if after is None:
-                return has_progress
 
 
 def _resembled_envelope(fields: Mapping[str, Any]) -> str | None:

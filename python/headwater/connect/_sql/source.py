@@ -76,7 +76,7 @@ class SqlSource(DatabaseConnector, Source):
 
     lag_unit = "rows"
 
-    def check(self, name: str) -> None:
+    def check(self, context: Context) -> None:
         with closing(self._connect()) as database:
             database.first(self.table, self._order(database))
             self._clock(database).passed([])

@@ -10,7 +10,6 @@ from typing import Any
 
 from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError
 from headwater.connect._rows import Row
-from headwater.connect._sql.cascades import blocked_deletions
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
 
 # The values of a row's key as text. When rows are appended, the partition and offset of the record.
@@ -61,7 +60,6 @@ class Table:
         self, database: Database, name: str, key: list[str], state: Mapping[str, Any], warn: Callable[[str], None]
     ) -> None:
         self._database, self._name, self._key, self._warn = database, quote_table(name), key, warn
-        self._unquoted = name
         self._existing = {database.fold(column): kind for column, kind in database.columns(name).items()}
         if state["columns"] and not self._existing:
             raise PipelineError(f"the table `{name}` was dropped after the pipeline wrote to it", hint=START_AGAIN)
@@ -78,15 +76,7 @@ class Table:
         exists = self._existing or self.types
         return bool(exists and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
 
-    def _blocked_deletions(self, rows: list[Row] | None) -> dict[int, str]:
-        if rows == [] or not (self._existing and isinstance(self._database, Postgres)):
-            return {}
-        return blocked_deletions(self._database, self._unquoted, {name: self.types[name] for name in self._key}, rows)
-
     def clear(self) -> None:
-        if reasons := self._blocked_deletions(None):
-            hint = 'empty the other table first, or keep the rows with `on_truncate = "warn"`'
-            raise PipelineError(f"cannot empty `{self._unquoted}`: {reasons[0]}", hint=hint, retriable=True)
         if self._existing:
             self._database.execute(f"delete from {self._name}")
 
@@ -166,53 +156,42 @@ class Table:
         elif Decimal(stored) != Decimal(text):
             self._warn(f"SQLite rounds the numbers in `{name}` to about 15 digits; a `text` column would keep them all")
 
-    def apply(self, changes: Changes, tolerated: Sequence[str]) -> dict[Key, str]:
-        """Returns the reason for each change that must wait: for a cascade, or after a `tolerated` error code."""
-        failed: dict[Key, str] = {}
+    def apply(self, changes: Collection[Row]) -> None:
+        """Writes the changes, of which each key has at most one."""
 
-        def run(before: str, names: Iterable[str], keys: list[Key], after: str) -> int:
-            if not keys:
-                return 0
-            statement = (before, {name: self.types[name] for name in names}, [changes[key] for key in keys], after)
-            if not (tolerated and isinstance(self._database, Postgres)):
-                return self._database.for_rows(*statement)
-            count, reasons = self._database.try_rows(*statement, tolerated)
-            failed.update({keys[index]: reason for index, reason in reasons.items()})
-            return count
+        def run(before: str, names: Iterable[str], rows: list[Row], after: str) -> int:
+            types = {name: self.types[name] for name in names}
+            return self._database.for_rows(before, types, rows, after) if rows else 0
 
-        def update(key: Key, row: Row) -> bool:
+        def update(row: Row) -> bool:
             """Applies an update that leaves out values. Returns False if the table lacks the row."""
             if row.op != "u" or not (assignments := self._assignments("event", row.unchanged)):
                 return False
             matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
             names = [name for name in self.types if name not in row.unchanged]
             before = f"update {self._name} as stored set {assignments} from ("
-            return run(before, names, [key], f") as event where {matches}") > 0 or key in failed
+            return run(before, names, [row], f") as event where {matches}") > 0
 
         def delete() -> int:
-            keys = [key for key, row in changes.items() if row.op == "d" and key not in failed]
-            return run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, keys, ")")
+            rows = [row for row in changes if row.op == "d"]
+            return run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, rows, ")")
 
         rest, conflict = list(changes), ""
         if not self.types:
             if changes and not self._key:
                 raise BadRecordError("the record has no field with a value")
-            return {}
+            return
         if self._key:
-            deleted = [key for key, row in changes.items() if row.op == "d"]
-            for index, reason in self._blocked_deletions([changes[key] for key in deleted]).items():
-                failed[deleted[index]] = reason
             delete()
-            rest = [key for key, row in changes.items() if row.op != "d" and not (row.unchanged and update(key, row))]
+            rest = [row for row in changes if row.op != "d" and not (row.unchanged and update(row))]
             action = f"update set {assignments}" if (assignments := self._assignments("excluded")) else "nothing"
             conflict = f"on conflict ({quote(*self._key)}) do {action}"
         run(f"insert into {self._name} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
-        if self._key and rest and not tolerated and delete():
+        if self._key and rest and delete():
             # The runner then splits the batch, which applies the two records in their order.
             raise BadRecordError("a row and a deletion spell the same key differently, like `1.0` and `1`")
-        if any(changes[key].unchanged for key in rest):
+        if any(row.unchanged for row in rest):
             self._warn("large values that an event left out were stored as null; use REPLICA IDENTITY FULL")
-        return failed
 
     def _assignments(self, origin: str, unchanged: Sequence[str] = ()) -> str:
         """Leaves out the key, because an identity column cannot be assigned."""
