@@ -52,6 +52,7 @@ def test_a_result_that_its_topic_rejects(
     (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
     assert {"key": "headwater.offset", "value": b"1"} in letter["headers"]
     assert bool(letter["value"]) == keeps_value
+    assert ({"key": "headwater.truncated", "value": b"key,value"} in letter["headers"]) != keeps_value
 
 
 def test_a_topic_that_rejects_everything_stops_the_job(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -69,6 +70,59 @@ def test_a_dead_letter_topic_that_accepts_nothing(broker: Broker) -> None:
     send(broker, "one", events(("a", 0, 0)))
     with pytest.raises(streams.RecordError, match=r"offset 0: .*`dead`"):
         totals(broker, dead_letters="dead")[0].catch_up()
+
+
+def dead_letters(broker: Broker) -> list[headwater.Record]:
+    return list(headwater.Topic("dead", broker).head(100))
+
+
+@pytest.mark.parametrize("gap", [0, 10_000])
+def test_dead_letters_keep_their_headers(broker: Broker, monkeypatch: pytest.MonkeyPatch, gap: int) -> None:
+    monkeypatch.setattr("headwater.streams._runner.dead_letters._GAP_OFFSETS_MAX", gap)
+    Admin(broker).create_topic("out", config={"cleanup.policy": "compact"})
+    # These fail in the decoder, not at all, after `key_by`, and in the output topic.
+    values = ["bad", '{"k":"a","v":1}', '{"k":"a","v":1000}', '{"v":1}'] * 2
+    sent = {(p, o): [("trace", bytes([255, p, o])), ("trace", None)] for p in (0, 1) for o in range(len(values))}
+    with Producer(broker) as producer:
+        for (partition, offset), headers in sent.items():
+            producer.send("two", values[offset], headers=headers, partition=partition).result()
+    job = streams.Job("job", broker, dead_letters="dead", config={"max_partition_fetch_bytes": 1} if not gap else {})
+    stream = job.stream("two", "k string, v long, headers string").key_by("k")
+    stream.with_columns(pl.col("v").cast(pl.Int8)).to("out")
+    progress, letters = job.catch_up(), dead_letters(broker)
+    assert progress.dead_letters == len(letters) == 12
+    for letter in letters:
+        added = dict(letter.headers[2:])
+        assert list(added) == [f"headwater.{name}" for name in ("error", "topic", "partition", "offset")]
+        assert list(letter.headers[:2]) == sent[int(added["headwater.partition"]), int(added["headwater.offset"])]
+
+
+def test_a_dead_letter_says_what_it_lacks(broker: Broker) -> None:
+    def fail(rows: pl.DataFrame) -> pl.DataFrame:
+        if len(rows):
+            Admin(broker).delete_records({("one", 0): 1})
+            raise ValueError
+        return rows
+
+    Admin(broker).create_topic("dead", config={"max.message.bytes": 1000})
+    with Producer(broker) as producer:
+        for value in ("{}", "x" * 2000):
+            producer.produce("one", value, headers=[("trace", b"1")])
+    job = streams.Job("job", broker, dead_letters="dead")
+    job.stream("one", EVENTS).map_batches(fail).to("out")
+    job.catch_up()
+    found = {letter.value: dict(letter.headers) for letter in dead_letters(broker)}
+    assert found[b"{}"]["headwater.truncated"] == b"headers"
+    assert (found[b""]["headwater.truncated"], found[b""]["trace"]) == (b"value", b"1")
+
+
+def test_the_dead_letter_of_an_aggregated_row_names_no_record(broker: Broker) -> None:
+    job, result = totals(broker, dead_letters="dead")
+    result.with_columns(pl.col("v").cast(pl.Int8)).to("small")
+    add(broker, 1000)
+    job.catch_up()
+    (letter,) = dead_letters(broker)
+    assert (letter.value, list(dict(letter.headers))) == (b'{"k":"a","v":1000}', ["headwater.error"])
 
 
 def test_state_is_never_set_aside(broker: Broker) -> None:

@@ -14,7 +14,7 @@ from headwater._durations import Duration, seconds
 from headwater._headwater import is_backup, scan
 from headwater._runtime.clients import Clients
 from headwater._runtime.compaction import CompactionCheck
-from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, send_dead_letter
+from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import waiting
@@ -139,7 +139,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             producer = self._clients.producer(max_request_size=limit, buffer_memory=2 * limit)
             try:
                 for record in records:
-                    send_dead_letter(producer, topic, record, limit - OVERHEAD_BYTES)
+                    producer.produce(topic, **dead_letter(record, limit - OVERHEAD_BYTES)._asdict())
                 producer.flush()
             finally:
                 with suppress(HeadwaterError):

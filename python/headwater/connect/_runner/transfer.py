@@ -13,7 +13,7 @@ from typing import Any
 from headwater._durations import milliseconds, seconds
 from headwater._headwater import Consumer, Record, offsets_at
 from headwater._runtime.compaction import CompactionCheck
-from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, place, send_dead_letter
+from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, place
 from headwater._runtime.origins import continued
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, Message, PipelineError, Sink, Source
@@ -162,7 +162,7 @@ class Output:
         self._begin()
         if topic not in self._topics:
             self._create(topic)
-        send_dead_letter(self._producer, topic, record._replace(error=reason), self._bytes_max)
+        self._producer.produce(topic, **dead_letter(record._replace(error=reason), self._bytes_max)._asdict())
         self._dead_letters += 1
 
     def commit(self) -> None:

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 
 import polars as pl
 
-from headwater._runtime.dead_letters import HEADERS
 from headwater.errors import MisuseError
 from headwater.streams._errors import RecordError, StateError
 from headwater.streams._operators.rows import (
@@ -27,7 +26,7 @@ from headwater.streams._operators.store import Store
 
 # Why a row is bad, and the bytes of its record's value and key.
 REASON, RAW, RAW_KEY = "@@reason", "@@raw", "@@raw key"
-_HEADER_COLUMNS = {"error": REASON, "topic": "@@topic", "partition": "@@partition", "offset": "@@offset"}
+_AS_JSON = {"key": pl.col(KEY), "value": pl.struct(pl.exclude(*HIDDEN, REASON))}
 
 
 def record_error(rows: pl.DataFrame, hint: str) -> RecordError:
@@ -45,6 +44,8 @@ class Output:
 
     dead_letters: str | None = None
     records: list[tuple[str, pl.DataFrame]] = field(default_factory=list)
+    # What becomes dead letters, with the columns `ORIGIN`, `REASON`, `key` and `value`.
+    rejected: list[pl.DataFrame] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
     late_rows: list[pl.DataFrame] = field(default_factory=list)
     # An instance logs each of these only once.
@@ -52,8 +53,7 @@ class Output:
 
     def write(self, topic: str, rows: pl.DataFrame, **columns: pl.Expr) -> None:
         """Writes the visible columns as JSON, unless `columns` has another value."""
-        defaults = {"key": pl.col(KEY), "value": pl.struct(pl.exclude(*HIDDEN, REASON))}
-        self.records.append((topic, rows.select(*ORIGIN, **defaults | columns)))
+        self.records.append((topic, rows.select(*ORIGIN, **_AS_JSON | columns)))
 
     def late(self, rows: pl.DataFrame, topic: str | None) -> None:
         """Reports late rows."""
@@ -72,16 +72,12 @@ class Output:
         return rows.filter(~is_late)
 
     def reject(self, rows: pl.DataFrame, cause: BaseException | None = None) -> None:
-        """Writes rows with a `REASON` to the dead-letter topic, or raises an error for the first."""
+        """Keeps rows with a `REASON` for the dead-letter topic, or raises an error for the first."""
         if self.dead_letters is None:
             hint = "correct the job's schema or code, or set such records aside with `Job(..., dead_letters=TOPIC)`"
             raise record_error(rows, hint) from cause
-        headers = [
-            pl.struct(key=pl.lit(header), value=pl.col(_HEADER_COLUMNS[name]).cast(pl.String))
-            for name, header in HEADERS.items()
-        ]
-        original = {"key": pl.col(RAW_KEY), "value": pl.col(RAW)} if RAW in rows else {}
-        self.write(self.dead_letters, rows, headers=pl.concat_list(headers), **original)
+        columns = {"key": pl.col(RAW_KEY), "value": pl.col(RAW)} if RAW in rows else _AS_JSON
+        self.rejected.append(rows.select(*ORIGIN, REASON, **columns))
         self.counts["dead_letters"] += len(rows)
 
 

@@ -68,6 +68,7 @@ class Session:
         self.warn_of_null_fields()
         with suppress(HeadwaterError), ExitStack() as clients:
             clients.callback(self._writer.producer.close, 1)
+            clients.callback(self._writer.dead_letters.close)
             clients.callback(self._end_restoration)
             for reader in (*self._readers.values(), *self._tables):
                 clients.callback(reader.consumer.close)
@@ -125,7 +126,7 @@ class Session:
                 note_wait(obstacle)
                 self._require_memory()
         self._tables_read_at = time.monotonic()
-        if output.records or output.warnings:
+        if output.rejected or output.warnings:
             self._due |= self.tasks.keys()
         if not self._due:
             return None

@@ -18,6 +18,7 @@ from headwater.errors import HeadwaterError, MisuseError
 from headwater.streams._errors import StateError
 from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output, record_error
 from headwater.streams._operators.rows import ORIGIN
+from headwater.streams._runner.dead_letters import DeadLetters
 from headwater.streams._runner.topics import RECORD_BYTES_MAX, Settings
 
 _RECORD_ERRORS = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP")
@@ -40,6 +41,7 @@ class Writer:
 
     def __init__(self, settings: Settings, instance: str, results: Mapping[str, Mapping[str, Any]]) -> None:
         self._results = results
+        self.dead_letters = DeadLetters(settings)
         self.producer = settings.clients.producer(
             transactional_id=instance,
             transaction_timeout_ms=settings.timeout_ms,
@@ -48,20 +50,21 @@ class Writer:
 
     def commit(self, output: Output, positions: Positions, member: GroupMetadata) -> None:
         """Commits records and offsets. A rejected record becomes a dead letter, or raises an error."""
+        dead = output.dead_letters or ""
+        letters = [(dead, self.dead_letters.build(rows)) for rows in output.rejected]
         try:
-            self._commit(output, positions, member)
+            self._commit(output.records + letters, positions, member)
             return
         except HeadwaterError as error:
             if not _is_about_a_record(error):
                 raise
-        # The loop also visits the dead letters that it appends.
-        for number, (topic, records) in enumerate(output.records):
-            output.records[number] = topic, self._acceptable(topic, records, output)
-        self._commit(output, positions, member)
+        accepted = [(topic, self._acceptable(topic, records, output)) for topic, records in output.records]
+        letters = [(dead, self._acceptable_letters(dead, rows)) for rows in output.rejected]
+        self._commit(accepted + letters, positions, member)
 
-    def _commit(self, output: Output, positions: Positions, member: GroupMetadata) -> None:
+    def _commit(self, batches: list[tuple[str, pl.DataFrame]], positions: Positions, member: GroupMetadata) -> None:
         with self.producer.transaction():
-            self._send(output.records)
+            self._send(batches)
             # The order matters. The group accepts the offsets only from the current owner of the tasks. By then the
             # records are in the changelog, so the next owner sees the open transaction and waits for its outcome.
             self.producer.send_offsets_to_transaction(positions, member)
@@ -82,27 +85,35 @@ class Writer:
     def _acceptable(self, topic: str, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Returns the records that the topic accepts, and reports the others."""
         is_internal = ORIGIN[0] not in records
-        count = 1 if is_internal or output.dead_letters is None else _REJECTED_RECORDS_MAX + 1
-        reasons = dict(islice(self._rejections(topic, records, 0), count))
-        if not reasons:
+        numbers, rejected = self._rejected(topic, records, only_first=is_internal or output.dead_letters is None)
+        if not numbers:
             return records
-        rejected = records[list(reasons)].with_columns(pl.Series(REASON, list(reasons.values())))
         if is_internal:
             raise StateError(rejected[REASON][0], hint="drop large values before `key_by`, `agg` and `join`")
-        if len(reasons) > _REJECTED_RECORDS_MAX:
-            limit = _REJECTED_RECORDS_MAX
+        output.reject(rejected.rename({"key": RAW_KEY, "value": RAW}))
+        if topic in self._results:
+            output.counts["written"] -= len(rejected)
+        return records.filter(~pl.int_range(pl.len()).is_in(numbers))
+
+    def _acceptable_letters(self, topic: str, rows: pl.DataFrame) -> pl.DataFrame:
+        """Returns the dead letters of these rows. One that the topic rejects keeps only its headers."""
+        letters = self.dead_letters.build(rows)
+        if numbers := self._rejected(topic, letters, only_first=False)[0]:
+            letters = self.dead_letters.build(rows, set(numbers))
+            if len(rejected := self._rejected(topic, letters, only_first=True)[1]):
+                hint = "give the dead-letter topic a higher `max.message.bytes`, and `cleanup.policy=delete`"
+                raise record_error(rejected, hint)
+        return letters
+
+    def _rejected(self, topic: str, records: pl.DataFrame, *, only_first: bool) -> tuple[list[int], pl.DataFrame]:
+        """Returns the numbers of the records that the topic rejects, and these records with a `REASON`."""
+        limit = _REJECTED_RECORDS_MAX
+        reasons = dict(islice(self._rejections(topic, records, 0), 1 if only_first else limit + 1))
+        rejected = records[list(reasons), :].with_columns(pl.Series(REASON, list(reasons.values()), pl.String))
+        if len(reasons) > limit:
             hint = f"the topic rejects more than {limit} records of one batch; change its settings, or filter them out"
             raise record_error(rejected, hint)
-        if topic == output.dead_letters and "headers" in records:
-            if rejected["value"].dtype == pl.Null:
-                raise record_error(rejected, "raise `max.message.bytes` of the dead-letter topic")
-            # Write the dead letter without its key and value. Its headers say where the original is.
-            output.records.append((topic, rejected.select(*ORIGIN, "headers", key=pl.lit(b""), value=None)))
-        else:
-            output.reject(rejected.rename({"key": RAW_KEY, "value": RAW}))
-            if topic in self._results:
-                output.counts["written"] -= len(rejected)
-        return records.filter(~pl.int_range(pl.len()).is_in(list(reasons)))
+        return list(reasons), rejected
 
     def _rejections(self, topic: str, records: pl.DataFrame, first: int) -> Iterator[tuple[int, str]]:
         """Yields the numbers of the rejected records, counted from `first`, and the reasons."""
