@@ -1,7 +1,8 @@
-"""Reads durations: a number of seconds, a `timedelta`, or text such as `30s`."""
+"""Reads durations: a number of seconds, a `timedelta`, or text such as `30s`. Also measures them."""
 
 from __future__ import annotations
 
+import time
 from datetime import timedelta
 from typing import TypeAlias
 
@@ -9,6 +10,11 @@ from headwater._headwater import duration_seconds
 from headwater.errors import MisuseError
 
 Duration: TypeAlias = float | str | timedelta
+
+
+def real_clock() -> float:
+    """Returns monotonic seconds for the deadlines of test tools. Unlike `time.monotonic`, it runs under freezegun."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
 
 
 def seconds(name: str, duration: Duration, least: float = 0) -> float:

@@ -11,7 +11,7 @@ from contextlib import ContextDecorator, contextmanager, suppress
 from difflib import get_close_matches
 from typing import Any
 
-from headwater._durations import Duration, seconds
+from headwater._durations import Duration, real_clock, seconds
 from headwater._headwater import Admin, Consumer, Record
 from headwater._runtime.clients import Clients
 from headwater._types import Records, Target
@@ -90,7 +90,7 @@ def wait_for_records(
     if count < 0:
         raise MisuseError(f"`count` expects a number ≥ 0, got {count}")
     limit = seconds("timeout", timeout)
-    deadline = time.monotonic() + limit
+    deadline = real_clock() + limit
     request_ms = round(1000 * max(limit, _REQUEST_SECONDS_MIN))
     clients = Clients(target, {"default_api_timeout_ms": request_ms, **(config or {})})
     found: list[Record] = []
@@ -98,7 +98,7 @@ def wait_for_records(
     read = 0
     with clients.consumer() as consumer:
         while True:
-            is_last_attempt = time.monotonic() >= deadline
+            is_last_attempt = real_clock() >= deadline
             for record in _read_to_end(consumer, topic, request_ms / 1000):
                 read += 1
                 last.append(record)
@@ -124,10 +124,10 @@ def _read_to_end(consumer: Consumer, topic: str, timeout: float) -> Iterator[Rec
     if not partitions:
         return
     consumer.assign(partitions)
-    deadline = time.monotonic() + timeout
+    deadline = real_clock() + timeout
     for partition, end in consumer.end_offsets(partitions).items():
         while (position := consumer.position(partition)) < end:
-            if time.monotonic() > deadline:
+            if real_clock() > deadline:
                 raise TimedOutError(
                     f"read only to offset {position} of {end} in {topic}-{partition.partition} within {timeout:g} s",
                     hint="allow more time, or check that the partition has a leader",

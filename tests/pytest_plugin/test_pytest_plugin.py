@@ -105,3 +105,11 @@ def test_wrong_arguments_get_a_hint():
         wait_for_records("localhost:1", "orders")
     with pytest.raises(headwater.MisuseError, match="with fresh_topic"):
         wait_for_records(fresh_topic("localhost:1"), "localhost:1")
+
+
+def test_the_timeout_expires_under_a_frozen_clock(broker, monkeypatch):
+    # These are the clocks that freezegun replaces.
+    for name in ("time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"):
+        monkeypatch.setattr(f"time.{name}", lambda: 0)
+    with pytest.raises(TimeoutError, match="found 0 of 1"):
+        wait_for_records("frozen", broker, timeout=0.05)

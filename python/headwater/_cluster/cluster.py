@@ -17,7 +17,7 @@ from headwater import _html
 from headwater._cluster.nodes import Nodes
 from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, read_status
 from headwater._console import ConsoleLink
-from headwater._durations import Duration, seconds
+from headwater._durations import Duration, real_clock, seconds
 from headwater._secure import client_settings
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
 
@@ -134,13 +134,13 @@ class Cluster:
             TimedOutError: no running node became the leader within `timeout`.
         """
         timeout = seconds("timeout", timeout)
-        deadline = time.monotonic() + timeout
+        deadline = real_clock() + timeout
         while True:
             status = read_status(self.nodes, self._nodes.order, [topic], self.client_settings(), with_offsets=False)
             leader = status.partition(topic, partition).leader if status.partitions else None
             if leader is not None and status.nodes[leader].state == "running":
                 return leader
-            if time.monotonic() > deadline:
+            if real_clock() > deadline:
                 raise TimedOutError(
                     f"no running node leads {topic}-{partition} after {timeout:g} s",
                     hint=f"an election needs an in-sync replica and a majority of the metadata quorum, in {self!r}",

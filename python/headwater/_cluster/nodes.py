@@ -28,6 +28,7 @@ from typing import Any, NamedTuple
 from headwater import _exit
 from headwater._cluster.status import POLL_SECONDS, NodeStatus
 from headwater._durable import sync
+from headwater._durations import real_clock
 from headwater._headwater import Broker, ConsoleServer
 from headwater._secure import Secrets
 from headwater.errors import (
@@ -206,7 +207,7 @@ class Nodes:
         nodes = list(nodes)
         reports = self.send("start", nodes)
         nodes += [node for node, report in enumerate(reports) if report["state"] == "starting"]
-        deadline = time.monotonic() + _START_SECONDS_MAX
+        deadline = real_clock() + _START_SECONDS_MAX
         while True:
             states = [report["state"] for report in reports]
             for node in nodes:
@@ -218,7 +219,7 @@ class Nodes:
                 waiting = [node for node in waiting if not _is_listening(self._ports[node].clients)]
             if not waiting:
                 return
-            if time.monotonic() > deadline:
+            if real_clock() > deadline:
                 last = "\n".join(self._log(waiting[0])[-_LOG_LINES_SHOWN:])
                 raise TimedOutError(f"node {waiting[0]} has not started within {_START_SECONDS_MAX} s:\n{last}")
             time.sleep(POLL_SECONDS)
@@ -241,8 +242,8 @@ class Nodes:
         """Shuts nodes down cleanly. Kills those that take too long; their next start recovers their logs."""
         nodes = list(nodes)
         reports = self.send("terminate", nodes)
-        deadline = time.monotonic() + _STOP_SECONDS_MAX
-        while any(reports[node]["pid"] for node in nodes) and time.monotonic() < deadline:
+        deadline = real_clock() + _STOP_SECONDS_MAX
+        while any(reports[node]["pid"] for node in nodes) and real_clock() < deadline:
             time.sleep(POLL_SECONDS)
             reports = self.send("report")
         self.send("kill", nodes)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 from headwater import _html
+from headwater._durations import real_clock
 from headwater._headwater import Admin, replica_end_offset
 from headwater._types import TopicDescription, TopicPartition
 from headwater.errors import ConnectionFailedError, HeadwaterError, MisuseError, TimedOutError
@@ -120,12 +121,12 @@ def read_status(
     nodes: list[NodeStatus], order: list[int], topics: Sequence[str], login: Mapping[str, Any], *, with_offsets: bool
 ) -> ClusterStatus:
     """Reads the metadata from the first node in `order` that answers, and then the offsets from leaders and files."""
-    deadline = time.monotonic() + _ROUND_SECONDS_MAX
+    deadline = real_clock() + _ROUND_SECONDS_MAX
     running = [nodes[node] for node in order if nodes[node].state == "running"]
     # The metadata of an isolated node is outdated, so it is the last resort.
     reachable = running + [node for node in nodes if node.state == "isolated"]
     for source in reachable:
-        if time.monotonic() > deadline:
+        if real_clock() > deadline:
             break
         with Admin(source.address, default_api_timeout_ms=_METADATA_MS_MAX, **login) as admin:
             try:
@@ -158,13 +159,13 @@ def read_status(
 
 
 def _describe(admin: Admin, topics: Sequence[str]) -> list[TopicDescription]:
-    deadline = time.monotonic() + _NEW_TOPIC_SECONDS_MAX
+    deadline = real_clock() + _NEW_TOPIC_SECONDS_MAX
     while True:
         try:
             return [admin.describe_topic(name) for name in sorted(topics) or admin.list_topics()]
         except HeadwaterError as error:
             # This node may not know a new topic yet, or a topic was deleted after it was listed.
-            if error.code != "UNKNOWN_TOPIC_OR_PARTITION" or time.monotonic() > deadline:
+            if error.code != "UNKNOWN_TOPIC_OR_PARTITION" or real_clock() > deadline:
                 raise
         time.sleep(POLL_SECONDS)
 
@@ -173,11 +174,11 @@ def _high_watermarks(
     admin: Admin, topics: list[TopicDescription], leaders: list[NodeStatus]
 ) -> dict[TopicPartition, int]:
     watermarks: dict[TopicPartition, int] = {}
-    deadline = time.monotonic() + _ROUND_SECONDS_MAX
+    deadline = real_clock() + _ROUND_SECONDS_MAX
     # One call per leader, so that a leader that does not answer cannot hide the others.
     for leader in leaders:
         led = [(topic.name, p.partition) for topic in topics for p in topic.partitions if p.leader == leader.id]
-        if led and time.monotonic() < deadline:
+        if led and real_clock() < deadline:
             with contextlib.suppress(HeadwaterError):
                 found = admin.find_offsets(dict.fromkeys(led, "latest"), timeout=_WATERMARK_SECONDS_MAX)
                 watermarks |= {partition: end.offset for partition, end in found.items() if end}
