@@ -34,13 +34,17 @@ class Topic:
     """A topic of a broker or cluster.
 
     Args:
-        name: the name of the topic. It is not checked before the first call.
+        name: the name of the topic. It need not exist before the first call.
         target: a `Broker`, the data directory of a stopped broker as a `Path`, the address of any Kafka-compatible
             cluster, or a backup as in `scan`.
         config: settings of the connections, such as those for TLS and SASL, or `config_file`.
+
+    Raises:
+        MisuseError: `name` is a cluster or an address.
     """
 
     def __init__(self, name: str, target: ScanTarget, *, config: Mapping[str, Any] | None = None) -> None:
+        check_topic_name("name", name, 'Topic("flights", broker)')
         self.name = name
         self.target = target
         self._config = dict(config or {})
@@ -274,6 +278,15 @@ def _exact_frame(table: pyarrow.Table) -> pandas.DataFrame:
     for name, column in exact.items():
         frame.insert(table.column_names.index(name), name, column)
     return frame
+
+
+def check_topic_name(argument: str, given: object, example: str) -> None:
+    """Rejects a cluster in the place of a topic, where users of the clients tend to put it."""
+    if not isinstance(given, str) or ":" in given:
+        raise MisuseError(
+            f"`{argument}` expects the name of a topic, got {given!r}",
+            hint=f"the topic comes first, then the cluster: `{example}`",
+        )
 
 
 def _at_least_zero(n: int) -> int:

@@ -14,6 +14,7 @@ from typing import Any
 from headwater._durations import Duration, real_clock, seconds
 from headwater._headwater import Admin, Consumer, Record
 from headwater._runtime.clients import Clients
+from headwater._topic import check_topic_name
 from headwater._types import Records, Target
 from headwater.errors import BrokerError, ClosedError, MisuseError, TimedOutError
 
@@ -78,13 +79,11 @@ def wait_for_records(
         ConnectionFailedError: the cluster cannot be reached.
     """
     __tracebackhide__ = True
-    if not isinstance(topic, str) or ":" in topic:
+    if isinstance(topic, ContextDecorator):
         raise MisuseError(
-            f"`topic` expects the name of a topic, got {topic!r}",
-            hint="write `with fresh_topic(broker) as topic:`"
-            if isinstance(topic, ContextDecorator)
-            else "the topic comes first, then the cluster: `wait_for_records(topic, broker)`",
+            f"`topic` expects the name of a topic, got {topic!r}", hint="write `with fresh_topic(broker) as topic:`"
         )
+    check_topic_name("topic", topic, "wait_for_records(topic, broker)")
     if where is not None and not callable(where):
         raise MisuseError(f"`where` expects a function like `lambda record: record.key == b'a'`, got {where!r}")
     if count < 0:

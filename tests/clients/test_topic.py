@@ -284,3 +284,8 @@ def test_bad_values_raise_our_exception(target: Target, topic: str, convert: Cal
     with pytest.raises(headwater.CorruptRecordError, match=r'at offset 1 is bad.*\nhint: `bad_rows="column"') as error:
         convert(headwater.Topic(topic, target), value_format="json", value_schema="id long")
     assert error.value.code == "CORRUPT_MESSAGE"
+
+
+def test_swapped_arguments_fail_at_once(target: Target) -> None:
+    with pytest.raises(headwater.MisuseError, match="the topic comes first"):
+        headwater.Topic(target, "t")  # type: ignore[arg-type]
