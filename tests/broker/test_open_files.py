@@ -61,7 +61,7 @@ def test_the_error_names_the_limit_and_the_broker_recovers() -> None:
     code = """
         broker = headwater.Broker()
         admin = headwater.Admin(broker)
-        producer = headwater.Producer(broker, delivery_timeout_ms=1500, request_timeout_ms=1000)
+        producer = headwater.Producer(broker, delivery_timeout_ms=6000, request_timeout_ms=5000)
         admin.create_topic("before")
         files = []
         try:

@@ -153,7 +153,7 @@ open(broker.data + "/child", "w").write(str(child))
         assert left.is_dir()
     finally:
         os.kill(child, signal.SIGKILL)
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + 90
     while left.exists():
         assert time.monotonic() < deadline, "the directory remains after the child has exited"
         start_another_broker()

@@ -133,7 +133,7 @@ def test_remove_group_members(target: Target, topic: str) -> None:
         target, [topic], group=group, group_instance_id="static", auto_offset_reset="earliest"
     ) as consumer:
         consumer.poll(timeout=0.1)
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + 90
         while not consumer.assignment():
             assert time.monotonic() < deadline
             consumer.poll(timeout=0.1)

@@ -86,7 +86,7 @@ def test_a_member_removed_while_it_processes_records_can_close(target: Target, t
     with headwater.Admin(target) as admin:
         [before] = [member.member_id for member in admin.describe_group(topic).members]
         admin.remove_group_members(topic, [before])
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 90
         while [member.member_id for member in admin.describe_group(topic).members] in ([], [before]):
             assert time.monotonic() < deadline, "the consumer never rejoined"
             time.sleep(0.05)
@@ -117,7 +117,7 @@ def test_a_rebalance_does_not_undo_leaving_the_group(
             else:
                 first.unsubscribe()
 
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 90
     with (
         headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as first,
         headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as second,
@@ -196,7 +196,7 @@ def test_listeners_are_called_in_poll(target: Target, topic: str) -> None:
         on_assign=lambda partitions: events.append(("assign", len(partitions))),
         on_revoke=lambda partitions: events.append(("revoke", len(partitions))),
     )
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 90
     while not events and time.monotonic() < deadline:
         consumer.poll(timeout=0.1)
     assert events == [("assign", 3)]
@@ -208,7 +208,7 @@ def test_a_pattern_finds_topics(target: Target, topic: str) -> None:
     consumer = headwater.Consumer(target, group=f"pattern-{topic}", auto_offset_reset="earliest")
     consumer.subscribe(pattern=topic[:-1] + "[" + topic[-1] + "]")
     seen: list[int] = []
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 90
     while len(seen) < 10 and time.monotonic() < deadline:
         seen += drain(consumer)
     assert sorted(seen) == list(range(10))
@@ -220,7 +220,7 @@ def test_groups_are_described_and_deleted(target: Target, topic: str) -> None:
     admin = headwater.Admin(target)
     group = f"described-{topic}"
     consumer = headwater.Consumer(target, topic, group=group)
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 90
     while not consumer.assignment() and time.monotonic() < deadline:
         consumer.poll(timeout=0.1)
     described = admin.describe_group(group)

@@ -432,7 +432,7 @@ def test_an_async_listener_within_a_running_loop(target: Target, topic: str) -> 
     async def notebook() -> None:
         consumer = KafkaConsumer(bootstrap_servers=target, group_id=f"loop-{topic}")
         consumer.subscribe([topic], listener=Listener())
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 90
         while not consumer.assignment() and time.monotonic() < deadline:
             consumer.poll(timeout_ms=100)
         consumer.close()

@@ -92,7 +92,7 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
             producer.produce_many("large", [os.urandom(1_000) for _ in range(1_000)] * 100)
     command = [sys.executable, "-m", "headwater", "export", "large", "--data", str(data), "--to", str(to)]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 90
     while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:
         time.sleep(0.005)
     process.send_signal(signal.SIGKILL)

@@ -394,12 +394,12 @@ def test_throttled_clients_wait(server: Secured, admin: headwater.Admin, user: s
     allow(admin, Acl(user, "all", "topic", topic, "prefixed"))
     admin.alter_client_quotas({"user": user}, {"producer_byte_rate": 10_000, "controller_mutation_rate": 0.5})
     until(lambda: admin.describe_client_quotas({"user": user}))
-    # Brokers allow a burst of about ten seconds, which the first record and the first topic exceed by three.
+    # Brokers allow a burst of about ten seconds, which the first record exceeds by seven and the first topic by three.
     began = time.monotonic()
-    with headwater.Producer(server.address, request_timeout_ms=2000, retries=0, **server.login(user)) as producer:
-        producer.send(topic, bytes(135_000)).result()
+    with headwater.Producer(server.address, request_timeout_ms=6000, retries=0, **server.login(user)) as producer:
+        producer.send(topic, bytes(175_000)).result()
         producer.send(topic, "late").result()
-    assert time.monotonic() - began > 2
+    assert time.monotonic() - began > 6
 
     def create(suffix: str, partitions: int, **settings: Any) -> None:
         # A new connection has no throttle time, so the broker rejects the request.

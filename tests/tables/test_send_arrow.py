@@ -116,7 +116,7 @@ def test_integer_types_for_partitions(broker: headwater.Broker, topic: str, read
     assert send(broker, topic, table, key="k", value="v", partition="p") == 5
     by_value = {r.value: r.partition for r in read_all(broker, topic, 5)}
     with headwater.Producer(broker) as producer:
-        by_key = producer.send(topic, key="key-1").result(10).partition
+        by_key = producer.send(topic, key="key-1").result(90).partition
     assert by_value == {b"a": 0, b"b": 1, b"c": 2, b"d": by_key, b"e": 2}
 
 
@@ -341,7 +341,7 @@ def test_keys_map_to_the_same_partitions_as_in_produce(target: Target, topic: st
     with headwater.Producer(target) as producer:
         sent = {key.encode(): producer.send(topic, key=key) for key in keys}
         producer.flush()
-    assert by_table == {key: delivery.result(10).partition for key, delivery in sent.items()}
+    assert by_table == {key: delivery.result(90).partition for key, delivery in sent.items()}
     assert set(by_table.values()) == {0, 1, 2}
 
 

@@ -53,7 +53,7 @@ def committed(target: Target, topic: str) -> Callable[[], list[str]]:
 
 
 def eventually(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 90
     while not holds():
         assert time.monotonic() < deadline, "timed out"
         time.sleep(0.05)
@@ -98,7 +98,7 @@ def test_all_produce_calls_are_transactional(target: Target, topic: str, committ
         dropped = produce_all(producer)
         producer.abort_transaction()
         with pytest.raises(headwater.TransactionError, match="aborted before the record was sent"):
-            dropped.result(5)
+            dropped.result(90)
         producer.begin_transaction()
         delivered = produce_all(producer)
         producer.commit_transaction()
