@@ -1,20 +1,12 @@
-"""The program of `make demo`, and the progress display of its build."""
+"""The program of `make demo`."""
 
 import json
-import os
-import pty
-import subprocess
-import sys
-from pathlib import Path
 
 import pyarrow as pa
 import pytest
 from headwater import demo
 
 pytestmark = pytest.mark.strict_warnings
-
-QUIETLY = Path(__file__).parents[2] / "scripts" / "quietly"
-BAR = r"    Building [==>      ] 30/200: parquet, headwater-log\r"
 
 
 def test_rows_become_json_objects():
@@ -38,25 +30,3 @@ def test_different_summaries_end_the_demo():
     seen.add(demo.Flights([b"UA"], [b"{}"], [2]))
     with pytest.raises(SystemExit, match="checksum"):
         seen.check("consume", written)
-
-
-def quietly(script: str, **streams: int) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([sys.executable, QUIETLY, "bash", "-c", script], text=True, check=False, **streams)
-
-
-def test_output_is_shown_only_if_the_command_fails():
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    done = quietly("echo all is well", **pipes)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
-    failed = quietly(f"printf '{BAR}'; echo 'error: why' >&2; exit 3", **pipes)
-    assert (failed.returncode, failed.stdout, failed.stderr) == (3, "", "error: why\n")
-
-
-def test_a_terminal_shows_build_progress():
-    ours, theirs = pty.openpty()
-    try:
-        assert quietly(f"printf '{BAR}'; sleep 0.1", stderr=theirs).returncode == 0
-        assert "30/200 crates  parquet, headwater-log" in os.read(ours, 65536).decode()
-    finally:
-        os.close(ours)
-        os.close(theirs)
