@@ -30,6 +30,12 @@ def message_class(schema):
     return message_factory.GetMessages([file])["Flight"]
 
 
+def protobuf_messages(flights, flight, registry):
+    """Registers the message class `flight` for the topic `protobuf`, and returns the rows as its values."""
+    frame = ProtobufSerializer(flight, registry)(flight(), SerializationContext("protobuf", "value"))
+    return [frame + flight(**row).SerializeToString() for batch in flights.to_batches() for row in batch.to_pylist()]
+
+
 def with_confluent(address, topic, count, deserialize, getter, *, schema):
     consumer = confluent_kafka.Consumer(
         {"bootstrap.servers": address, "group.id": topic, "enable.auto.commit": False, "fetch.queue.backoff.ms": 10}
@@ -63,10 +69,7 @@ def main():
     flights = demo.read_csv()[:count]
     flight = message_class(flights.schema)
     with headwater.Broker() as broker, SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
-        frame = ProtobufSerializer(flight, registry)(flight(), SerializationContext("protobuf", "value"))
-        messages = [
-            frame + flight(**row).SerializeToString() for batch in flights.to_batches() for row in batch.to_pylist()
-        ]
+        messages = protobuf_messages(flights, flight, registry)
         with headwater.Producer(broker) as producer:
             for left in range(count, 0, -len(flights)):
                 producer.send_arrow("avro", flights[:left], value_format="avro")

@@ -64,6 +64,10 @@ class Workload(NamedTuple):
     def request_bytes(self) -> int:
         return self.partitions * self.batch_records * self.record_bytes
 
+    def options(self, **limits: float) -> list[str]:
+        """Returns the options for the generator's command line."""
+        return [f"--{name.replace('_', '-')}={value}" for name, value in (self._asdict() | limits).items()]
+
 
 #: Small requests come first, because they warm up the JVM fastest. docs/performance.md describes the workloads.
 WORKLOADS = {
@@ -82,9 +86,8 @@ def generate(
     generator: Path, contestant: Contestant, topic: str, workload: Workload, seconds: float
 ) -> dict[str, float]:
     """Runs the generator once. CPU times are in cores."""
-    options = {**workload._asdict(), "seconds": seconds, "requests": RUN_BYTES_MAX // workload.request_bytes}
-    command = [generator, contestant.server.bootstrap, topic]
-    command += [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+    options = workload.options(seconds=seconds, requests=RUN_BYTES_MAX // workload.request_bytes)
+    command = [generator, contestant.server.bootstrap, topic, *options]
     server_cpu, generator_cpu = contestant.server.cpu_seconds(), children_cpu_seconds()
     result = json.loads(subprocess.check_output(command))
     return {
