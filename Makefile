@@ -197,16 +197,23 @@ docs-serve: .venv/docs.stamp ## show the documentation at http://127.0.0.1:8000 
 	@NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs serve --dev-addr 127.0.0.1:8000
 
 .PHONY: wheel
-wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/
+wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/, and print its size
 	@rm -f dist/headwater-*.whl
-	maturin build --release --locked --out dist
+	@$(STEP) "wheel (release)" scripts/quietly maturin build --release --locked --out dist
+	@scripts/wheel-size dist/headwater-*.whl
+
+# Build time grows with the machine code. Before you raise a limit, read "Builds" in docs/performance-notes.md.
+CODE_MB_MAX := 30
+WHEEL_MB_MAX := 15
 
 # zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
 # proves that it is complete.
 .PHONY: release-check
-release-check: .venv/release-tools.stamp licenses ## build the sdist and a portable wheel into dist/, check both, and use the wheel
-	@rm -f dist/headwater-*
-	@$(STEP) "sdist and wheel" scripts/quietly maturin build --release --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
+release-check: .venv/release-tools.stamp licenses ## build the sdist, a portable wheel and its symbols into dist/, check them, and use the wheel
+	@rm -rf dist/headwater-* dist/symbols
+	@$(STEP) "sdist and wheel" scripts/quietly maturin build --profile dist --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
+	@$(STEP) "symbols" scripts/split-symbols dist/headwater-*.whl dist/symbols
+	@scripts/wheel-size dist/headwater-*.whl --code-mb-max $(CODE_MB_MAX) --wheel-mb-max $(WHEEL_MB_MAX)
 	@$(STEP) "twine" twine check --strict dist/headwater-*
 	@$(STEP) "wheel in an empty environment" scripts/try-wheel dist/headwater-*.whl
 
@@ -223,6 +230,12 @@ bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, a
 	@$(PY) benches/connectors.py
 	@$(MAKE) bench-streams BENCH_ARGS=
 	@$(PY) benches/nexmark.py
+
+.PHONY: bench-builds
+bench-builds: .venv/release.stamp ## compare the speed of the current sources with another wheel: BASELINE=FILE
+	@test -f "$(BASELINE)" || { echo 'error: name a wheel to compare with: `make bench-builds BASELINE=FILE`' >&2; exit 1; }
+	@$(STEP) "load generator (release)" cargo build --release --locked -p headwater-bench
+	@$(PY) benches/compare_builds.py "$(BASELINE)" "$(or $(CARGO_TARGET_DIR),target)"/wheels/release/headwater-*.whl $(BENCH_ARGS)
 
 .PHONY: bench-streams
 bench-streams: .venv/release.stamp .cache/quix.stamp ## compare a windowed aggregation with Quix Streams, and measure its latency
@@ -305,7 +318,7 @@ s3-server: .cache/minio.stamp
 programs:
 	@scripts/need-packages kcat curl openssl chromium prometheus promtool initdb mosquitto
 crates: | $(PY)
-	@$(STEP) "rust crates" cargo fetch --quiet --locked --target host-tuple
+	@$(STEP) "rust crates" scripts/quietly cargo fetch --locked --target host-tuple
 licenses: | $(PY)
 	@$(PY) -X utf8 scripts/third_party_licenses.py > LICENSE-THIRD-PARTY
 

@@ -29,8 +29,8 @@ from support.server import QUICK_GROUPS, shared_server
 
 EXTERNAL_FOLDERS = {"network", "spark"}
 EXTERNAL_FIXTURES = {"chromium", "postgres", "s3"}
-# Our own programs, the C compiler, and the programs of every Unix system.
-ALWAYS_INSTALLED = re.compile(r"python[\d.]*|headwater|cc|bash|sh|env|uname|ldconfig")
+# Our own programs, the compilers, and the programs of every Unix system.
+ALWAYS_INSTALLED = re.compile(r"python[\d.]*|headwater|cc|rustc|bash|sh|env|uname|ldconfig")
 
 _other_programs: set[str] = set()
 _numbers = itertools.count()

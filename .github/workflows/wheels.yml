@@ -49,5 +49,7 @@ jobs:
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ matrix.platform }}
-          path: dist/headwater-*
+          path: |
+            dist/headwater-*
+            dist/symbols/
           if-no-files-found: error
