@@ -33,7 +33,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from itertools import repeat
 from pathlib import Path
 from typing import Any
@@ -230,17 +230,24 @@ class Run:
         Raises:
             Broken: a cell failed, or a check accepted a wrong answer.
         """
+        with self.kernel():
+            self.execute_cells()
+
+    def kernel(self) -> AbstractContextManager[None]:
+        """Runs the kernel for a `with` block."""
         # Errors of cells arrive as messages. On a busy machine, the kernel also logs errors about its sockets.
-        with self.client.setup_kernel(env=self.environment, stderr=subprocess.DEVNULL, cleanup_kc=True):
-            for index, cell in enumerate(self.notebook.cells):
-                if cell.cell_type != "code":
-                    continue
-                if part(cell) == "exercise":
-                    self.execute(cell, index)
-                elif part(cell) == "check":
-                    self.check(index)
-                else:
-                    self.execute(cell, index)
+        return self.client.setup_kernel(env=self.environment, stderr=subprocess.DEVNULL, cleanup_kc=True)
+
+    def execute_cells(self) -> None:
+        for index, cell in enumerate(self.notebook.cells):
+            if cell.cell_type != "code":
+                continue
+            if part(cell) == "exercise":
+                self.execute(cell, index)
+            elif part(cell) == "check":
+                self.check(index)
+            else:
+                self.execute(cell, index)
 
     def check(self, index: int) -> None:
         """Runs a check on the unsolved exercise and on results of None, which must fail, then on the solution."""

@@ -18,7 +18,7 @@ import secrets
 import sys
 import warnings
 from collections.abc import Callable, Generator, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -136,6 +136,13 @@ def topic(broker: headwater.Broker) -> Iterator[str]:
     """A new topic with three partitions and unlimited retention."""
     with fresh_topic(broker, partitions=3) as name:
         yield name
+
+
+@pytest.fixture(scope="module")
+def shared_topic(broker: headwater.Broker) -> Iterator[Callable[[], str]]:
+    """Returns a function that creates a topic like `topic`, for records that the tests of a module only read."""
+    with ExitStack() as topics:
+        yield lambda: topics.enter_context(fresh_topic(broker, partitions=3))
 
 
 @pytest.fixture

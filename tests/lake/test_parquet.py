@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import duckdb
@@ -22,8 +23,9 @@ Target = headwater.Broker | str
 COUNT = 3_000
 
 
-@pytest.fixture
-def filled(broker: headwater.Broker, topic: str) -> str:
+@pytest.fixture(scope="module")
+def filled(broker: headwater.Broker, shared_topic: Callable[[], str]) -> str:
+    topic = shared_topic()
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, [f"value {n}" for n in range(COUNT)], [f"{n}" for n in range(COUNT)])
     return topic

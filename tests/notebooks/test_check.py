@@ -10,7 +10,7 @@ import shutil
 import socket
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import check
@@ -304,72 +304,89 @@ def test_the_canonical_form_keeps_the_metadata_of_the_course(course: Path) -> No
 # --- the run ---------------------------------------------------------------------------------------------------------
 
 
-def run(notebook: NotebookNode, work: Path) -> None:
-    """Runs a notebook in a kernel that can import the modules of the course."""
+RunCells = Callable[[NotebookNode], None]
+
+
+def new_run(notebook: NotebookNode, work: Path) -> check.Run:
+    """Prepares a run whose kernel can import the modules of the course."""
     (work / "work").mkdir(parents=True)
-    check.Run(notebook, work / "work", os.environ | {"PYTHONPATH": str(NOTEBOOKS)}).execute_all()
+    return check.Run(notebook, work / "work", os.environ | {"PYTHONPATH": str(NOTEBOOKS)})
 
 
-def test_a_check_must_reject_the_placeholder(tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunCells]:
+    """Runs notebooks in one kernel, and clears its variables before each."""
+    shared = new_run(new_notebook(), tmp_path_factory.mktemp("kernel"))
+
+    def run_cells(notebook: NotebookNode) -> None:
+        notebook.cells.insert(0, code("reset", "%reset -f"))
+        shared.notebook.cells = notebook.cells
+        shared.execute_cells()
+
+    with shared.kernel():
+        yield run_cells
+
+
+def test_a_check_must_reject_the_placeholder(run: RunCells) -> None:
     notebook = lesson()
     cell(notebook, "check-two").source = 'check("it is two", two, "...")'
     with pytest.raises(check.Broken, match=r"^cell `check-two` accepts the unsolved exercise$"):
-        run(notebook, tmp_path)
+        run(notebook)
 
 
-def test_a_check_must_not_raise_on_the_placeholder(tmp_path: Path) -> None:
+def test_a_check_must_not_raise_on_the_placeholder(run: RunCells) -> None:
     notebook = lesson()
     cell(notebook, "check-two").source = 'check("it is two", two + 0 == 2, "one more")'
     with pytest.raises(
         check.Broken, match=r"^cell `check-two` raised an unexpected error for the unsolved exercise: "
     ) as error:
-        run(notebook, tmp_path)
+        run(notebook)
     assert "TypeError: unsupported operand" in str(error.value)
     assert "\x1b" not in str(error.value)
 
 
-def test_a_check_must_not_raise_on_none(tmp_path: Path) -> None:
+def test_a_check_must_not_raise_on_none(run: RunCells) -> None:
     notebook = lesson()
     cell(notebook, "exercise-two").source = "def two():\n    return ..."
     cell(notebook, "check-two").source = 'check("it is two", two() is not ... and two() + 0 == 2, "one more")'
     cell(notebook, "solution-two").source = solved("def two():\n    return one + 1")
     cell(notebook, "sum").source = "assert one + two() == 3"
     with pytest.raises(check.Broken, match=r"^cell `check-two` raised an unexpected error for results that are None: "):
-        run(notebook, tmp_path)
+        run(notebook)
 
 
-def test_a_check_must_accept_the_solution(tmp_path: Path) -> None:
+def test_a_check_must_accept_the_solution(run: RunCells) -> None:
     notebook = lesson()
     cell(notebook, "solution-two").source = solved("two = one")
     with pytest.raises(check.Broken, match=r"(?s)^cell `check-two` failed: .*✗ not yet: it is two\n  hint: one more"):
-        run(notebook, tmp_path)
+        run(notebook)
 
 
-def test_a_solution_that_raises(tmp_path: Path) -> None:
+def test_a_solution_that_raises(run: RunCells) -> None:
     notebook = lesson()
     cell(notebook, "solution-two").source = solved("two = three - 1")
     with pytest.raises(check.Broken, match=r"(?s)^cell `exercise-two` failed: .*NameError: name 'three'"):
-        run(notebook, tmp_path)
+        run(notebook)
 
 
-def test_a_placeholder_that_does_not_run(tmp_path: Path) -> None:
+def test_a_placeholder_that_does_not_run(run: RunCells) -> None:
     notebook = lesson()
     cell(notebook, "exercise-two").source = "two = one + ..."
     with pytest.raises(check.Broken, match=r"(?s)^cell `exercise-two` failed: .*TypeError"):
-        run(notebook, tmp_path)
+        run(notebook)
 
 
 def test_a_cell_that_does_not_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(check, "CELL_SECONDS_MAX", 1)
     notebook = new_notebook(cells=[code("forever", "while True: pass")])
     with pytest.raises(check.Broken, match=r"^cell `forever` did not finish: "):
-        run(notebook, tmp_path)
+        new_run(notebook, tmp_path).execute_all()
 
 
 def test_a_kernel_that_dies(tmp_path: Path) -> None:
     notebook = new_notebook(cells=[code("end", "import os\n\nos._exit(3)")])
     with pytest.raises(check.Broken, match=r"^cell `end` did not finish: .*[Kk]ernel died"):
-        run(notebook, tmp_path)
+        new_run(notebook, tmp_path).execute_all()
 
 
 # --- the command line ------------------------------------------------------------------------------------------------

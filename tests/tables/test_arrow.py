@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import headwater
@@ -33,8 +34,9 @@ COLUMNS = {
 }
 
 
-@pytest.fixture(params=["none", "lz4", "zstd", "gzip", "snappy"])
-def filled(request: pytest.FixtureRequest, broker: headwater.Broker, topic: str) -> str:
+@pytest.fixture(scope="module", params=["none", "lz4", "zstd", "gzip", "snappy"])
+def filled(request: pytest.FixtureRequest, broker: headwater.Broker, shared_topic: Callable[[], str]) -> str:
+    topic = shared_topic()
     with headwater.Producer(broker, compression_type=request.param, linger_ms=1) as producer:
         for n in range(3_000):
             producer.produce(
