@@ -30,20 +30,9 @@ def fill(broker: headwater.Broker, topic: str, values: list[Any], day: int = 1) 
             producer.produce(topic, text, partition=0, timestamp=dt.datetime(2026, 3, day, tzinfo=UTC))
 
 
-#: A value that repeats, a later one, and the problem if the schema comes from the first ones only.
-SURPRISES = {
-    "a new field": ({"id": 1}, {"id": 2, "coupon": "A"}, "field `coupon` is not in the inferred schema"),
-    "a nested field": ({"a": [{"b": 1}]}, {"a": [{"b": 1, "c": 2}]}, "field `a.c` is not in the inferred schema"),
-    "a fraction": ({"a": 20}, {"a": 20.5}, "field `a`: expected long, got 20.5"),
-    "null first": ({"a": None}, {"a": 10}, "field `a`: expected null, got 10"),
-    "an empty list first": ({"a": []}, {"a": [1]}, "field `a`: expected null, got 1"),
-    "an empty object first": ({"a": {}}, {"a": {"b": 1}}, "field `a.b` is not in the inferred schema"),
-    "too many digits": ({"a": 0.5}, {"a": 2**53 + 1}, "field `a`: expected double, got 9007199254740993"),
-}
-
-
-@pytest.mark.parametrize(("usual", "late", "problem"), SURPRISES.values(), ids=SURPRISES.keys())
-def test_a_late_surprise(broker: headwater.Broker, topic: str, usual: Any, late: Any, problem: str) -> None:
+def test_a_late_surprise(broker: headwater.Broker, topic: str) -> None:
+    # rust/headwater-arrow/tests/it/bad_values.rs has more cases.
+    usual, late, problem = {"id": 1}, {"id": 2, "coupon": "A"}, "field `coupon` is not in the inferred schema"
     fill(broker, topic, [usual] * 1_500)
     guess = pickle.loads(pickle.dumps(headwater.infer_schema(topic, broker)))
     fill(broker, topic, [late])

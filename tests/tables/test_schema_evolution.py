@@ -1,4 +1,7 @@
-"""Versions that the registry accepts as compatible become one table, and values stay exact in both directions."""
+"""Versions that the registry accepts as compatible become one table, and values stay exact in both directions.
+
+The tables of changes are in rust/headwater-arrow/tests/it/evolution.rs.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,6 @@ import datetime as dt
 import io
 import json
 import pickle
-from contextlib import nullcontext
 from decimal import Decimal
 
 import fastavro
@@ -97,109 +99,20 @@ CREATED, UPDATED, BILLED = (
     record(field("n"), name=name) for name in ("shop.Created", "shop.Updated", "billing.Created")
 )
 
-# The old type and a value, the new type and a value, and the two values in the table.
-AVRO_CHANGES = {
-    "int to long": ("int", 1, "long", 2**40, [1, 2**40]),
-    "long to float": ("long", 2**40 + 1, "float", 0.5, [2**40 + 1, 0.5]),
-    "float to double": ("float", 0.5, "double", 0.1, [0.5, 0.1]),
-    "string to bytes": ("string", "abcd", "bytes", b"\xff", [b"abcd", b"\xff"]),
-    "bytes to string": ("bytes", b"\xff", "string", "abcd", [b"\xff", b"abcd"]),
-    "more digits": (decimal(3, 2), Decimal("9.5"), decimal(9, 2), Decimal(100), [Decimal("9.5"), 100]),
-    "optional": ("int", 1, ["null", "long"], None, [1, None]),
-    "symbols": (enum("A", "B"), "B", enum("C", "A", default="A"), "C", ["B", "C"]),
-    "record": (OLD, {"a": 1}, NEW, AFTER, [BEFORE, AFTER]),
-    "alias of a type": (OLD, {"a": 1}, NEW | {"name": "Other", "aliases": ["In"]}, AFTER, [BEFORE, AFTER]),
-    "namespace": (OLD, {"a": 1}, NEW | {"name": "moved.In"}, AFTER, [BEFORE, AFTER]),
-    "array": ({"type": "array", "items": OLD}, [{"a": 1}], {"type": "array", "items": NEW}, [], [[BEFORE], []]),
-    "map": ({"type": "map", "values": OLD}, {"k": {"a": 1}}, {"type": "map", "values": NEW}, {}, [{"k": BEFORE}, {}]),
-    "number to union": ("int", 1, ["int", "long"], 2**40, [1, 2**40]),
-    "record to union": (
-        CREATED,
-        {"n": 1},
-        [UPDATED, CREATED],
-        ("shop.Created", {"n": 2}),
-        [{"n": n, "Updated": None} for n in (1, 2)],
-    ),
-    "union to number": (["int", "long"], 1, "long", 2, [{"int": 1, "long": None}, {"int": None, "long": 2}]),
-    "promoted branch": (
-        ["int", "string"],
-        1,
-        ["string", "long"],
-        2**40,
-        [{"int": n, "string": None} for n in (1, 2**40)],
-    ),
-    "renamed branch": (
-        ["int", OLD],
-        {"a": 1},
-        ["int", NEW | {"name": "Other", "aliases": ["In"]}],
-        AFTER,
-        [{"int": None, "In": one} for one in (BEFORE, AFTER)],
-    ),
-}
 
-
-@pytest.mark.parametrize("change", AVRO_CHANGES)
-def test_avro_changes(subject, change):
-    old, first, new, second, expected = AVRO_CHANGES[change]
-    subject.avro(record(field("x", old)), {"x": first})
-    subject.avro(record(field("x", new)), {"x": second})
-    assert [row["x"] for row in subject.rows()] == expected
+def test_an_avro_change(subject):
+    subject.avro(record(field("x", OLD)), {"x": {"a": 1}})
+    subject.avro(record(field("x", NEW)), {"x": AFTER})
+    assert [row["x"] for row in subject.rows()] == [BEFORE, AFTER]
     assert subject.rows(value_schema=str(subject.scan().value_schema)) == subject.rows()
 
 
-# The old fields and a message, the new fields and a message, and the rows.
-PROTOBUF_CHANGES = {
-    "renamed": ("int32 a = 1;", "0801", "int64 b = 1;", "0802", [{"b": 1}, {"b": 2}]),
-    "swapped": ("int32 a = 1; int32 b = 2;", "0801", "int32 b = 1; int32 a = 2;", "0801", [{"b": 1, "a": 0}] * 2),
-    "name reused": (
-        "int32 a = 1;",
-        "0801",
-        "int32 b = 1; int32 a = 2;",
-        "1002",
-        [{"b": 1, "a": None}, {"b": 0, "a": 2}],
-    ),
-    "name of a removed field": (
-        "int32 a = 1; int32 b = 2;",
-        "1002",
-        "int32 b = 1;",
-        "0801",
-        [{"b": 0, "b_2": 2}, {"b": 1, "b_2": None}],
-    ),
-    "unsigned": ("int32 a = 1;", "0801", "uint64 a = 1;", "08" + "ff" * 9 + "01", [{"a": 1}, {"a": 2**64 - 1}]),
-    "to repeated": (
-        "string a = 1;",
-        "0a0178",
-        "repeated string a = 1;",
-        "0a01780a00",
-        [{"a": ["x"]}, {"a": ["x", ""]}],
-    ),
-    "from repeated": ("repeated bytes a = 1;", "0a0178", "string a = 1;", "", [{"a": [b"x"]}, {"a": []}]),
-    "into a oneof": ("int32 a = 1;", "0801", "oneof o { int32 b = 1; }", "", [{"b": 1}, {"b": None}]),
-    "nested": (
-        "message N { int32 a = 1; } N n = 1;",
-        "0a020801",
-        "message N { int32 b = 1; } repeated N m = 1;",
-        "0a020801",
-        [{"m": [{"b": 1}]}] * 2,
-    ),
-    "in a map": (
-        "message N { int32 a = 1; } map<int32, N> n = 1;",
-        "0a0412020801",
-        "message N { int32 b = 1; } map<int64, N> m = 1;",
-        "0a0412020801",
-        [{"m": {"0": {"b": 1}}}] * 2,
-    ),
-}
-
-
-@pytest.mark.parametrize("change", PROTOBUF_CHANGES)
-def test_protobuf_changes(subject, change):
-    old, first, new, second, expected = PROTOBUF_CHANGES[change]
-    subject.protobuf(old, bytes.fromhex(first))
-    subject.protobuf(new, bytes.fromhex(second))
+def test_a_protobuf_change(subject):
+    subject.protobuf("int32 a = 1;", b"\x08\x01")
+    subject.protobuf("int32 b = 1; int32 a = 2;", b"\x10\x02")
+    expected = [{"b": 1, "a": None}, {"b": 0, "a": 2}]
     assert subject.rows() == expected
-    reuses_name = change in ("swapped", "name reused", "name of a removed field")
-    with pytest.warns(RuntimeWarning, match="belongs to different fields") if reuses_name else nullcontext():
+    with pytest.warns(RuntimeWarning, match="belongs to different fields"):
         assert subject.rows(value_schema=str(subject.scan().value_schema)) == expected
 
 
@@ -444,27 +357,6 @@ def test_inference_reads_only_the_ids(subject):
     with pytest.raises(pa.ArrowException, match=r"(?s)offset 0 is bad.*bad_rows"):
         subject.rows()
     assert "bytes are left" in subject.rows(bad_rows="column")[0]["value_error"]
-
-
-TEXT, TIME = {"type": "string"}, {"type": "string", "format": "date-time"}
-
-
-@pytest.mark.parametrize(
-    ("schema", "expected"),
-    [
-        ({"allOf": [TIME, TEXT]}, "timestamp"),
-        (TEXT | {"allOf": [{"format": "date"}]}, "date"),
-        (TIME | {"anyOf": [TEXT]}, "timestamp"),
-        ({"allOf": [{"type": "number"}, {"type": ["integer", "null"]}]}, "long"),
-        (
-            {"allOf": [{"type": "object", "properties": {"t": TEXT}}, {"properties": {"t": TIME}}]},
-            "struct<t: timestamp>",
-        ),
-    ],
-)
-def test_all_of_keeps_the_most_specific_type(subject, schema, expected):
-    subject.send(subject.frame({"type": "object", "properties": {"x": schema}}, "JSON") + b"{}")
-    assert str(subject.scan().value_schema) == f"x {expected}"
 
 
 def test_protobuf_with_extreme_floats(subject):

@@ -228,30 +228,16 @@ def test_times_without_a_zone_use_the_zone_of_the_column(broker: headwater.Broke
 
 
 GOOD = '{"carrier": "UA", "delay": 1}'
+# rust/headwater-arrow/tests/it/bad_values.rs has more cases.
 BAD = {
-    "not json": "delay=1",
-    "empty": "",
-    "null": "null",
-    "array": "[]",
-    "number": "1",
-    "truncated": '{"carrier": "UA", "delay": 1',
-    "two objects": GOOD + GOOD,
-    "rest": GOOD + " x",
-    "twice": '{"delay": 1, "delay": 2}',
-    "not utf-8": b'{"carrier": "\xff"}',
     "text for a number": '{"delay": "soon"}',
-    "digits as text": '{"delay": "1"}',
     "fraction": '{"delay": 1.5}',
-    "too large": '{"delay": 9223372036854775808}',
-    "object for a number": '{"delay": {"minutes": 1}}',
     "depth bomb": '{"delay": ' + "[" * 100_000 + "]" * 100_000 + "}",
 }
 
 
-@pytest.mark.parametrize("bad", BAD.values(), ids=BAD.keys())
-def test_errors_name_the_offset_of_a_bad_row(
-    broker: headwater.Broker, target: Target, topic: str, bad: str | bytes
-) -> None:
+def test_errors_name_the_offset_of_a_bad_row(broker: headwater.Broker, target: Target, topic: str) -> None:
+    bad = BAD["depth bomb"]
     fill(broker, topic, [GOOD, None, GOOD, bad, GOOD, bad], partition=2)
     scan = headwater.scan(topic, target, value_format="json", value_schema="carrier string, delay long")
     # Arrow's C interface only passes the text of an error.
@@ -284,8 +270,6 @@ def test_bad_rows_as_a_column(broker: headwater.Broker, target: Target, topic: s
     reasons = dict(zip(BAD, (row["value_error"] for row in rows[2::2]), strict=True))
     assert reasons["fraction"] == "field `delay`: expected long, got 1.5"
     assert reasons["text for a number"] == 'field `delay`: expected long, got "soon"'
-    assert "trailing characters" in reasons["two objects"]
-    assert "`delay` occurs twice" in reasons["twice"]
 
 
 #: Unusual values written by json.dumps, JSON.stringify and others, and invalid data in fields that are not selected.

@@ -1,14 +1,24 @@
 //! Tests of decoding, scanning and exporting, with sources in memory, real logs and simulated disks.
 
+/// Makes each row a test that calls `$check`.
+macro_rules! cases {
+    ($check:ident; $($name:ident: $($argument:expr),+;)+) => {
+        $(#[test] fn $name() { $check($($argument),+) })+
+    };
+}
+
 mod allocation;
 mod amplification;
+mod bad_values;
 mod crafted;
 mod decode;
+mod evolution;
 mod export;
 mod hostile;
 mod inference;
 mod logs;
 mod model;
 mod scan;
+mod tables;
 mod typed;
 mod unusual_json;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Float64Type, Int32Type, Int64Type};
+use arrow_array::types::{Decimal128Type, Float64Type, Int32Type, Int64Type};
 use arrow_array::{Array, RecordBatch};
 use arrow_schema::{DataType, Field, TimeUnit};
 use headwater_arrow::source::PartitionSource;
@@ -76,6 +76,10 @@ pub(crate) fn cell(array: &dyn Array, row: usize) -> Value {
         DataType::Int64 => json!(array.as_primitive::<Int64Type>().value(row)),
         DataType::Float64 => json!(array.as_primitive::<Float64Type>().value(row)),
         DataType::Utf8 => json!(array.as_string::<i32>().value(row)),
+        DataType::Binary => json!(array.as_binary::<i32>().value(row)),
+        DataType::Decimal128(..) => {
+            json!({"decimal": array.as_primitive::<Decimal128Type>().value_as_string(row)})
+        }
         DataType::Boolean => json!(array.as_boolean().value(row)),
         DataType::List(_) => {
             let items = array.as_list::<i32>().value(row);

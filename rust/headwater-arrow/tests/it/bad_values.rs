@@ -1,0 +1,87 @@
+//! JSON values that do not fit their schema, and how a scan reports them.
+
+use std::sync::Arc;
+
+use headwater_arrow::{BadRows, FieldSource, Inferred};
+use serde_json::{Value, json};
+
+use crate::tables::{ALL_RECORDS, chosen, options, scan};
+use crate::typed::{infer, values};
+
+const GOOD: &str = r#"{"carrier": "UA", "delay": 1}"#;
+
+/// Checks that `bad` fails a scan at its offset, or becomes a row whose error contains `reason`.
+fn bad_row(bad: &[u8], reason: &str) {
+    let (good, bad) = (Some(GOOD.as_bytes()), Some(bad));
+    let values = [good, None, good, bad, good, bad].map(|value| value.map(<[u8]>::to_vec));
+    let schema = chosen("carrier string, delay long");
+
+    let error = scan(&values, &options(schema.clone(), None)).unwrap_err();
+    assert!(error.contains("t-0: the value at offset 103 is bad: ") && error.len() < 500, "{error}");
+
+    let rows = scan(&values, &options(schema, Some(BadRows::Column))).unwrap().rows;
+    let error = rows[3]["value_error"].as_str().unwrap();
+    assert!(!error.is_empty() && error.contains(reason), "{error}");
+    let good = json!({"carrier": "UA", "delay": 1, "value_error": null, "value_raw": null});
+    let tombstone = json!({"carrier": null, "delay": null, "value_error": null, "value_raw": null});
+    let bad = json!({"carrier": null, "delay": null, "value_error": error, "value_raw": bad});
+    assert_eq!(Value::from(rows), json!([good, tombstone, good, bad, good, bad]));
+}
+
+cases! { bad_row;
+    not_json: b"delay=1", "";
+    empty: b"", "";
+    null: b"null", "";
+    array: b"[]", "";
+    number: b"1", "";
+    truncated: br#"{"carrier": "UA", "delay": 1"#, "";
+    two_objects: GOOD.repeat(2).as_bytes(), "trailing characters";
+    text_after_the_object: format!("{GOOD} x").as_bytes(), "";
+    a_field_twice: br#"{"delay": 1, "delay": 2}"#, "`delay` occurs twice";
+    not_utf8: b"{\"carrier\": \"\xff\"}", "";
+    text_for_a_number: br#"{"delay": "soon"}"#, r#"field `delay`: expected long, got "soon""#;
+    digits_as_text: br#"{"delay": "1"}"#, "";
+    fraction: br#"{"delay": 1.5}"#, "field `delay`: expected long, got 1.5";
+    too_large: br#"{"delay": 9223372036854775808}"#, "";
+    object_for_a_number: br#"{"delay": {"minutes": 1}}"#, "";
+    depth_bomb: format!(r#"{{"delay": {}{}}}"#, "[".repeat(100_000), "]".repeat(100_000)).as_bytes(), "";
+}
+
+/// Takes a value that repeats, a later one, and the problem if the schema comes from the first ones only.
+fn late_surprise(usual: &str, late: &str, problem: &str) {
+    late_surprise_with_row(usual, late, serde_json::from_str(late).unwrap(), problem);
+}
+
+fn late_surprise_with_row(usual: &str, late: &str, row: Value, problem: &str) {
+    let values = values(&[vec![usual; 1_500], vec![late]].concat());
+    let complete = scan(&values, &options(ALL_RECORDS, None)).unwrap();
+    assert_eq!((&complete.rows[1_500], &*complete.warnings), (&row, ""));
+
+    let stored = Inferred::from_json(&infer(&values, 1_500).unwrap().to_json()).unwrap();
+    for fields in [FieldSource::Records { sample: Some(1_000) }, FieldSource::Inferred(Arc::new(stored))] {
+        let error = scan(&values, &options(fields.clone(), None)).unwrap_err();
+        assert!(error.contains(&format!("offset 1600 is bad: {problem}")), "{error}");
+        let kept = scan(&values, &options(fields, Some(BadRows::Column))).unwrap();
+        assert_eq!(kept.warnings, "");
+        for (column, expected) in [("value_error", json!(problem)), ("value_raw", json!(late.as_bytes()))] {
+            let cells = kept.rows.iter().map(|row| &row[column]).filter(|cell| !cell.is_null());
+            assert_eq!(Vec::from_iter(cells), [&expected]);
+        }
+    }
+}
+
+cases! { late_surprise;
+    late_field: r#"{"id": 1}"#, r#"{"id": 2, "coupon": "A"}"#, "field `coupon` is not in the inferred schema";
+    late_nested_field:
+        r#"{"a": [{"b": 1}]}"#, r#"{"a": [{"b": 1, "c": 2}]}"#, "field `a.c` is not in the inferred schema";
+    late_fraction: r#"{"a": 20}"#, r#"{"a": 20.5}"#, "field `a`: expected long, got 20.5";
+    null_first: r#"{"a": null}"#, r#"{"a": 10}"#, "field `a`: expected null, got 10";
+    empty_list_first: r#"{"a": []}"#, r#"{"a": [1]}"#, "field `a`: expected null, got 1";
+    empty_object_first: r#"{"a": {}}"#, r#"{"a": {"b": 1}}"#, "field `a.b` is not in the inferred schema";
+}
+
+cases! { late_surprise_with_row;
+    too_many_digits:
+        r#"{"a": 0.5}"#, r#"{"a": 9007199254740993}"#, json!({"a": {"decimal": "9007199254740993.0"}}),
+        "field `a`: expected double, got 9007199254740993";
+}
