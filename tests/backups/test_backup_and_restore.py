@@ -20,7 +20,7 @@ import pyarrow as pa
 import pytest
 from support.apache_kafka import Kafka
 from support.cluster import Cluster, until
-from support.server import HEADWATER, Server, headwater_json
+from support.server import HEADWATER, QUICK_GROUPS, Server, headwater_json
 from support.server import headwater as command
 
 PARTITIONS = 3
@@ -29,14 +29,14 @@ COMPACTED = {"cleanup.policy": "compact", "segment.ms": 100, "min.cleanable.dirt
 
 @pytest.fixture
 def source() -> Iterator[headwater.Broker]:
-    with headwater.Broker() as broker:
+    with headwater.Broker(config=QUICK_GROUPS) as broker:
         create(broker, "t")
         yield broker
 
 
 @pytest.fixture
 def target() -> Iterator[headwater.Broker]:
-    with headwater.Broker() as broker:
+    with headwater.Broker(config=QUICK_GROUPS) as broker:
         yield broker
 
 

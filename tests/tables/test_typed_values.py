@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import json
 import re
+from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -39,8 +40,9 @@ def flight(n: int) -> dict[str, Any]:
     return event
 
 
-@pytest.fixture
-def flights(broker: headwater.Broker, topic: str) -> str:
+@pytest.fixture(scope="module")
+def flights(broker: headwater.Broker, shared_topic: Callable[[], str]) -> str:
+    topic = shared_topic()
     with headwater.Producer(broker, compression_type="lz4", linger_ms=1) as producer:
         for n in range(COUNT):
             producer.produce(topic, json.dumps(flight(n)), key=f"{n}", partition=n % 3, timestamp=1_000_000 + n)
@@ -410,7 +412,8 @@ def test_requested_types_of_a_poll(target: Target, flights: str) -> None:
 
 def test_polling_in_a_group(broker: headwater.Broker, target: Target, flights: str) -> None:
     options: dict[str, Any] = {"value_format": "json", "value_schema": DDL}
-    with headwater.Consumer(target, [flights], group=flights, auto_offset_reset="earliest") as consumer:
+    group = f"{flights}-{type(target).__name__}"
+    with headwater.Consumer(target, [flights], group=group, auto_offset_reset="earliest") as consumer:
         rows: list[dict[str, Any]] = []
         while len(rows) < COUNT:
             batch = pa.table(consumer.poll_arrow(max_records=700, timeout=30, **options))
