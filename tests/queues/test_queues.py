@@ -222,6 +222,8 @@ with headwater.ShareConsumer({work.address!r}, {work.name!r}, group={work.name!r
     assert subprocess.check_output([sys.executable, "-c", program]) == b"0 True\n"
 
 
+# It needs a renewal in real time. `make test` checks the same in the simulation, in the broker's tests/it/share.rs.
+@pytest.mark.slow
 def test_a_task_that_outlasts_its_lock_runs_once(work):
     work.configure({"share.record.lock.duration.ms": 4000})
     work.add("a")

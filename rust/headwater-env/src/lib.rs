@@ -34,11 +34,6 @@ pub mod sync;
 mod task;
 pub mod time;
 
-/// Makes an `async fn` return a boxed future, so that it is compiled once, in its own crate.
-///
-/// Otherwise every crate that awaits the function compiles it again, together with all that it awaits, and at that
-/// crate's level of optimization. Use it for public functions, unless they are small or run for each record.
-pub use async_recursion::async_recursion as boxed;
 pub use disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,
     OpenMode, is_full, is_out_of_descriptors,

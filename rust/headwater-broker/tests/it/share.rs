@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use headwater_broker::BrokerHandle;
+use headwater_client::{Acknowledgement, Bootstrap, ShareConsumer, ShareConsumerConfig};
 use headwater_env::sim::{self, SimEnv};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::alter_share_group_offsets::*;
@@ -175,6 +176,31 @@ fn a_waiting_fetch_gets_new_released_expired_and_abandoned_records() {
             );
             it.configure(&[("share.renew.acknowledge.enable", "false")]).await;
             assert_eq!(other.acknowledge(&[(2, RENEW)]).await, ErrorCode::InvalidRecordState);
+            it.broker.stop().await.unwrap();
+        })
+    });
+}
+
+#[test]
+fn our_consumer_keeps_the_lock_of_a_long_task() {
+    run(|env| {
+        Box::pin(async move {
+            let mut it = Fixture::start(env.clone(), &[], &[]).await;
+            it.write(&["a"]).await;
+            let worker = || {
+                let config = ShareConsumerConfig { group_id: GROUP.into(), ..Default::default() };
+                let bootstrap = Bootstrap::Memory(it.broker.memory_network().unwrap());
+                ShareConsumer::new((*env).clone(), bootstrap, config, &["t"]).unwrap()
+            };
+            // Three times the duration of a lock.
+            let long = Duration::from_secs(90);
+            let slow = worker();
+            let record = slow.poll(1, long).await.unwrap().remove(0);
+            let other = worker();
+            assert!(other.poll(1, long).await.unwrap().is_empty());
+            assert!(record.lock.is_held(env.now()) && record.lock.acknowledge(Acknowledgement::Accept));
+            record.lock.confirmed().await.unwrap();
+            assert_eq!((record.delivery_count, it.offsets().await), (1, (1, 0)));
             it.broker.stop().await.unwrap();
         })
     });
