@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use headwater_arrow::{BadRows, FieldSource, Inferred};
+use headwater_arrow::{BadRows, FieldSource, Inferred, ScanBound};
 use serde_json::{Value, json};
 
-use crate::tables::{ALL_RECORDS, chosen, options, scan};
+use crate::tables::{ALL_RECORDS, chosen, options, scan, scan_until};
 use crate::typed::{infer, values};
 
 const GOOD: &str = r#"{"carrier": "UA", "delay": 1}"#;
@@ -18,6 +18,8 @@ fn bad_row(bad: &[u8], reason: &str) {
 
     let error = scan(&values, &options(schema.clone(), None)).unwrap_err();
     assert!(error.contains("t-0: the value at offset 103 is bad: ") && error.len() < 500, "{error}");
+    let before = scan_until(ScanBound::offset(103), &values, &options(schema.clone(), None)).unwrap();
+    assert_eq!(Value::from_iter(before.rows.iter().map(|row| row["delay"].clone())), json!([1, null, 1]));
 
     let rows = scan(&values, &options(schema, Some(BadRows::Column))).unwrap().rows;
     let error = rows[3]["value_error"].as_str().unwrap();

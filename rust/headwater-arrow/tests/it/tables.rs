@@ -31,13 +31,22 @@ pub(crate) fn options(fields: FieldSource, bad_rows: Option<BadRows>) -> TableOp
 
 /// Scans `values`, which start at offset 100 of `t-0`. The error is the message for the user.
 pub(crate) fn scan(values: &[Option<Vec<u8>>], options: &TableOptions) -> Result<Table, String> {
+    scan_until(ScanBound::LATEST, values, options)
+}
+
+/// Like [`scan`], but returns only the rows before `end`.
+pub(crate) fn scan_until(
+    end: ScanBound,
+    values: &[Option<Vec<u8>>],
+    options: &TableOptions,
+) -> Result<Table, String> {
     let sources = || sources_of(values, Compression::None);
     let mut inferred = Inferred::default();
     if options.infers(Part::Value) {
         inferred.add_scan(options, &ScanPlan::default(), sources(), options.sample()).unwrap();
     }
     let projection = options.inferred(&inferred, options.coverage()).unwrap();
-    let mut scan = Scan::new(ScanPlan { projection, ..ScanPlan::default() }, sources()).unwrap();
+    let mut scan = Scan::new(ScanPlan { projection, end, ..ScanPlan::default() }, sources()).unwrap();
     let mut rows = Vec::new();
     while let Some(batch) = scan.next_batch().map_err(|error| error.to_string())? {
         let (count, batch) = (batch.num_rows(), StructArray::from(batch));
