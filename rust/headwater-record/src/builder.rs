@@ -347,7 +347,7 @@ fn write_number(target: &mut [u8], value: i64) -> &mut [u8] {
 }
 
 /// Writes a length and its bytes at the start of `target` and returns what follows them.
-#[inline]
+#[inline(always)]
 fn write_field<'a>(target: &'a mut [u8], field: Option<&[u8]>) -> &'a mut [u8] {
     let target = write_number(target, i64::from(length_of(field)));
     let bytes = field.unwrap_or_default();

@@ -447,11 +447,15 @@ impl Producer {
     }
 
     /// Applies the serializers to key and value. They may add to a copy of the headers.
+    #[inline]
     fn serialized<'py>(
         &self,
         topic: &Bound<'py, PyString>,
         [key, value, mut given]: [Option<Bound<'py, PyAny>>; 3],
     ) -> PyResult<[Option<Bound<'py, PyAny>>; 3]> {
+        if self.key_serializer.is_none() && self.value_serializer.is_none() {
+            return Ok([key, value, given]);
+        }
         let mut apply = |with: &Option<Serializer>, part, what| match (with, part) {
             (Some(with), Some(part)) => {
                 let made = with.call(part, topic, || {
@@ -700,6 +704,7 @@ fn release(
 }
 
 impl<'a> RecordArguments<'a> {
+    #[inline(always)]
     fn new(
         key: Option<&'a Bound<'_, PyAny>>,
         value: Option<&'a Bound<'_, PyAny>>,
