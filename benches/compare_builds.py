@@ -11,6 +11,7 @@ TMPDIR=/dev/shm, the disk adds no noise.
 from __future__ import annotations
 
 import argparse
+import io
 import json
 import os
 import re
@@ -20,7 +21,7 @@ import tempfile
 import time
 import zipfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stderr
 from functools import partial
 from pathlib import Path
 from statistics import median, quantiles
@@ -117,7 +118,8 @@ def text_workloads(address: str, url: str, records: int) -> Workloads:
 def work(arguments: argparse.Namespace) -> None:
     """Prints the names of the workloads. Then runs each one that stdin names, and prints its seconds."""
     assert Path(headwater.__file__).is_relative_to(arguments.worker), "another wheel was imported"
-    with clients.Server(arguments.worker / "data") as server:
+    # Each scan would print the schema that it has inferred.
+    with clients.Server(arguments.worker / "data") as server, redirect_stderr(io.StringIO()):
         address, records = server.bootstrap, arguments.records
         workloads = load_workloads(address, arguments.generator, records)
         workloads |= record_workloads(address, records, 100) | record_workloads(address, records, 1000)
