@@ -11,7 +11,8 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 20] = [
+const LAYERS: [(&str, u8); 21] = [
+    ("headwater-macros", 0),
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),

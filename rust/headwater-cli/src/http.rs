@@ -10,9 +10,10 @@ use std::sync::Arc;
 use clap::Args;
 use headwater_broker::{BrokerConfig, BrokerHandle, Listener};
 use headwater_client::{Bootstrap, ClientConfig};
+use headwater_env::Env;
 use headwater_env::net::{self, TcpListener};
-use headwater_env::{Env, boxed};
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
+use headwater_macros::boxed;
 use headwater_registry::Registry;
 use headwater_security::{Certificates, ListenerSettings, SecurityProtocol};
 

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use headwater_env::boxed;
 use headwater_env::sync::{Mutex, MutexGuard};
+use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 

@@ -8,7 +8,8 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-use headwater_env::{Env, boxed};
+use headwater_env::Env;
+use headwater_macros::boxed;
 use headwater_protocol::Request;
 use headwater_record::Recycler;
 use headwater_security::ClientSecurity;

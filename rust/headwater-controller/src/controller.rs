@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_access::{AccessRequest, Acl};
-use headwater_env::{Disk, Env, TaskHandle, boxed};
+use headwater_env::{Disk, Env, TaskHandle};
+use headwater_macros::boxed;
 use headwater_record::Uuid;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;

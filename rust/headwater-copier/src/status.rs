@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use headwater_client::Admin;
 use headwater_client::mirror::{MirrorDescription, MirrorStatus};
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use serde::Serialize;
 
 use crate::error::{Error, Result};

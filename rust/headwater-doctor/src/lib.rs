@@ -30,7 +30,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use headwater_client::admin::{ClusterHealth, NodeState, OffsetSpec};
 use headwater_client::{Admin, ClientError, IsolationLevel, counted};
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 

@@ -39,8 +39,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use headwater_client::{Bootstrap, ClientConfig};
+use headwater_env::Env;
 use headwater_env::net::TcpListener;
-use headwater_env::{Env, boxed};
+use headwater_macros::boxed;
 use headwater_registry::Registry;
 use headwater_security::{Audit, Certificates, ListenerSettings, SettingsError};
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_arrow::ScanBound;
 use headwater_client::admin::TopicDescription;
 use headwater_client::{Admin, IsolationLevel, OffsetAndMetadata};
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 

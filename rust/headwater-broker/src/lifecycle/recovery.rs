@@ -19,8 +19,9 @@ use headwater_controller::{
     BrokerImage, Endpoint, JoinError, JoiningNode, METADATA_DIRECTORY, METADATA_LEVEL_MAX, Membership,
     MetadataImage, OpenError, Owner, Standing, Survivor,
 };
-use headwater_env::{DirLock, Env, LockError, boxed};
+use headwater_env::{DirLock, Env, LockError};
 use headwater_log::{LOCK_FILE, OpenDirError};
+use headwater_macros::boxed;
 use headwater_record::Uuid;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

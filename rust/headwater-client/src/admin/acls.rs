@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use headwater_protocol::messages::delete_acls::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use headwater_record::TopicPartition;
 

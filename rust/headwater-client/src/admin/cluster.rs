@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use headwater_protocol::messages::metadata::MetadataResponse;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 

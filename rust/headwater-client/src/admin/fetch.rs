@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use headwater_record::{AbortedTransaction, TopicPartition, batches};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::messages::delete_groups::DeleteGroupsRequest;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
 use headwater_protocol::messages::list_groups::ListGroupsRequest;

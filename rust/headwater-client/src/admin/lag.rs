@@ -12,7 +12,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use serde::Serialize;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::alter_mirror::AlterMirrorRequest;
 use headwater_protocol::messages::append_to_mirrors::{

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use headwater_record::control::ControlType;
 use headwater_record::{BatchView, DecompressBuffer, batches};

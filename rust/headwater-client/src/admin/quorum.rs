@@ -1,6 +1,6 @@
 //! The members of the metadata quorum.
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, ReplicaState, RequestPartitionData, RequestTopicData,

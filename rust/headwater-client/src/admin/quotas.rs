@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, EntityData, OpData, RequestEntryData,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };

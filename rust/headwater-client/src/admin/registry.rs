@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::SchemaRegistryRequest;
 

@@ -1,6 +1,6 @@
 //! The open transactions of a coordinator (KIP-664).
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::messages::describe_transactions::{DescribeTransactionsRequest, TransactionState};
 use headwater_protocol::messages::list_transactions::ListTransactionsRequest;
 use headwater_protocol::{ErrorCode, Str};

@@ -36,8 +36,9 @@ use group::Member;
 #[cfg(fuzzing)]
 pub(crate) use group::read_group_bytes;
 pub(crate) use group::{assignment_bytes, assignment_of};
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, boxed};
+use headwater_macros::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use partition::Position;

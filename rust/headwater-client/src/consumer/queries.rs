@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::Env;
 use headwater_env::net::{MemoryNetwork, connect_local};
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_env::{Env, boxed};
+use headwater_macros::boxed;
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_record::Recycler;

@@ -19,7 +19,8 @@ use accumulator::{Accumulator, CounterGuard, Partitions};
 pub use delivery::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata, ReportedRecord,
 };
-use headwater_env::{Env, boxed};
+use headwater_env::Env;
+use headwater_macros::boxed;
 pub use headwater_record::RecordHeader;
 use sender::{Sender, Unclaimed};
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -23,8 +23,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 pub use acquired::ShareRecord;
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, boxed};
+use headwater_macros::boxed;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{TopicPartition, Uuid};
 pub use lock::{Acknowledgement, RecordLock};

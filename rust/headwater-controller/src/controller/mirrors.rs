@@ -1,6 +1,6 @@
 //! The operations on mirrors.
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 
 use super::Controller;
 use crate::command::Command;

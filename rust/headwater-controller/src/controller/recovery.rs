@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use headwater_env::{Env, boxed};
+use headwater_env::Env;
+use headwater_macros::boxed;
 use headwater_record::Uuid;
 
 use super::{Controller, Owner, unexpected};

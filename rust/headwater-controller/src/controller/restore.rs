@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_record::Uuid;
 
 use super::{Controller, Inner};

@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env, boxed, crashsafe};
+use headwater_env::{Disk, Env, crashsafe};
+use headwater_macros::boxed;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_bucket::{At, Bucket, Partition, State, Writer};
 use headwater_client::{Admin, counted};
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::Registry;
 pub use inspect::{

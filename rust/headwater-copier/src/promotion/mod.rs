@@ -9,7 +9,7 @@ use std::time::Duration;
 use headwater_client::admin::ConfigChange;
 use headwater_client::mirror::{Change, Mirror, MirrorState, MirrorStatus, PLANNED_NOTE};
 use headwater_client::{Admin, counted};
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_registry::Registry;
 
 use crate::copy::subjects;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use headwater_bucket::{At, Bucket};
 use headwater_client::Admin;
 use headwater_client::mirror::MirrorState;
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_record::TopicPartition;
 use serde::Serialize;
 

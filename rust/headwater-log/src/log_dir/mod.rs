@@ -29,7 +29,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_env::{DirLock, Disk, Env, Latencies, LockError, TaskHandle, boxed, crashsafe};
+use headwater_env::{DirLock, Disk, Env, Latencies, LockError, TaskHandle, crashsafe};
+use headwater_macros::boxed;
 use headwater_record::{TopicPartition, Uuid};
 pub use load::{FoundLog, LoadFailure, LoadedLogs, Placement};
 pub(crate) use metadata::Metadata;

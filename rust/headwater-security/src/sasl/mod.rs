@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use headwater_env::{Env, boxed};
+use headwater_env::Env;
+use headwater_macros::boxed;
 use oauth::Tokens;
 pub use oauth::{Token, TokenCallback};
 

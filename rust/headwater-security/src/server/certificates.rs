@@ -15,8 +15,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, boxed};
+use headwater_macros::boxed;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConnection, Connection, Error, ServerConnection};

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use headwater_env::Env;
 use headwater_env::net::TcpStream;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, boxed};
+use headwater_macros::boxed;
 use identity::Identities;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_record::RecordView;
 
 use super::{Content, Decoding, Encoding, Format, Part, Reader, Schemas, connect};

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use serde::Serialize;
 use survey::Survey;
 

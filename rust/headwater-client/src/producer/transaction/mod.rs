@@ -21,7 +21,7 @@ use std::time::Duration;
 
 pub(crate) use calls::Transactions;
 pub(crate) use errors::Operation;
-use headwater_env::boxed;
+use headwater_macros::boxed;
 use headwater_record::TopicPartition;
 pub(crate) use state::SenderMode;
 use state::State;
