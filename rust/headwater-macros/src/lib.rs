@@ -7,7 +7,10 @@ use proc_macro::TokenStream;
 use quote::quote;
 use syn::parse::Nothing;
 use syn::visit_mut::{self, VisitMut};
-use syn::{ItemFn, Lifetime, ReceiverKind, ReturnType, TypeReference, parse_macro_input, parse_quote};
+use syn::{
+    Ident, ItemFn, Lifetime, PatIdent, Receiver, ReceiverKind, ReturnType, TypeReference, parse_macro_input,
+    parse_quote,
+};
 
 /// Makes an `async fn` return a boxed future, so that it is compiled once, in its own crate.
 ///
@@ -27,43 +30,54 @@ use syn::{ItemFn, Lifetime, ReceiverKind, ReturnType, TypeReference, parse_macro
 /// assert_eq!(future.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(9));
 /// ```
 #[proc_macro_attribute]
-pub fn boxed(arguments: TokenStream, function: TokenStream) -> TokenStream {
-    parse_macro_input!(arguments as Nothing);
+pub fn boxed(options: TokenStream, function: TokenStream) -> TokenStream {
+    parse_macro_input!(options as Nothing);
     let ItemFn { attrs, vis, mut sig, block, .. } = parse_macro_input!(function);
     if sig.asyncness.take().is_none() || !sig.generics.params.is_empty() {
         let error = syn::Error::new_spanned(sig, "`boxed` expects an `async fn` without generic parameters");
         return error.into_compile_error().into();
     }
     let lifetime: Lifetime = parse_quote!('future);
-    sig.inputs.iter_mut().for_each(|input| NameLifetimes(&lifetime).visit_fn_arg_mut(input));
+    let mut arguments = Arguments { lifetime: &lifetime, names: Vec::new() };
+    sig.inputs.iter_mut().for_each(|input| arguments.visit_fn_arg_mut(input));
     let output = match &sig.output {
         ReturnType::Default => quote!(()),
         ReturnType::Type(_, output) => quote!(#output),
     };
     sig.generics = parse_quote!(<#lifetime>);
     sig.output = parse_quote!(-> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + #lifetime>>);
-    quote!(#(#attrs)* #vis #sig { Box::pin(async move #block) }).into()
+    // A block captures only the fields that it uses. Another field, such as a lock, would be dropped before it runs.
+    let (names, statements) = (arguments.names, block.stmts);
+    quote!(#(#attrs)* #vis #sig { Box::pin(async move { #(let _whole = &#names;)* #(#statements)* }) }).into()
 }
 
-/// Replaces elided lifetimes.
-struct NameLifetimes<'a>(&'a Lifetime);
+/// Collects the names of arguments, and replaces their elided lifetimes.
+struct Arguments<'a> {
+    lifetime: &'a Lifetime,
+    names: Vec<Ident>,
+}
 
-impl VisitMut for NameLifetimes<'_> {
-    fn visit_receiver_kind_mut(&mut self, receiver: &mut ReceiverKind) {
-        if let ReceiverKind::Reference(_, lifetime, _) = receiver {
-            lifetime.get_or_insert_with(|| self.0.clone());
+impl VisitMut for Arguments<'_> {
+    fn visit_pat_ident_mut(&mut self, pattern: &mut PatIdent) {
+        self.names.push(pattern.ident.clone());
+    }
+
+    fn visit_receiver_mut(&mut self, receiver: &mut Receiver) {
+        self.names.push(receiver.self_token.into());
+        if let ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
+            lifetime.get_or_insert_with(|| self.lifetime.clone());
         }
-        visit_mut::visit_receiver_kind_mut(self, receiver);
+        visit_mut::visit_receiver_mut(self, receiver);
     }
 
     fn visit_type_reference_mut(&mut self, reference: &mut TypeReference) {
-        reference.lifetime.get_or_insert_with(|| self.0.clone());
+        reference.lifetime.get_or_insert_with(|| self.lifetime.clone());
         visit_mut::visit_type_reference_mut(self, reference);
     }
 
     fn visit_lifetime_mut(&mut self, lifetime: &mut Lifetime) {
         if lifetime.ident == "_" {
-            lifetime.clone_from(self.0);
+            lifetime.clone_from(self.lifetime);
         }
     }
 }

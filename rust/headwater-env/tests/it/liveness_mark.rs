@@ -1,4 +1,4 @@
-//! Liveness marks of directories. `tests/python/test_temporary_data.py` tests them with killed brokers.
+//! Liveness marks of directories. `tests/broker/test_temporary_data.py` tests them with killed brokers.
 
 use std::fs;
 use std::os::unix::fs::symlink;
