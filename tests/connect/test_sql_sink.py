@@ -203,6 +203,21 @@ def test_unique_values_in_several_partitions_are_rejected_at_the_start(pipeline,
     assert sql("select * from t order by id") == expected
 
 
+def test_a_constant_default_does_not_make_values_unique(pipeline, sql):
+    sql("create table t (id int primary key, email varchar(50) not null default '' unique)")
+    swap_addresses(pipeline, 3)
+    assert "cannot hold" in pipeline.check(sink_of(pipeline, sql))
+
+
+@pytest.mark.parametrize("resolution", ["ignore", "replace", "rollback"])
+def test_upserts_override_the_conflict_clause_of_a_sqlite_table(pipeline, lite, resolution):
+    lite(f"create table t (id int primary key, parent int unique on conflict {resolution})")
+    lite("insert into t values (0, 100)")
+    pipeline.send(*rows((0, 8), (50, 100), (0, 9)))
+    pipeline.run(sink_of(pipeline, lite))
+    assert lite("select * from t order by id") == [(0, 9), (50, 100)]
+
+
 def test_unique_values_hold_until_the_topic_gets_a_second_partition(pipeline, sql, monkeypatch):
     monkeypatch.setattr(BATCH, 20)
     sql("create table t (id int primary key, email text unique)")

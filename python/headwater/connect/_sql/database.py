@@ -135,6 +135,8 @@ class Database(ABC):
     connection: Any
     # The clause that lets an insert set identity columns.
     overriding = ""
+    # Follows `insert` or `update`, so that a conflict fails even if the table would ignore it.
+    or_abort = ""
 
     def close(self) -> None:
         self.connection.close()
@@ -167,7 +169,7 @@ class Database(ABC):
     def unique_constraints(self, table: str) -> list[tuple[str, list[str]]]:
         """Returns the name and the plain columns of each unique or exclusion constraint that this transaction checks.
 
-        Leaves out those whose columns the table can fill itself, such as a serial id.
+        Leaves out those whose columns the table fills with a function, such as a serial id or a random UUID.
         """
 
     def foreign_keys(self, table: str, *, with_incoming: bool) -> list[tuple[str, str]]:
@@ -215,6 +217,8 @@ class Database(ABC):
 
 
 class Sqlite(Database):
+    or_abort = "or abort"
+
     def __init__(self, path: Path, create: bool) -> None:
         if not (needed := path.parent if create else path).exists():
             raise ConfigError(f"`{needed}` does not exist")
@@ -260,7 +264,7 @@ class Sqlite(Database):
             json_group_array(coalesce(c.name, ''))
             from pragma_index_list({MARK}) i join pragma_index_info(i.name) k
             left join pragma_table_xinfo({MARK}) c on c.cid = k.cid
-            where i."unique" group by i.name having max(lower(coalesce(dflt_value, 'null')) = 'null')"""
+            where i."unique" group by i.name having max(not instr(coalesce(dflt_value, ''), '('))"""
         return [(name, json.loads(columns)) for name, columns in self.execute(sql, table, table)]
 
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
@@ -394,9 +398,11 @@ class Postgres(Database):
         sql = f"""{_WITH_TREE} select indexrelid::regclass::text, array_agg(coalesce(attname::text, ''))
             from pg_index cross join unnest(indkey) with ordinality as k(number, place)
             left join pg_attribute on attrelid = indrelid and attnum = number
+            left join pg_attrdef on adrelid = indrelid and adnum = number and attgenerated = ''
             where indrelid in (table tree) and (indisunique or indisexclusion) and place <= indnkeyatts
             and (indimmediate or current_setting('session_replication_role') <> 'replica') group by indexrelid
-            having bool_or((attidentity <> '' or atthasdef and attgenerated = '') is not true) order by indexrelid"""
+            having bool_or((attidentity <> '' or pg_get_expr(adbin, adrelid) ~ '[a-z0-9][(]') is not true)
+            order by indexrelid"""
         return list(self.execute(sql, quote_table(table)))
 
     def foreign_keys(self, table: str, *, with_incoming: bool) -> list[tuple[str, str]]:

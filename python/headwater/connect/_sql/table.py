@@ -169,7 +169,7 @@ class Table:
                 return False
             matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
             names = [name for name in self.types if name not in row.unchanged]
-            before = f"update {self._name} as stored set {assignments} from ("
+            before = f"update {self._database.or_abort} {self._name} as stored set {assignments} from ("
             return run(before, names, [row], f") as event where {matches}") > 0
 
         def delete() -> int:
@@ -186,7 +186,8 @@ class Table:
             rest = [row for row in changes if row.op != "d" and not (row.unchanged and update(row))]
             action = f"update set {assignments}" if (assignments := self._assignments("excluded")) else "nothing"
             conflict = f"on conflict ({quote(*self._key)}) do {action}"
-        run(f"insert into {self._name} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
+        insert = f"insert {self._database.or_abort if self._key else ''} into {self._name}"
+        run(f"{insert} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
         if self._key and rest and delete():
             # The runner then splits the batch, which applies the two records in their order.
             raise BadRecordError("a row and a deletion spell the same key differently, like `1.0` and `1`")
