@@ -108,12 +108,13 @@ def test_a_dead_letter_says_what_it_lacks(broker: Broker) -> None:
     with Producer(broker) as producer:
         for value in ("{}", "x" * 2000):
             producer.produce("one", value, headers=[("trace", b"1")])
+        producer.produce("one", "bad", headers=[("trace", bytes(2000))])
     job = streams.Job("job", broker, dead_letters="dead")
     job.stream("one", EVENTS).map_batches(fail).to("out")
     job.catch_up()
-    found = {letter.value: dict(letter.headers) for letter in dead_letters(broker)}
-    assert found[b"{}"]["headwater.truncated"] == b"headers"
-    assert (found[b""]["headwater.truncated"], found[b""]["trace"]) == (b"value", b"1")
+    letters = [(dict(letter.headers), letter.value) for letter in dead_letters(broker)]
+    found = {of["headwater.offset"]: (value, of.get("trace"), of["headwater.truncated"]) for of, value in letters}
+    assert found == {b"0": (b"{}", None, b"headers"), b"1": (b"", b"1", b"value"), b"2": (b"", None, b"value,headers")}
 
 
 def test_the_dead_letter_of_an_aggregated_row_names_no_record(broker: Broker) -> None:

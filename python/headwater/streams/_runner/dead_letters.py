@@ -35,8 +35,13 @@ class DeadLetters:
         if self._consumer:
             self._consumer.close()
 
-    def build(self, rows: pl.DataFrame, too_large: Collection[int] = ()) -> pl.DataFrame:
-        """Returns a record for each row of `Output.rejected`. Those numbered in `too_large` lose key and value."""
+    def build(
+        self, rows: pl.DataFrame, too_large: Collection[int] = (), still_too_large: Collection[int] = ()
+    ) -> pl.DataFrame:
+        """Returns a record for each row of `Output.rejected`.
+
+        Those numbered in `too_large` lose key and value, and those in `still_too_large` also their original headers.
+        """
         # The producer encodes other values as JSON, so their size is unknown here, and they cannot be cut.
         is_encoded = rows["value"].dtype == pl.Binary
         found = dict(self._headers(rows))
@@ -44,6 +49,8 @@ class DeadLetters:
         columns = rows.select(*ORIGIN, "key", REASON, value="value" if is_encoded else None)
         for number, (topic, partition, offset, key, reason, value) in enumerate(columns.iter_rows()):
             original = found.get((topic, partition, offset)) if topic else ()
+            if original and number in still_too_large:
+                original = None
             missing = ["value"] if number in too_large and not is_encoded else []
             missing += ["headers"] if original is None else []
             record = BadRecord(topic, partition, offset, key, value, original or (), reason)

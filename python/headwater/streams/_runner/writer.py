@@ -96,14 +96,17 @@ class Writer:
         return records.filter(~pl.int_range(pl.len()).is_in(numbers))
 
     def _acceptable_letters(self, topic: str, rows: pl.DataFrame) -> pl.DataFrame:
-        """Returns the dead letters of these rows. One that the topic rejects keeps only its headers."""
-        letters = self.dead_letters.build(rows)
-        if numbers := self._rejected(topic, letters, only_first=False)[0]:
-            letters = self.dead_letters.build(rows, set(numbers))
-            if len(rejected := self._rejected(topic, letters, only_first=True)[1]):
+        """Returns the dead letters of these rows. One that the topic rejects is made smaller, up to twice."""
+        too_large: list[set[int]] = []
+        while True:
+            letters, is_smallest = self.dead_letters.build(rows, *too_large), len(too_large) == 2
+            numbers, rejected = self._rejected(topic, letters, only_first=is_smallest)
+            if not numbers:
+                return letters
+            if is_smallest:
                 hint = "give the dead-letter topic a higher `max.message.bytes`, and `cleanup.policy=delete`"
                 raise record_error(rejected, hint)
-        return letters
+            too_large.append(set(numbers))
 
     def _rejected(self, topic: str, records: pl.DataFrame, *, only_first: bool) -> tuple[list[int], pl.DataFrame]:
         """Returns the numbers of the records that the topic rejects, and these records with a `REASON`."""
