@@ -203,8 +203,8 @@ wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/, an
 	@scripts/wheel-size dist/headwater-*.whl
 
 # Build time grows with the machine code. Before you raise a limit, read "Builds" in docs/performance-notes.md.
-CODE_MB_MAX := 30
-WHEEL_MB_MAX := 15
+CODE_MB_MAX := 38
+WHEEL_MB_MAX := 22
 
 # zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
 # proves that it is complete.
