@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use headwater_mirror::Origin;
 use headwater_record::{AbortedTransaction, TopicPartition, Uuid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -45,6 +46,9 @@ pub struct Topic {
     /// Whether the last round has left it out, so that it is older than the manifest.
     #[serde(default)]
     pub unselected: bool,
+    /// Its origins in the cluster, nearest first. Their ends can be above those of the backup.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub origins: Vec<Origin>,
     /// Its partitions, by number.
     pub partitions: Vec<Partition>,
 }

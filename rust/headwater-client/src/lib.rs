@@ -51,6 +51,7 @@ pub use consumer::{
     RebalanceKind, RecordCursor, RecordFormat,
 };
 pub use error::{Blocked, ClientError, ProduceError, TooLarge};
+pub use headwater_mirror::Origin;
 pub use headwater_protocol::ErrorCode;
 pub use headwater_security::{SecuritySettings, Token, TokenCallback};
 pub use link::Link;

@@ -9,6 +9,8 @@ use headwater_record::Uuid;
 pub use headwater_record::control::BARRIER_PRODUCER_ID;
 use serde::Serialize;
 
+use crate::Origin;
+
 /// Batches for one partition of a mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Append {
@@ -99,6 +101,12 @@ impl MirrorDescription {
             _ => partition.promotion.as_ref().map_or(0, |promotion| promotion.end),
         };
         self.mirror.partitions.iter().zip(&self.logs).map(end).collect()
+    }
+
+    /// Returns the origins of the topic, nearest first. A growing end is 0 if its leader has not answered.
+    pub fn origins(&self) -> Vec<Origin> {
+        let high_watermarks = self.logs.iter().map(|log| log.map_or(0, |log| log.high_watermark));
+        self.mirror.origins(&Vec::from_iter(high_watermarks))
     }
 
     /// Returns the sum of all lags; `None` if one is unknown.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use headwater_client::{Admin, OffsetAndMetadata};
+use headwater_client::{Admin, OffsetAndMetadata, Origin};
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::Registry;
 
@@ -21,6 +21,8 @@ pub(crate) type Answer<'a, T> = BoxFuture<'a, Result<T>>;
 pub(crate) type Each<T> = BTreeMap<TopicPartition, Result<T>>;
 pub(crate) type Settings = BTreeMap<String, String>;
 pub(crate) type GroupOffsets = BTreeMap<TopicPartition, OffsetAndMetadata>;
+/// By topic id, so that a recreated topic is not mistaken for its predecessor.
+pub(crate) type Origins = BTreeMap<Uuid, Vec<Origin>>;
 
 /// A source of topics. It reports what it may not read as warnings of its job.
 pub(crate) trait Source: Send + Sync {
@@ -28,6 +30,9 @@ pub(crate) trait Source: Send + Sync {
 
     /// Returns the selected topics that exist, without internal ones.
     fn topics<'a>(&'a self, selection: &'a Selection) -> Answer<'a, Vec<SourceTopic>>;
+
+    /// Returns the origins of those topics that are copies themselves.
+    fn origins<'a>(&'a self, topics: &'a [&'a str]) -> Answer<'a, Origins>;
 
     /// Returns the log start and the high watermark of each partition.
     fn ranges<'a>(&'a self, partitions: &'a [TopicPartition]) -> Answer<'a, Each<Range<i64>>>;

@@ -13,11 +13,13 @@
 //!
 //! Deliberately absent: I/O, clocks, and the transitions above, which the controller decides.
 
+mod origin;
 mod partition;
 
 use std::collections::BTreeMap;
 
 use headwater_record::Uuid;
+pub use origin::Origin;
 pub use partition::{ABORTED_MAX, Aborted, Gap, MirrorPartition, PartitionChange, Promotion, Report};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -93,6 +95,8 @@ pub struct Mirror {
     pub notes: BTreeMap<String, String>,
     /// All partitions of the topic, by index.
     pub partitions: Vec<MirrorPartition>,
+    /// The origins of the source when a copier last asked for them, nearest first.
+    pub source_origins: Vec<Origin>,
 }
 
 impl Mirror {
@@ -109,7 +113,8 @@ impl Mirror {
     /// Returns an estimate of its memory.
     pub fn bytes_in_memory(&self) -> usize {
         let partitions: usize = self.partitions.iter().map(MirrorPartition::bytes_in_memory).sum();
-        size_of::<Mirror>() + self.notes_bytes() + partitions
+        let origins: usize = self.source_origins.iter().map(Origin::bytes_in_memory).sum();
+        size_of::<Mirror>() + self.notes_bytes() + partitions + origins
     }
 
     /// Checks that the copier of `generation` may still write.
@@ -174,6 +179,8 @@ pub enum Change {
     MakeReadOnly,
     /// Makes a read-only topic writable.
     MakeWritable,
+    /// Updates [`Mirror::source_origins`].
+    Origins(Vec<Origin>),
 }
 
 /// Encodes a type of this crate.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_macros::boxed;
+use headwater_mirror::Origin;
 use headwater_protocol::Str;
 use headwater_protocol::messages::alter_mirror::AlterMirrorRequest;
 use headwater_protocol::messages::append_to_mirrors::{
@@ -121,6 +122,14 @@ impl Admin {
             Err(ClientError::Unsupported { .. }) => Ok(BTreeMap::new()),
             outcome => outcome,
         }
+    }
+
+    /// Returns the topics whose records `topic` has at the same offsets, nearest first. The result is empty if it is not
+    /// a copy, or if the cluster does not support mirrors.
+    #[boxed]
+    pub async fn origins(&self, topic: &str) -> Result<Vec<Origin>, ClientError> {
+        let described = self.describe_mirrors(Some(&[topic])).await?;
+        Ok(described.get(topic).map(MirrorDescription::origins).unwrap_or_default())
     }
 
     async fn describe_mirrors_once(

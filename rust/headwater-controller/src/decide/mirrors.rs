@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use headwater_mirror::{
-    Change, Mirror, MirrorPartition, MirrorState, NOTES_BYTES_MAX, PartitionChange, Promotion, Report,
-    Source, Start,
+    Change, Mirror, MirrorPartition, MirrorState, NOTES_BYTES_MAX, Origin, PartitionChange, Promotion,
+    Report, Source, Start,
 };
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
@@ -93,6 +93,10 @@ pub(crate) fn alter(
         (Change::Partitions(changes), _) => change_partitions(copied()?, changes, request.now_ms),
         (Change::Grow { count }, _) => copied().and_then(|_| grow(image, topic, *count)),
         (Change::Note { key, value }, _) => note(copied()?.clone(), key, value.as_deref()),
+        (Change::Origins(reported), _) => copied().map(|mirror| {
+            let source_origins = Origin::updated(&mirror.source_origins, reported);
+            vec![store(Mirror { source_origins, ..mirror.clone() })]
+        }),
         (Change::Promote, Some((MirrorState::Mirroring, mirror))) => {
             let mut mirror = Mirror { state: MirrorState::Promoting, ..mirror.clone() };
             for (partition, assigned) in mirror.partitions.iter_mut().zip(&topic.partitions) {
@@ -150,6 +154,8 @@ fn take_over(
         Some((MirrorState::ReadOnly, mirror)) if start.reverses => {
             let mirror = Mirror {
                 generation: mirror.generation,
+                // The new source is a copy of this topic, so it has the same origins.
+                source_origins: Origin::updated(&[], &mirror.origins(&[])),
                 ..blank(&topic.name, topic.id, topic.partitions.len())
             };
             return Ok(in_new_epochs(topic, started(mirror, start, copier)?));

@@ -3,7 +3,7 @@
 use headwater_access::{
     Acl, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind, Verifier,
 };
-use headwater_mirror::{Aborted, Gap, MirrorState, Promotion, Report, Source};
+use headwater_mirror::{Aborted, Gap, MirrorState, Origin, Promotion, Report, Source};
 use headwater_record::Uuid;
 use proptest::collection::vec;
 use proptest::option;
@@ -273,9 +273,16 @@ fn the_format_of_a_mirror_does_not_change() {
         is_continuous: true,
         notes: [("k".into(), "v".into())].into(),
         partitions: vec![partition],
+        source_origins: vec![Origin {
+            topic_id: Uuid::ZERO,
+            ends: [(1, 2)].into(),
+            gaps: vec![(3, 4..5)],
+            is_growing: true,
+            is_planned: false,
+        }],
     };
     let golden = [
-        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 92, 0, 1, b't'][..],
+        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 125, 0, 1, b't'][..],
         &[7; 16],
         &[1, b'c', 1, b'u'],
         &[8; 16],
@@ -286,6 +293,9 @@ fn the_format_of_a_mirror_does_not_change() {
             1, 2, 1, 4, 6, 1, 8, 10, 1, 12, 14, 1, 1, b's', 1, 16, 18, 1, b'g', 0, 20, 1, 22, 24, 13, 1, 28,
             30,
         ],
+        &[1, 22],
+        &[b'A'; 22],
+        &[1, 2, 4, 1, 6, 8, 10, 1, 0],
     ]
     .concat();
     let batch = [MetadataRecord::Mirror(MirrorRecord::Topic(Box::new(mirror)))];

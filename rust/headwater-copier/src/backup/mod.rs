@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_bucket::{At, Bucket, Partition, State, Writer};
-use headwater_client::{Admin, counted};
+use headwater_client::{Admin, Origin, counted};
 use headwater_macros::boxed;
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::Registry;
@@ -269,6 +269,8 @@ impl<'a> Run<'a> {
         self.unless_unavailable("administration", saved)?;
         let ranges = self.ranges(&topics).await?;
         let time_ms = self.job.env().wall_ms();
+        // After the ranges, so that the origins cover all records of the round.
+        self.update_origins(&topics).await?;
         if self.next.time_ms.saturating_sub(time_ms) > CLOCK_SKEW_MS_MAX {
             self.job.warn("the backup has a time in the future, so a clock is or was wrong; select its states by manifest, not by time".into());
         }
@@ -302,6 +304,17 @@ impl<'a> Run<'a> {
         }
         self.unless_unavailable("log ends", outcome)?;
         Ok(ranges)
+    }
+
+    async fn update_origins(&mut self, topics: &BTreeMap<Uuid, SourceTopic>) -> Result<()> {
+        let names = Vec::from_iter(topics.values().map(|topic| topic.name.as_str()));
+        let found = self.source.origins(&names).await;
+        for (id, reported) in self.unless_unavailable("origins", found)?.unwrap_or_default() {
+            if let Some(stored) = self.next.topics.get_mut(&id) {
+                stored.origins = Origin::updated(&stored.origins, &reported);
+            }
+        }
+        Ok(())
     }
 
     /// Stores new, changed and deleted topics. Returns the existing ones by id.

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::selection::{Selection, matches};
 use crate::source::{
-    Answer, Each, Fetched, GroupOffsets, ReadRequest, Settings, Source, SourceGroup, SourceTopic,
+    Answer, Each, Fetched, GroupOffsets, Origins, ReadRequest, Settings, Source, SourceGroup, SourceTopic,
 };
 
 const METADATA_WAIT: Duration = Duration::from_secs(10);
@@ -156,6 +156,13 @@ impl Source for ClusterSource {
 
     fn topics<'a>(&'a self, selection: &'a Selection) -> Answer<'a, Vec<SourceTopic>> {
         Box::pin(self.find_topics(selection))
+    }
+
+    fn origins<'a>(&'a self, topics: &'a [&'a str]) -> Answer<'a, Origins> {
+        Box::pin(async move {
+            let described = self.admin.describe_mirrors(Some(topics)).await.map_err(Error::Source)?;
+            Ok(described.values().map(|one| (one.mirror.topic_id, one.origins())).collect())
+        })
     }
 
     fn ranges<'a>(&'a self, partitions: &'a [TopicPartition]) -> Answer<'a, Each<Range<i64>>> {

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groups::Groups;
-use headwater_client::mirror::{MirrorDescription, MirrorState};
-use headwater_client::{Admin, ErrorCode};
+use headwater_client::mirror::{Change, MirrorDescription, MirrorState};
+use headwater_client::{Admin, ErrorCode, Origin};
 use headwater_env::sync::Mutex;
 use headwater_macros::boxed;
 use headwater_record::TopicPartition;
@@ -257,6 +257,7 @@ impl<'a> Rounds<'a> {
         if self.ids.is_none() || (context.job.follows() && !self.is_all_promoted()) {
             is_complete &= context.succeeded("topics", Box::pin(self.find_topics()).await)?;
         }
+        let is_reachable = is_complete;
         let updated = async {
             for topic in self.topics.values_mut() {
                 topic.update(context).await?;
@@ -265,6 +266,10 @@ impl<'a> Rounds<'a> {
             partition::set_goals(context, &self.topics).await
         };
         is_complete &= context.succeeded("partitions", Box::pin(updated).await)?;
+        // After the goals, so that the origins cover them, and before the first record is copied.
+        if is_reachable {
+            is_complete &= context.succeeded("origins", Box::pin(self.copy_origins()).await)?;
+        }
         let attached = async {
             for topic in self.topics.values_mut() {
                 topic.attach(context).await?;
@@ -388,6 +393,22 @@ impl<'a> Rounds<'a> {
             job.update(|progress| progress.state = "running");
         }
         self.ids = Some(ids);
+        Ok(())
+    }
+
+    async fn copy_origins(&mut self) -> Result<()> {
+        if self.topics.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(self.topics.keys().map(String::as_str));
+        let found = self.context.source.origins(&names).await?;
+        for topic in self.topics.values_mut() {
+            let Some(reported) = found.get(&topic.source.id) else { continue };
+            let origins = Origin::updated(&topic.mirror.source_origins, reported);
+            if origins != topic.mirror.source_origins {
+                topic.alter(self.context, Change::Origins(origins)).await?;
+            }
+        }
         Ok(())
     }
 

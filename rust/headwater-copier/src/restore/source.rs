@@ -17,7 +17,7 @@ use super::cut::Cut;
 use crate::backup::entries;
 use crate::error::{Cause, Error, Result};
 use crate::selection::Selection;
-use crate::source::{Answer, Each, Fetched, Position, ReadRequest, Source, SourceGroup, SourceTopic};
+use crate::source::{Answer, Each, Fetched, Origins, Position, ReadRequest, Source, SourceGroup, SourceTopic};
 
 const QUEUES: u32 = 4;
 /// A smaller piece counts as this size, which limits the number of requests for one read.
@@ -67,6 +67,12 @@ impl Source for BackupSource {
                 }
             });
         Box::pin(ready(Ok(topics.collect())))
+    }
+
+    fn origins<'a>(&'a self, topics: &'a [&'a str]) -> Answer<'a, Origins> {
+        let found = topics.iter().filter_map(|name| self.cut.topics.get(*name));
+        let origins: Origins = found.map(|(id, _)| (*id, self.cut.state.topics[id].origins.clone())).collect();
+        Box::pin(ready(Ok(origins)))
     }
 
     fn ranges<'a>(&'a self, partitions: &'a [TopicPartition]) -> Answer<'a, Each<Range<i64>>> {

@@ -66,7 +66,7 @@ async fn alter(
             let added = usize::try_from(wanted).unwrap_or(0).saturating_sub(count);
             (added, TopicLedger::partitions_bytes(added) + request.change.len())
         }
-        Change::Partitions(_) | Change::Note { .. } => (0, request.change.len()),
+        Change::Partitions(_) | Change::Note { .. } | Change::Origins(_) => (0, request.change.len()),
         Change::MakeReadOnly => (0, count * size_of::<MirrorPartition>()),
         // A full budget must not keep a topic read-only.
         Change::Promote | Change::MakeWritable => (0, 0),
@@ -140,7 +140,9 @@ fn check_still_copier(mirror: &Mirror, change: &Change, generation: i32) -> Resu
     match change {
         Change::Start { copier, .. } if *copier == mirror.copier => Ok(()),
         Change::Start { .. } => mirror.check_copier(mirror.generation.wrapping_sub(1)),
-        Change::Partitions(_) | Change::Grow { .. } | Change::Note { .. } => mirror.check_copier(generation),
+        Change::Partitions(_) | Change::Grow { .. } | Change::Note { .. } | Change::Origins(_) => {
+            mirror.check_copier(generation)
+        }
         Change::Promote | Change::MakeReadOnly | Change::MakeWritable => Ok(()),
     }
 }
@@ -158,7 +160,7 @@ fn audit(context: &RequestContext, topic: &str, change: &Change) {
         Change::MakeReadOnly => Some("make read-only"),
         Change::MakeWritable => Some("make writable"),
         Change::Partitions(changes) => changes.iter().find_map(loss),
-        Change::Grow { .. } | Change::Note { .. } => None,
+        Change::Grow { .. } | Change::Note { .. } | Change::Origins(_) => None,
     };
     let (principal, peer) = (context.connection.principal(), context.connection.peer);
     if let Some(action) = action
