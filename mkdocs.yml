@@ -176,6 +176,7 @@ nav:
       - Records in the console and REST: reference/records.md
       - REST API: reference/rest.md
       - Types and schemas: reference/types.md
+      - Checkpoints and data loss: reference/checkpoints.md
       - SQL and lazy frames: reference/sql.md
       - Stream processing: reference/streams.md
       - Configuration: configuration.md

@@ -26,12 +26,9 @@ from headwater._headwater import (
     Producer,
     Record,
     RecordMetadata,
-    Scan,
     ShareConsumer,
     Snapshot,
     __version__,
-    infer_schema,
-    scan,
 )
 from headwater._types import (
     Acl,
@@ -68,6 +65,8 @@ from headwater.errors import (
     ConfigError,
     ConnectionFailedError,
     CorruptRecordError,
+    DataLossError,
+    DataLossWarning,
     HeadwaterError,
     LockLostWarning,
     MissingLibraryError,
@@ -83,6 +82,7 @@ from headwater.errors import (
 if _typing.TYPE_CHECKING:
     from headwater._cluster.cluster import Cluster
     from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
+    from headwater._query.scan import Scan, infer_schema, scan
     from headwater._query.session import sql
     from headwater._topic import Topic, Topics
     from headwater.copies._backup import Backup, backup, check_backup, describe_backup, restore
@@ -92,6 +92,7 @@ else:
     _LAZY = {
         "_cluster.cluster": ("Cluster",),
         "_cluster.status": ("ClusterStatus", "NodeStatus", "PartitionStatus"),
+        "_query.scan": ("Scan", "infer_schema", "scan"),
         "_query.session": ("sql",),
         "_topic": ("Topic", "Topics"),
         "copies._backup": ("Backup", "backup", "check_backup", "describe_backup", "restore"),
@@ -133,6 +134,8 @@ __all__ = [
     "ConsoleLink",
     "Consumer",
     "CorruptRecordError",
+    "DataLossError",
+    "DataLossWarning",
     "Delivery",
     "Feature",
     "GroupDescription",

@@ -48,7 +48,7 @@ def target_to_read(bootstrap: str, data: str | None, backup: str | None, at: str
 def with_flags(problem: object) -> str:
     """Returns the text of an error or a warning, with options instead of Python's arguments."""
     text = problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
-    return text.replace("`value_format=None`", "`--raw`")
+    return text.replace("`value_format=None`", "`--raw`").replace("`overwrite=True`", "`--overwrite`")
 
 
 def as_flag(name: str, value: str | None) -> str:

@@ -5,7 +5,6 @@ from os import PathLike
 from types import TracebackType
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar, final
 
-import polars
 from typing_extensions import Self
 
 from headwater._console import ConsoleLink
@@ -26,7 +25,6 @@ from headwater._types import (
     OffsetAndMetadata,
     OffsetAndTimestamp,
     Offsets,
-    Position,
     Records,
     ScanTarget,
     Target,
@@ -44,12 +42,13 @@ __all__ = [
     "CopyJob",
     "Delivery",
     "InferredSchema",
+    "Loss",
     "Operation",
+    "Plan",
     "Producer",
     "Record",
     "RecordMetadata",
     "RowDecoder",
-    "Scan",
     "ShareConsumer",
     "Snapshot",
     "TableColumns",
@@ -58,26 +57,24 @@ __all__ = [
     "TableRows",
     "Wakeups",
     "__version__",
+    "accept_losses",
     "connection_settings",
     "deliver_at_exit",
     "deliver_on_sigterm",
     "duration_seconds",
     "error_codes",
     "exchange_paths",
-    "infer_schema",
     "is_backup",
     "manifest_file",
     "manifest_text",
     "mirror_status",
     "murmur2",
-    "offsets_at",
     "partition_bounds",
     "pinned",
     "prepare_secrets",
     "read_records",
     "replica_end_offset",
     "run_cli",
-    "scan",
     "set_stop_check",
     "start_backup",
     "start_backup_check",
@@ -1051,8 +1048,8 @@ class Admin:
         """
     def describe_features(self, node: int | None = None) -> dict[str, Feature]:
         """The features of the cluster, as one node reports them; by default any."""
-    def _origin(self, topic: str) -> tuple[str, dict[int, int], list[tuple[int, int, int]], bool, bool] | None:
-        """The fields of `_runtime.origins.Origin`."""
+    def _origins(self, topic: str) -> list[tuple[str, dict[int, int], bool]]:
+        """The fields of `_runtime.checkpoints.Origin`."""
     def update_features(
         self,
         levels: Mapping[str, int],
@@ -1077,82 +1074,83 @@ class Admin:
         _traceback: TracebackType | None = None,
     ) -> None: ...
 
-_ScanRecords: TypeAlias = tuple[str, list[tuple[int, int, int, int]], tuple[int | None, int | None]]
+@final
+class Loss:
+    """Records that a reader has lost. Internal, for `headwater._runtime.checkpoints`."""
+    def __new__(cls, kind: str, message: str) -> Self: ...
+    @property
+    def kind(self) -> Literal["deleted", "truncated", "recreated", "not-copied", "compacted"]: ...
+    @property
+    def message(self) -> str: ...
+    @property
+    def deleted(self) -> tuple[int, int, int] | None:
+        """The partition, the first offset and the end of a deletion."""
+
+def accept_losses(losses: Sequence[Loss], on_data_loss: str) -> str | None:
+    """Returns the warning about the losses, or raises a `DataLossError` for those that are not accepted. Internal."""
 
 @final
-class Scan:
-    """A lazy Arrow stream over a topic, for `pyarrow.table`, `polars.DataFrame`, `duckdb` and others.
+class Plan:
+    """The records and the columns that a scan reads from a topic. Immutable and picklable. Internal.
 
-    Its first use fixes the records. Reading it again returns the same ones; create a new scan to see newer records.
+    It looks up its offsets and infers its columns when they are first needed. Derived plans keep both.
 
-    A scan of an address or a directory can be pickled, which fixes its records and its schema for all processes. The
-    pickle contains `config` and `schema_registry`, including any passwords.
+    Args:
+        options: those of `scan` for a topic alone, and `needs`: "state" or "history" if `losses` should say whether
+            compaction has removed tombstones, or also earlier versions, after the checkpoint in `start`.
     """
-    def split(self) -> list[Scan]:
-        """Returns a scan for each partition, for example for a process pool. All have the schema of this one.
-
-        Raises:
-            MisuseError: the scan has `current_state=True`.
-        """
-    def lazy(self) -> polars.LazyFrame:
-        """Fixes the records and the schema, and returns them as a `polars.LazyFrame`.
-
-        A query reads only the columns, rows, partitions, offsets and times that it needs.
-
-        Raises:
-            MissingLibraryError: polars is not installed.
-        """
+    def __new__(cls, topic: str, cluster: ScanTarget, **options: Any) -> Self: ...
     @property
-    def end_offsets(self) -> Offsets:
-        """The offset at which each partition ends. A scan with `start=end_offsets` continues where this one stops.
-
-        To continue in another process, store `end_offsets.text`, which includes the id of the topic.
-
-        If `end` is a time, this is the first record that the time leaves out. A scan from there misses nothing, but it
-        returns again the late records that follow that one.
-        """
-    def count(self) -> int:
-        """Returns the number of records. Reads them, but decodes no values."""
+    def topic(self) -> str: ...
     @property
-    def columns(self) -> list[str]:
-        """The names of the columns. Reads the records if the value schema must be inferred."""
+    def cluster(self) -> ScanTarget: ...
     @property
-    def value_schema(self) -> InferredSchema | None:
-        """The fields of the values, named as in the JSON objects; None without a `value_format`. Reads the
-        records if the schema must be inferred."""
+    def options(self) -> dict[str, Any]:
+        """The given options, without those that select records."""
     @property
-    def key_schema(self) -> InferredSchema | None:
-        """The type of the keys, as the one field `key`; None if the scan decodes no keys. Reads the records if the type
-        must be inferred. As the `key_schema` of a later read, it makes a key with other fields a bad record."""
-    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
-        strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
-    # These are internal, for `headwater._query`. `rust/headwater-python/src/tables/scan.rs` describes them.
+    def offset_limits(self) -> tuple[int | str | Offsets | None, int | str | Offsets | None]:
+        """The offsets in `start` and in `end`, as they were given."""
     @property
-    def _topic(self) -> str: ...
+    def times(self) -> tuple[int | None, int | None]:
+        """The times in `start` and in `end`, in ms."""
     @property
-    def _target(self) -> ScanTarget: ...
+    def ranges(self) -> dict[int, tuple[int, int]]:
+        """The first offset and the end of each partition, in the order of reading."""
     @property
-    def _options(self) -> dict[str, Any]: ...
+    def start_offsets(self) -> Offsets: ...
     @property
-    def _delegate(self) -> Any: ...
-    def _delegating(self, delegate: object) -> Scan: ...
-    def _has_columns(self) -> bool: ...
-    def _records(self) -> _ScanRecords: ...
-    def _inference(self) -> tuple[str, bool] | None: ...
-    def _part(self, records: _ScanRecords, columns: list[str] | None, inference: tuple[str, bool] | None) -> Scan: ...
-    def _bounds(self) -> tuple[tuple[int | None, int | None], bool]:
-        """The times of the start and the end in ms, and whether the start has offsets. Internal."""
-    def _rows(self, with_records: bool) -> TableReader:
-        """The batches, optionally with the columns that `split_bad` needs. Internal, for `headwater.lake`."""
-    def _extent(self, warns: bool = False) -> tuple[str | None, dict[int, tuple[int, int]]]:
-        """The id of the topic, and the first offset and the end of each partition. Internal, for `headwater.lake`."""
-    def _infer_after(self, earlier: str | None) -> str | None:
-        """Infers the fields, starting from an earlier result of this method. Internal, for `headwater.lake`."""
-    def _failure(self) -> Exception | None:
-        """The exception for the last failure of a stream. Internal, for `headwater._topic` and the Spark source."""
-    def __arrow_c_schema__(self) -> object:
-        """The schema. Reads the records if the value schema must be inferred."""
+    def end_offsets(self) -> Offsets: ...
+    @property
+    def losses(self) -> list[Loss]:
+        """What `on_data_loss` has accepted. The caller must report it."""
+    @property
+    def shortfalls(self) -> list[str]:
+        """Why the ranges end early, for example at an open transaction. The caller must report it."""
+    @property
+    def has_columns(self) -> bool:
+        """Whether the columns are known without reading records."""
+    @property
+    def columns(self) -> list[str]: ...
+    @property
+    def value_schema(self) -> InferredSchema | None: ...
+    @property
+    def key_schema(self) -> InferredSchema | None: ...
+    @property
+    def inference(self) -> str | None:
+        """What inference has seen; None if the plan infers nothing."""
+    def after(self, inference: str | None) -> Plan:
+        """Returns a plan whose columns also fit the records of an earlier inference. It does not print them."""
+    def with_sample(self, inference: str) -> Plan:
+        """Returns a plan with the columns of this inference. A value that does not fit them is bad."""
+    def select(self, columns: Sequence[str] | None) -> Plan:
+        """Returns a plan with these columns, and the same types."""
+    def narrow(self, ranges: Mapping[int, tuple[int, int]], times: tuple[int | None, int | None] = ...) -> Plan:
+        """Returns a plan for the records within these ranges and times. It has no `losses` or `shortfalls`."""
+    def batches(self, *, with_records: bool = False) -> TableReader:
+        """Reads the rows, optionally with the columns that `split_bad` needs."""
+    def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
+        """Returns the rows as an Arrow C stream. If that fails, it appends the exception to `failures`."""
+    def __arrow_c_schema__(self) -> object: ...
 
 @final
 class InferredSchema:
@@ -1190,148 +1188,6 @@ class ArrowBatch:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object: ...
     def __arrow_c_array__(self, requested_schema: object | None = None) -> tuple[object, object]: ...
     def __arrow_c_schema__(self) -> object: ...
-
-def scan(
-    topic: str,
-    target: ScanTarget,
-    *,
-    start: Position | None = None,
-    end: Position | None = None,
-    partitions: Sequence[int] | None = None,
-    on_data_loss: Literal["fail", "warn"] = "fail",
-    isolation_level: _Isolation | None = None,
-    columns: Sequence[str] | None = None,
-    batch_size: int = 65536,
-    value_format: _Format | None = None,
-    value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
-    key_format: _Format | None = None,
-    key_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
-    envelope: _Envelope | Literal["auto"] | None = None,
-    schema_registry: _Registry | None = None,
-    bad_rows: Literal["fail", "column"] | None = None,
-    sample: int | None = None,
-    config: Mapping[str, Any] | None = None,
-    lake: str | PathLike[str] | None = None,
-    catalog: Any = None,
-    current_state: bool = False,
-) -> Scan:
-    """Returns a topic, or a part of it, as a lazy Arrow stream. Nothing is read until you use the scan.
-
-    The scan ends at the last committed record that exists when you first use it. It raises an error if records are
-    deleted before it reads them, or if the cluster returns nothing for `default_api_timeout_ms`. It issues a
-    `RuntimeWarning` if an open transaction holds back records, and if inference finds bad values or has to keep a field
-    as text.
-
-    Columns: `key` binary, `value` binary, `topic` string, `partition` int32, `offset` int64, `timestamp`
-    timestamp(ms, UTC), `timestamp_type` int32, `headers` list<struct<key: string, value: binary>>.
-
-    Args:
-        target: a `Broker` or the data directory of a stopped broker as a `Path` (both are read directly from disk), or
-            the address of any Kafka-compatible cluster. Or a backup: its directory or `s3://BUCKET/PREFIX` for its
-            state at this call, or a `Snapshot`.
-        start, end: "earliest", "latest", an offset for all partitions, -5 for five offsets before the end of each,
-            `{partition: offset}`, a datetime with a time zone, a date (midnight UTC), or one of them as text, such as
-            "0:17,1:4", "2013-07-01T10:15Z" or "@MILLISECONDS". A number is never a time. `end` is exclusive. Times
-            select exactly the records whose timestamp lies in the range, also if timestamps are out of order. A tuple
-            `(offsets, time)` applies both.
-        partitions: the partitions to read, in this order; default: all.
-        on_data_loss: what to do if an offset in `start` or `end` was deleted, lies after the end of its partition, or
-            belongs to a topic that was recreated since. "warn" reads the records that exist. An offset for all
-            partitions may lie after the end of the shorter ones.
-        isolation_level: "read_uncommitted" includes records of open and aborted transactions; default:
-            "read_committed", unless `config` sets it.
-        columns: the columns to return, in this order; default: all. Five more exist only on request: `__key` and
-            `__value` (binary, the bytes of the record), `__tombstone` (bool, whether the value is null), and with a
-            `value_format` also `__schema_id` (int32; null without an id, and for a GUID) and `__type` (string, the full
-            name of the Avro record, Protobuf message or Kafka Connect schema, or the title of the JSON Schema). If
-            inference finds several record types, `__type` follows the fields by default.
-        batch_size: maximum rows per batch, up to 65,536; a batch also ends at 8 MiB of keys, values and headers.
-        value_format: "json" decodes each value, which must be a JSON object, into typed columns that replace `value`. A
-            field is renamed to `value_<name>` if its name equals (ignoring case) that of a record column or of another
-            field. With `columns`, only the selected fields are decoded; `value` selects all fields. `a.b` selects a
-            nested field. "avro", "protobuf" and "json-schema" decode each value with the schema that it names, and
-            "auto" accepts all four formats. "string", "short", "int", "long", "float" and "double" read the bytes of
-            Kafka's serializers, such as `LongSerializer`, as one field.
-        value_schema: the fields: a DDL string such as `"carrier string, delay long"`, a mapping of names to types
-            (Arrow or Spark SQL names), or anything with `__arrow_c_schema__`, such as a `pyarrow.Schema`. None infers
-            the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints it to
-            stderr. Missing fields are null; fields that are not in a schema of your own are ignored. A field
-            that looks misspelled gets a `RuntimeWarning`. With a registry, the fields are those of all versions of the
-            subject, and renames and Avro's defaults apply.
-            For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file (`#Name` after it
-            chooses the message), or a pair of that and the fields.
-        key_format: decodes the column `key`, with the same formats. Bad keys are in `key_error` and `key_raw`.
-        key_schema: an `.avsc` or `.proto` file, the type of the column `key` or a `Scan.key_schema`, or a pair of both.
-        envelope: "connect" reads the payload of Kafka Connect's `{"schema": …, "payload": …}`. "debezium" reads the
-            changed row of a change event, and adds `__op` and `__source_ts_ms`. The default format is then "auto".
-            "auto" reads a few records at once to recognize the envelope, prints it, and raises if it is ambiguous.
-        schema_registry: `https://[user:password@]host`, or a dict with `url` and `basic.auth.user.info`,
-            `bearer.auth.token` or `ssl.*` settings; default: the topic `_schemas` of the cluster.
-        bad_rows: what to do with a value that is not a JSON object, or whose selected fields do not fit the schema.
-            "fail" ends the scan with an error that names topic, partition and offset. "column" sets the fields that
-            cannot be read to null, and adds the columns `value_error` (string, the reason) and `value_raw` (binary, the
-            whole value), also to a selection of `columns`. They are null for good rows. Default: "column" if inference
-            finds bad values, otherwise "fail". A record without a value (a tombstone) is a row of nulls, not an error.
-        sample: infer the schema from only this many records, partition by partition, which saves reading the records
-            twice. A later value that would have changed the schema is bad.
-        config: consumer settings by their Kafka names, with dots or underscores. Those of producers are skipped.
-            This includes those for TLS and SASL, and `config_file`, of which only the settings of connections apply.
-        lake: an exported table of this topic, as `to` of `headwater.lake.Exporter`. The scan reads its rows, in no
-            particular order, and then the records that it lacks. It uses the formats that the table has stored, and
-            the types of the table, such as microseconds. Deleted records between the two count as data loss.
-        catalog: the Iceberg catalog of `lake`, or its name.
-        current_state: return only the last row of each key, without keys that a tombstone or a change event has
-            deleted. Needs pyarrow, and memory for one row per key. Reading fails if a record has no key, or if a key is
-            in several partitions.
-
-    Types: `int`, `long` and other integer types accept whole numbers, also written as `11.0`. `double` also accepts
-    `NaN` and `Infinity`, as Python writes them. `binary` expects base64. `string` accepts any other value as its JSON
-    text. An unpaired surrogate, as in text that was cut inside an emoji, becomes U+FFFD. A field that occurs twice in
-    an object is an error, and so is a number that is too large for its type, such as `1e400`.
-
-    Times: `timestamp` (microseconds, UTC) accepts ISO 8601 text, and seconds, milliseconds, microseconds or nanoseconds
-    since 1970 for the years 1980 to 2199, where the size of a number tells its unit. A type with a unit, such as
-    `timestamp[ms, UTC]`, reads every number in that unit. Text without a zone is in the zone of the type, such as
-    `timestamp[us, tz=Europe/Berlin]`; text with a zone needs a type with a zone. `date` accepts `YYYY-MM-DD` and days
-    since 1970.
-
-    Decimals: `decimal(10, 2)` accepts numbers, also as text, and rounds them to the scale. `decimal(10, 2)[base64]`
-    reads text as Kafka Connect and Debezium write it. Both accept Debezium's `{"scale": …, "value": …}`.
-
-    Raises:
-        MisuseError: an argument has an invalid value.
-        OffsetError: on first use: the topic does not hold an offset of `start` or `end`.
-        ConnectionFailedError: the schema registry does not answer, or rejects the login.
-    """
-
-def infer_schema(
-    topic: str,
-    target: ScanTarget,
-    *,
-    value_format: _Format = "json",
-    envelope: _Envelope | Literal["auto"] | None = None,
-    schema_registry: _Registry | None = None,
-    sample: int | None = None,
-    start: Position | None = None,
-    end: Position | None = None,
-    partitions: Sequence[int] | None = None,
-    isolation_level: _Isolation | None = None,
-    config: Mapping[str, Any] | None = None,
-) -> InferredSchema:
-    """Infers the schema of JSON values, as `scan` with `value_format` does.
-
-    The same records always produce the same schema. Fields are in the order of their first appearance. Whole numbers
-    are `long` and other numbers `double`, or `decimal` if those types would lose digits. Text, including times, is
-    `string`; arrays and objects have the types of their contents. A field is `string` if it was always null, or if no
-    other type holds all of its values. If the bounds select no records, the topic's first records give the fields.
-
-    Args:
-        target, sample, start, end, partitions, isolation_level, config: as in `scan`.
-        value_format, envelope, schema_registry: as in `scan`.
-
-    Raises:
-        CorruptRecordError: the values have more than 4,096 different fields.
-    """
 
 @final
 class Snapshot:
@@ -1385,18 +1241,6 @@ def read_records(
     config: Mapping[str, Any] | None,
 ) -> dict[int, list[Record]]:
     """Returns the first `limit` records of each range of offsets. Internal, for `headwater._topic`."""
-
-def offsets_at(
-    topic: str,
-    target: ScanTarget,
-    start: Position | None,
-    *,
-    partitions: Sequence[int] | None = None,
-    on_data_loss: Literal["fail", "warn"] = "fail",
-    isolation_level: _Isolation | None = None,
-    config: Mapping[str, Any] | None = None,
-) -> Offsets:
-    """Returns the first offset that a scan with these arguments reads in each partition. Internal."""
 
 def replica_end_offset(folder: PathLike[str]) -> int | None:
     """Returns the end of the log in a replica's folder, or None if it has none. Internal, for `Cluster.status`."""

@@ -9,13 +9,14 @@ from __future__ import annotations
 import heapq
 import importlib
 import operator
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from os import PathLike
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from headwater import _html
-from headwater._headwater import Record, Scan, Snapshot, is_backup, partition_bounds, read_records, scan
+from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
+from headwater._query.scan import Scan, check_topic_name, converted, recognized_scan, scan
 from headwater._runtime.clients import Clients
 from headwater._types import PartitionOffsets, Records, ScanTarget, Settings, Target, TopicDescription
 from headwater.errors import MissingLibraryError, MisuseError
@@ -26,8 +27,6 @@ if TYPE_CHECKING:
     import pyarrow
 
 _TIMESTAMP = operator.attrgetter("timestamp")
-
-_Table = TypeVar("_Table")
 
 
 class Topic:
@@ -113,7 +112,7 @@ class Topic:
             OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         pa = _library("to_arrow", "pyarrow")
-        table: pyarrow.Table = _converted(self.scan(**options), pa.table)
+        table: pyarrow.Table = converted(self.scan(**options), pa.table)
         return table
 
     def to_pandas(self, **options: Any) -> pandas.DataFrame:
@@ -138,27 +137,23 @@ class Topic:
             OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         pl = _library("to_polars", "polars")
-        frame: polars.DataFrame = _converted(self.scan(**options), pl.DataFrame)
+        frame: polars.DataFrame = converted(self.scan(**options), pl.DataFrame)
         return frame
 
     def lazy(self, **options: Any) -> polars.LazyFrame:
         """Returns the records that exist now as a `polars.LazyFrame`. Takes the options of `headwater.scan`.
 
         A query reads only the columns, rows, partitions, offsets and times that it needs. The formats are recognized as
-        in `headwater.sql`, unless you give `value_format` or `envelope`. The fields of a large topic are inferred from
-        its first and last records, and a query fails at a value that does not fit them. `Scan.lazy` uses all records.
+        in `headwater.sql`, unless you give `value_format` or `envelope`. The fields are inferred from all records,
+        unless you give `value_schema` or `sample`.
 
         Raises:
             MissingLibraryError: polars is not installed.
             MisuseError: the format is ambiguous.
         """
         _library("lazy", "polars")
-        from headwater._query import formats, frames
-
         options["config"] = {**self._config, **(options.get("config") or {})}
-        records = formats.recognized_scan(self.name, self.target, options)
-        frame: polars.LazyFrame = frames.of_scan(records, may_sample=True)
-        return frame
+        return recognized_scan(self.name, self.target, options).lazy()
 
     def describe(self) -> TopicDescription:
         """Returns the leaders and replicas of the partitions. Needs a running broker."""
@@ -252,17 +247,6 @@ class Topics(Mapping[str, Topic]):
         return _html.topics(self)
 
 
-def _converted(scan: Scan, convert: Callable[[Scan], _Table]) -> _Table:
-    """Converts a scan with another library, and raises our exceptions instead of that library's."""
-    try:
-        return convert(scan)
-    except Exception:
-        failure = scan._failure()
-        if failure is None:
-            raise
-    raise failure
-
-
 def _exact_frame(table: pyarrow.Table) -> pandas.DataFrame:
     from pandas.api.types import pandas_dtype
     from pyarrow.types import is_integer
@@ -278,15 +262,6 @@ def _exact_frame(table: pyarrow.Table) -> pandas.DataFrame:
     for name, column in exact.items():
         frame.insert(table.column_names.index(name), name, column)
     return frame
-
-
-def check_topic_name(argument: str, given: object, example: str) -> None:
-    """Rejects a cluster in the place of a topic, where users of the clients tend to put it."""
-    if not isinstance(given, str) or ":" in given:
-        raise MisuseError(
-            f"`{argument}` expects the name of a topic, got {given!r}",
-            hint=f"the topic comes first, then the cluster: `{example}`",
-        )
 
 
 def _at_least_zero(n: int) -> int:

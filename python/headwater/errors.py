@@ -16,6 +16,8 @@ __all__ = [
     "ConfigError",
     "ConnectionFailedError",
     "CorruptRecordError",
+    "DataLossError",
+    "DataLossWarning",
     "HeadwaterError",
     "LockLostWarning",
     "MissingLibraryError",
@@ -128,12 +130,30 @@ class OffsetError(HeadwaterError, LookupError):
     """The offset does not exist, and `auto_offset_reset` is `none`."""
 
 
+class DataLossError(OffsetError):
+    """A reader cannot continue without missing or repeating records, and `on_data_loss` does not accept that.
+
+    Attributes:
+        kinds: what has happened: some of "deleted", "truncated", "recreated" and "not-copied".
+    """
+
+    kinds: frozenset[str] = frozenset()
+
+    def _render_traceback_(self) -> list[str]:
+        """Replaces the traceback in IPython and Jupyter, because no line of code is at fault."""
+        return [f"{type(self).__name__}: {self}"]
+
+
 class CorruptRecordError(HeadwaterError):
     """Data is damaged; the message names topic, partition and offset."""
 
 
 class StorageError(HeadwaterError, OSError):
     """A data directory or a file cannot be used."""
+
+
+class DataLossWarning(RuntimeWarning):
+    """A scan or an export continues although records are missing; the message names them."""
 
 
 class LockLostWarning(RuntimeWarning):

@@ -1,11 +1,8 @@
-"""Runs on executors: reads ranges of offsets as Arrow batches.
-
-`headwater.scan` fails if records of a range were deleted before it read them. This module then asks the brokers what is
-left, reports the loss, and with `failOnDataLoss=false` reads the rest.
-"""
+"""Runs on executors: reads ranges of offsets as Arrow batches."""
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import groupby
@@ -13,9 +10,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import open_origin, warnings_of
+from pyspark_headwater.cluster import plan_of
 from pyspark_headwater.errors import SourceError, import_headwater, without_traceback
-from pyspark_headwater.loss import report_loss, retained
+from pyspark_headwater.loss import report_loss, report_losses
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.planning import OffsetRange, Task
 from pyspark_headwater.record_types import check_record_types
@@ -34,7 +31,7 @@ def read_task(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.Reco
         parts = {part.partition: part for part in of_topic}
         # Open connections only here: the worker is a forked process and must not use inherited ones.
         with without_traceback(f"reading {_named(topic, parts)}"):
-            for batch in _read_retained(parts, task, layout, read):
+            for batch in _read_topic(replace(task, ranges=tuple(parts.values())), layout, read):
                 if layout.compares_types:
                     check_record_types(batch, topic, layout, read)
                 yield layout.to_spark(batch)
@@ -46,29 +43,22 @@ def _named(topic: str, parts: dict[int, OffsetRange]) -> str:
     return first if len(parts) <= 2 else f"{first} and {len(parts) - 2} more partitions of {topic}"
 
 
-def _read_retained(
-    parts: dict[int, OffsetRange], task: Task, layout: Layout, read: ReadOptions
-) -> Iterator[pa.RecordBatch]:
-    """Reads the ranges. Without `failOnDataLoss`, skips records that are deleted before it reads them."""
-    headwater = import_headwater()
+def _read_topic(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.RecordBatch]:
+    """Reads ranges of one topic."""
     zone = read.time_zone or session_zone(layout.default_zone)
-    left = dict(parts)
-    while left:
-        try:
-            for batch in _scan(replace(task, ranges=tuple(left.values())), layout, read, zone or "UTC"):
+    parts = {part.partition: part for part in task.ranges}
+    try:
+        for batch in _scan(task, layout, read, zone or "UTC"):
+            if zone is None and layout.uses_zone:
                 # A batch never contains two partitions.
-                number, end = batch.column("partition")[0].as_py(), batch.column("offset")[-1].as_py() + 1
-                if zone is None and layout.uses_zone:
-                    _reject_local_times(batch, replace(task, ranges=(replace(left[number], end=end),)), layout, read)
-                left[number] = replace(left[number], start=end)
-                yield batch
-            return
-        except (headwater.OffsetError, headwater.StorageError, headwater.BrokerError, headwater.MisuseError):
-            unread = {number: part for number, part in left.items() if part.size > 0}
-            with open_origin(read, first=False) as cluster:
-                left = {part.partition: part for part in retained(unread.values(), cluster, read)}
-            if left == unread:
-                raise
+                part, offsets = parts[batch.column("partition")[0].as_py()], batch.column("offset")
+                part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
+                _reject_local_times(batch, replace(task, ranges=(part,)), layout, read)
+            yield batch
+    except import_headwater().BrokerError as error:
+        if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
+            raise
+        report_loss(f"topic {task.ranges[0].topic} was deleted before the query read it", read)
 
 
 def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read: ReadOptions) -> None:
@@ -87,26 +77,35 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
     more: dict[str, Any] = {}
     if read.value_format is not None:
         more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
-    if skips_gaps := read.snapshot and not read.fail_on_data_loss:
-        # A backup can also have gaps between its records, which `retained` does not find.
-        more["on_data_loss"] = "warn"
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
-    headwater = import_headwater()
-    scan = headwater.scan(
+    offsets, topic_id = import_headwater().Offsets, task.ranges[0].topic_id
+    plan = plan_of(
         task.ranges[0].topic,
-        read.target,
-        start=(headwater.Offsets({part.partition: part.start for part in task.ranges}, task.ranges[0].topic_id), since),
-        end=({part.partition: part.end for part in task.ranges}, until),
+        read,
+        start=(offsets({part.partition: part.start for part in task.ranges}, topic_id), since),
+        end=(offsets({part.partition: part.end for part in task.ranges}, topic_id), until),
         partitions=[part.partition for part in task.ranges],
         columns=layout.columns,
-        config=read.scan_settings,
+        on_data_loss="warn",
         **more,
     )
-    if skips_gaps:
-        for gap in warnings_of(scan):
-            report_loss(gap, read)
-    try:
-        yield from pa.RecordBatchReader.from_stream(scan)
-    except pa.ArrowException as error:
-        # pyarrow only keeps the text of an error.
-        raise scan._failure() or error from None
+    report_losses(plan.losses, read)
+    # The records of a recreated topic belong to the next batch.
+    if all(loss.kind != "recreated" for loss in plan.losses):
+        batches = plan.batches()
+        while (rows := _next(batches, read)) is not None:
+            yield pa.record_batch(rows)
+
+
+def _next(batches: Iterator[Any], read: ReadOptions) -> Any:
+    """Returns the next batch or None, after reporting the records that were skipped on the way."""
+    category = import_headwater().DataLossWarning
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", category)
+        rows = next(batches, None)
+    for each in caught:
+        if each.category is category:
+            report_loss(str(each.message), read)
+        else:
+            warnings.warn(each.message, stacklevel=1)
+    return rows

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -131,16 +130,6 @@ class Cluster(Origin):
     def topics(self) -> list[str]:
         return list(self._admin.list_topics())
 
-    def continued(self, topic: str, topic_id: str, offsets: Offsets) -> tuple[Offsets, list[str]] | None:
-        """If `topic` is a copy of the one with this id, returns `offsets` within the copy, and what the copy lacks."""
-        from headwater._runtime.origins import continued
-
-        own = {number: offset for (name, number), offset in offsets.items() if name == topic}
-        if not (copy := continued(self._admin, topic, topic_id, own)):
-            return None
-        others = {partition: offset for partition, offset in offsets.items() if partition[0] != topic}
-        return others | {(topic, number): offset for number, offset in copy.offsets.items()}, copy.losses
-
     def partitions_of(self, topic: str) -> list[int] | None:
         try:
             described = self._admin.describe_topic(topic)
@@ -186,7 +175,7 @@ class Backup(Origin):
     def partitions_of(self, topic: str) -> list[int] | None:
         if topic not in self.topics():
             return None
-        for message in warnings_of(self._scan(topic)) if self._warns else ():
+        for message in plan_of(topic, self._read).shortfalls if self._warns else ():
             warn(message)
         return sorted(self._ranges(topic))
 
@@ -208,19 +197,14 @@ class Backup(Origin):
         return {(topic, number): ranges[topic][number][side] for topic, number in partitions}
 
     def _ranges(self, topic: str, **selection: Any) -> dict[int, tuple[int, int]]:
-        self.topic_ids[topic], ranges = self._scan(topic, **selection)._extent()
-        return dict(ranges)
-
-    def _scan(self, topic: str, **selection: Any) -> Any:
-        return import_headwater().scan(topic, self._read.snapshot, config=self._read.scan_settings, **selection)
+        plan = plan_of(topic, self._read, **selection)
+        self.topic_ids[topic] = plan.start_offsets.topic_id
+        return dict(plan.ranges)
 
 
-def warnings_of(scan: Any) -> list[str]:
-    """Fixes the offsets of a scan, and returns its warnings about them for Spark's log."""
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", RuntimeWarning)
-        scan._extent(warns=True)
-    return [str(each.message) for each in caught if issubclass(each.category, RuntimeWarning)]
+def plan_of(topic: str, read: ReadOptions, **options: Any) -> Any:
+    """Returns the plan that `headwater.scan` makes for these options. It leaves the reports of losses to us."""
+    return import_headwater()._headwater.Plan(topic, read.target, config=read.scan_settings, **options)
 
 
 def _check_reachable(bootstrap: str, settings: dict[str, str]) -> None:

@@ -7,8 +7,8 @@ from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import open_origin
-from pyspark_headwater.errors import OptionError, import_headwater
+from pyspark_headwater.cluster import open_origin, plan_of
+from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import ReadOptions
 
 
@@ -44,7 +44,7 @@ def find_fields(read: ReadOptions) -> Fields:
     options = {"columns": ["key", "value"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}
     so_far = None
     for topic in topics:
-        scan = import_headwater().scan(topic, read.target, config=read.scan_settings, **options)
-        so_far = scan._infer_after(so_far)
+        scan = plan_of(topic, read, **options).after(so_far)
+        so_far = scan.inference
     columns = list(pa.schema(scan))[: 1 + len(scan.value_schema.names)]
     return Fields(scan.value_schema, scan.key_schema, pa.schema(columns))

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from dataclasses import replace
+from collections.abc import Iterable
+from typing import Any
 
 from pyspark_headwater.cluster import Origin
 from pyspark_headwater.errors import DataLossError, warn
 from pyspark_headwater.offsets import AtOffsets, Bound, Offsets, named
 from pyspark_headwater.options import ReadOptions
-from pyspark_headwater.planning import OffsetRange
 
 
 def report_loss(what: str, read: ReadOptions) -> None:
@@ -19,25 +18,13 @@ def report_loss(what: str, read: ReadOptions) -> None:
     warn(f"some data may have been lost: {what}", hint="`failOnDataLoss=true` stops the query instead")
 
 
-def retained(parts: Collection[OffsetRange], cluster: Origin, read: ReadOptions) -> list[OffsetRange]:
-    """Returns the parts of the ranges that still exist, and calls `report_loss` for the others."""
-    existing = cluster.existing([(part.topic, part.partition) for part in parts])
-    begins, ends = cluster.beginning(existing), cluster.end(existing)
-    found = []
-    for part in parts:
-        name = f"{part.topic}-{part.partition}"
-        if part.topic_id and cluster.topic_ids.get(part.topic) not in (None, part.topic_id):
-            report_loss(f"the topic was recreated before the query read {part}", read)
-            continue
-        begin, end = (offsets.get((part.topic, part.partition), 0) for offsets in (begins, ends))
-        if part.start < begin:
-            lost = f"the records from offset {part.start} were deleted before they were read"
-            report_loss(f"{name} now begins at offset {begin}, {lost}", read)
-        if end < part.end:
-            cause = "the log was truncated, or the topic was deleted or recreated"
-            report_loss(f"{name} ends at offset {end}, but the query was planned up to {part.end}: {cause}", read)
-        found.append(replace(part, start=max(part.start, begin), end=min(part.end, end)))
-    return [part for part in found if part.size > 0]
+def report_losses(losses: Iterable[Any], read: ReadOptions) -> None:
+    """Reports the losses of a plan. One through compaction is never certain, so it stops no query."""
+    for loss in losses:
+        if loss.kind == "compacted":
+            warn(loss.message)
+        else:
+            report_loss(loss.message, read)
 
 
 def held(bound: Bound, offsets: Offsets, cluster: Origin, read: ReadOptions) -> Offsets:

@@ -27,7 +27,7 @@ class OffsetRange:
     partition: int
     start: int
     end: int
-    #: The id of the topic when a stream planned the range.
+    #: The id of the topic when the range was planned.
     topic_id: str | None = None
 
     @property

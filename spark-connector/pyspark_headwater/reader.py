@@ -72,7 +72,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
                 parts += self._ranges(set(subscribed) - planned, cluster)
         for part in parts:
             since_ms, until_ms = (time_of(bound, (part.topic, part.partition)) for bound in (read.start, read.end))
-            task = Task((part,), since_ms, None if until_ms is None else max(until_ms, since_ms or 0))
+            identified = replace(part, topic_id=cluster.topic_ids.get(part.topic))
+            task = Task((identified,), since_ms, None if until_ms is None else max(until_ms, since_ms or 0))
             yield from read_task(task, self.layout, read)
 
     def _subscribed(self, cluster: Origin, gone: Collection[str] = ()) -> list[TopicPartition]:

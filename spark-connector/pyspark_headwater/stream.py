@@ -5,12 +5,13 @@ after a crash, and "latest" would have moved by then. So `initialOffset` always 
 `{"(start)": {}}`, and the end offsets of the first batch also contain its start offsets:
 `{"(start)": {"flights": {"0": 9}}, "flights": {"0": 17}}`.
 
-End offsets also have the ids of their topics, under `(ids)`. A topic with a new id is new to the query, unless it is a
-copy of the old one.
+End offsets also have the ids of their topics, under `(ids)`, which makes them a checkpoint of `headwater`. If a batch
+does not start where the last one has ended, because records were lost or partitions added, it has a `(start)` too.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator
 from dataclasses import replace
@@ -19,9 +20,9 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from pyspark.sql.datasource import DataSourceStreamReader, InputPartition
 
 from pyspark_headwater.batches import read_task
-from pyspark_headwater.cluster import Cluster
-from pyspark_headwater.errors import OptionError, SourceError, without_traceback
-from pyspark_headwater.loss import held, report_loss, retained
+from pyspark_headwater.cluster import Cluster, plan_of
+from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
+from pyspark_headwater.loss import held, report_loss, report_losses
 from pyspark_headwater.offsets import (
     IDS,
     START,
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 
 #: Placeholder for the start of every query.
 BEGINNING: dict[str, Any] = {START: {}}
+#: How often a query checks whether it has fallen behind compaction.
+COMPACTION_CHECK_SECONDS = 600
 
 
 class StreamReader(SentToWorkers, DataSourceStreamReader):
@@ -55,8 +58,9 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         self._target: Offsets | None = None
         self._latest_seen: Offsets | None = None
         self._last_batch_at: float | None = None
-        #: Spark plans each batch several times. These two keep its warnings from being repeated.
-        self._checked_end: dict[str, Any] | None = None
+        #: When the query last looked for records that compaction has removed.
+        self._compaction_checked_at = -math.inf
+        #: Spark can plan a batch several times. This keeps its warnings from being repeated.
         self._reported: set[str] = set()
 
     def initialOffset(self) -> dict[str, Any]:
@@ -67,20 +71,9 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         """Returns the tasks of a batch. Deterministic, so that Spark can repeat a batch."""
         if start == end:
             return []
-        read = self.read_options
-        with without_traceback("planning a batch"):
-            first, last = from_checkpoint(start), from_checkpoint(end)
-            if start == BEGINNING:
-                first = from_checkpoint(end[START])
-            ids = end.get(IDS, {})
-            first = self._with_added(self._without_recreated(first, start, ids), last)
-            self._check_none_removed(first, last)
-            last, ids = self._in_copies(last, ids)
-            offset_ranges = [replace(part, topic_id=ids.get(part.topic)) for part in ranges(first, last)]
-            if not read.fail_on_data_loss and end != self._checked_end:
-                # The tasks warn too, but in the logs of the executors, where few users look.
-                retained(offset_ranges, self._brokers(), read)
-                self._checked_end = end
+        read, ids = self.read_options, end.get(IDS, {})
+        first, last = from_checkpoint(end.get(START, start)), from_checkpoint(end)
+        offset_ranges = [replace(part, topic_id=ids.get(part.topic)) for part in ranges(first, last)]
         size_max = read.max_records_per_partition
         return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=size_max))
 
@@ -113,15 +106,17 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                 }
             last = self._latest(first)
             ids = {topic: self._brokers().topic_ids[topic] for topic, _ in sorted(last)}
-            kept = self._without_recreated(first, start, ids)
-            self._check_none_removed(kept, last)
+            self._check_none_removed(first, last)
+            resumed = self._resumed(first, start.get(IDS, ids), last)
+            # An open transaction or Trigger.AvailableNow can leave an end before the start.
+            last = {partition: max(offset, resumed[partition]) for partition, offset in last.items()}
             if limited:
-                last = self._limited(kept, last)
+                last = self._limited(resumed, last)
         end = {**to_checkpoint(last), IDS: ids}
-        if beginning is not None:
-            return {START: to_checkpoint(beginning), **end}
+        if beginning is not None or resumed != first or start.get(IDS, ids) != ids:
+            return {START: to_checkpoint(resumed), **end}
         # Without new records, return exactly the same value, or Spark would run an empty batch.
-        return start if last == first == kept else end
+        return start if last == first else end
 
     def _beginning(self) -> Offsets:
         read, cluster = self.read_options, self._brokers()
@@ -149,14 +144,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         offsets_min, offsets_max = read.min_offsets_per_trigger, read.max_offsets_per_trigger
         if offsets_min is None and offsets_max is None:
             return last
-        first = self._with_added(first, last)
         if offsets_min is not None and self._target is None and self._too_early(first, last, offsets_min):
-            return {partition: offset for partition, offset in first.items() if partition in last}
-        if not read.fail_on_data_loss:
-            # Deleted offsets do not count, or a large gap would take many empty batches, each with a warning.
-            first = {
-                partition: max(begin, first[partition]) for partition, begin in self._brokers().beginning(last).items()
-            }
+            return first
         return last if offsets_max is None else prorate(offsets_max, first, last)
 
     def _too_early(self, first: Offsets, last: Offsets, offsets_min: int) -> bool:
@@ -170,54 +159,25 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     # Detecting lost records.
 
-    def _without_recreated(self, first: Offsets, start: dict[str, Any], ids: dict[str, str | None]) -> Offsets:
-        """Removes the offsets of the topics whose id has changed since the checkpoint `start`."""
-        for topic, old in start.get(IDS, {}).items():
-            if not old or ids.get(topic) in (None, old):
-                continue
-            if (moved := self._in_copy(topic, old, first)) is not None:
-                first = moved
-            else:
-                self._loss(
-                    f"topic {topic} was recreated or is in another cluster (id {ids[topic]}, was {old}), so any "
-                    f"records of the old one from the offsets {start[topic]} on are missing"
-                )
-                first = {partition: offset for partition, offset in first.items() if partition[0] != topic}
-        return first
-
-    def _in_copies(self, last: Offsets, ids: dict[str, str | None]) -> tuple[Offsets, dict[str, str | None]]:
-        """Moves the end of a batch that was planned before its topics were replaced by their copies."""
-        cluster, ids = self._brokers(), dict(ids)
-        for topic, planned in ids.items():
-            if topic not in cluster.topic_ids:
-                cluster.partitions_of(topic)
-            current = cluster.topic_ids.get(topic)
-            if (
-                planned
-                and current not in (None, planned)
-                and (moved := self._in_copy(topic, planned, last)) is not None
-            ):
-                last, ids[topic] = moved, current
-        return last, ids
-
-    def _in_copy(self, topic: str, topic_id: str, offsets: Offsets) -> Offsets | None:
-        if (copy := self._brokers().continued(topic, topic_id, offsets)) is None:
-            return None
-        offsets, losses = copy
-        for loss in losses:
-            self._loss(loss)
-        return offsets
-
-    def _with_added(self, first: Offsets, last: Offsets) -> Offsets:
-        """Adds the start offsets of new partitions to `first`."""
-        added = [partition for partition in last if partition not in first]
-        if not added:
-            return first
-        begins = self._brokers().beginning(added)
-        for partition, offset in begins.items():
-            if offset > 0:
-                self._loss(f"{named(partition)} is new to the query and begins at offset {offset}, not 0")
-        return {**first, **begins}
+    def _resumed(self, first: Offsets, ids: dict[str, str | None], last: Offsets) -> Offsets:
+        """Returns where the query continues in the partitions of `last`, after reporting what it has lost."""
+        cluster, resumed = self._brokers(), {partition: first.get(partition, 0) for partition in last}
+        begins = cluster.beginning([partition for partition, offset in resumed.items() if offset != last[partition]])
+        # A plan opens its own connections, so a topic only gets one if something has happened.
+        topics = {topic for topic, _ in last if ids.get(topic) not in (None, cluster.topic_ids[topic])}
+        topics |= {at[0] for at, begin in begins.items() if not begin <= resumed[at] <= last[at]}
+        if begins and time.monotonic() > self._compaction_checked_at + COMPACTION_CHECK_SECONDS:
+            topics, self._compaction_checked_at = topics | {topic for topic, _ in begins}, time.monotonic()
+        for topic in sorted(topics):
+            own = {number: offset for (name, number), offset in resumed.items() if name == topic}
+            start = import_headwater().Offsets(own, ids.get(topic))
+            plan = plan_of(
+                topic, self.read_options, start=start, partitions=[*own], on_data_loss="warn", needs="history"
+            )
+            report_losses([loss for loss in plan.losses if loss.message not in self._reported], self.read_options)
+            self._reported |= {loss.message for loss in plan.losses}
+            resumed |= {(topic, number): offset for number, offset in plan.start_offsets.items()}
+        return resumed
 
     def _check_none_removed(self, first: Offsets, last: Offsets) -> None:
         for partition in first:
@@ -226,8 +186,6 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                     f"{named(partition)} is no longer available (deleted, or removed from the subscription), the query "
                     f"has read up to offset {first[partition]}"
                 )
-            elif (end := last[partition]) < first[partition]:
-                self._loss(f"{named(partition)} ends at offset {end}, but the query has read up to {first[partition]}")
 
     def _loss(self, what: str) -> None:
         if what not in self._reported:

@@ -86,7 +86,7 @@ def test_a_sink_can_continue_after_data_loss(pipeline, broker, tmp_path):
     pipeline.run(sink)
     pipeline.send((None, {"n": 1}), (None, {"n": 2}))
     admin.delete_records({(pipeline.name, 0): 2})
-    assert "at offset 1, and now starts at offset 2" in pipeline.run(sink).warnings[0]
+    assert "offset 1 was deleted, the partition starts at 2" in pipeline.run(sink).warnings[0]
     admin.delete_topics(pipeline.name)
     pipeline.send((None, {"n": 3}))
     assert "recreated" in pipeline.run(sink).warnings[0]

@@ -119,11 +119,11 @@ def test_deleted_records_and_recreated_topics_are_errors(pipeline, pg, broker):
     pipeline.run(sink)
     pipeline.send((None, {"n": 2}))
     admin.delete_records({(pipeline.name, 0): 2})
-    with pytest.raises(PipelineError, match="no longer holds"):
+    with pytest.raises(PipelineError, match="offset 1 was deleted"):
         pipeline.run(sink)
     admin.delete_topics(pipeline.name)
     pipeline.send((None, {"n": 3}))
-    with pytest.raises(PipelineError, match="another topic"):
+    with pytest.raises(PipelineError, match=r"(?s)was recreated.*connect reset"):
         pipeline.run(sink)
     pipeline.reset(sink)
     pipeline.run(sink)

@@ -86,7 +86,7 @@ def test_a_gap_in_a_copy_is_a_loss(source: Broker, target: Broker, read: Reader)
         write(source, range(first, first + 3))
     Admin(source).delete_records({("orders", 0): 8})
     headwater.Mirror("orders", target, source=source, on_data_loss="warn").catch_up()
-    with pytest.raises(headwater.HeadwaterError, match="orders-0: this copy has a gap at offsets 5 to 7"):
+    with pytest.raises(headwater.HeadwaterError, match="orders-0: offsets 5 to 7 were not copied"):
         read(target)
 
 
@@ -106,7 +106,7 @@ def test_a_mirror_or_a_backup_that_is_behind_does_not_rewind_a_table(
     headwater.backup(tmp_path / "backup", source)
     write(source, range(5, 8))
     headwater.export("orders", source, table := tmp_path / "table", value_format="json")
-    with pytest.raises(headwater.MisuseError, match="newer records of `orders` than the backup"):
+    with pytest.raises(OffsetError, match="the backup has not reached offset 8"):
         headwater.export("orders", tmp_path / "backup", table, on_data_loss="warn")
     with pytest.raises(OffsetError, match="has not reached offset 8"):
         headwater.scan("orders", target, lake=table, on_data_loss="warn").count()

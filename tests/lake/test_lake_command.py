@@ -82,7 +82,7 @@ def test_errors_name_the_flags(directory: Lake) -> None:
     directory.export()
     directory.send(4)
     headwater.Admin(directory.target).delete_records({(directory.topic, 0): 2})
-    assert "`--on-data-loss warn` accepts the gap" in run(directory, code=1).stderr
+    assert "`--on-data-loss deleted` accepts this loss" in run(directory, code=1).stderr
     assert "created without `--partition-by`" in run(directory, "--partition-by", "timestamp", code=2).stderr
     accepted = run(directory, "--on-data-loss", "warn", "--json")
     assert f"warning: {directory.topic}-0: offsets 0 to 1" in accepted.stderr
@@ -121,7 +121,7 @@ def test_typed_values(directory: Lake) -> None:
     assert not Path(directory.to).exists()
     assert run(directory, *typed, "--bad-rows", "column", "--columns", "offset,value", "--quiet").stderr == ""
     assert lake.describe(directory.to).columns == ["offset", "n", "value_error", "value_raw"]
-    stderr = run(directory, *typed[:2], "--overwrite", "--sample", "2", "--end", "1").stderr
+    stderr = run(directory, *typed[:2], "--overwrite", "--end", "1").stderr
     assert "value schema: n long\nexported 2 records" in stderr
 
 

@@ -127,7 +127,7 @@ def test_names_that_a_format_cannot_have(new_lake: Callable[..., Lake]) -> None:
 def test_a_column_keeps_its_field(directory: Lake) -> None:
     for value in ({"topic": "a"}, {"value_topic": "b", "topic": "a"}):
         directory.send([value])
-        directory.export(sample=10)
+        directory.export()
     directory.send([value])
     for schema, message in [
         ("n long, value_topic string", "`value_topic` holds the field `topic`"),

@@ -82,7 +82,7 @@ def test_a_recreated_topic_is_a_gap(local: Lake, count: int) -> None:
     local.export()
     headwater.Admin(local.target).delete_topics(local.topic)
     local.create_topic().send(count)
-    with pytest.raises(OffsetError, match=r"was recreated.* 0:2,1:2"):
+    with pytest.raises(OffsetError, match="was recreated"):
         local.export()
     with pytest.warns(RuntimeWarning, match="was recreated"):
         local.export(on_data_loss="warn", commit_records=5)
@@ -168,7 +168,7 @@ def test_the_end_offsets_know_their_topic(directory: Lake) -> None:
         with pytest.raises(OffsetError, match="recreated"):
             directory.export(start=start.text)
     directory.export()
-    with pytest.raises(OffsetError, match="belong to a topic with the id"):
+    with pytest.raises(OffsetError, match="recreated"):
         directory.scan(start=starts[0])
 
 

@@ -42,7 +42,7 @@ def test_retention_between_two_runs_of_a_stream(
     with pytest.raises(StreamingQueryException) as error:
         stream.run()
     assert (
-        f"{topic}-1 now begins at offset 15, the records from offset 10 were deleted before they were read\n"
+        f"{topic}-1: offsets 10 to 14 were deleted, the partition starts at 15\n"
         "hint: `failOnDataLoss=false` reads the remaining records"
     ) in str(error.value)
     assert "Traceback" not in str(error.value)
@@ -107,7 +107,7 @@ def test_a_stream_continues_in_a_restored_topic(
     headwater.restore(tmp_path / "backup", bootstrap, topics=topic)
     write_events(bootstrap, topic, range(36, 45))
     if lost:
-        with pytest.raises(StreamingQueryException, match="were read in the source, but this copy lacks them"):
+        with pytest.raises(StreamingQueryException, match="read in the source, but not copied"):
             stream.run()
     for _ in range(2):
         stream.run(failOnDataLoss=str(not lost).lower())
@@ -124,7 +124,7 @@ def test_a_new_partition_whose_first_records_were_deleted(
         for number in range(5):
             producer.produce(topic, f"{number}", partition=3)
     admin.delete_records({(topic, 3): 2})
-    with pytest.raises(StreamingQueryException, match=rf"{topic}-3 is new to the query and begins at offset 2, not 0"):
+    with pytest.raises(StreamingQueryException, match=rf"{topic}-3: offsets 0 to 1 were deleted"):
         stream.run()
     assert [progress["numInputRows"] for progress in stream.run(failOnDataLoss="false")] == [3]
 
@@ -159,7 +159,7 @@ def test_records_deleted_while_a_task_reads(
     strict, lenient = begin("true"), begin("false")
     # The records of partition 0 are read already, so only those of partition 2 are lost.
     admin.delete_records({(topic, 0): 10, (topic, 2): 6})
-    with pytest.raises(DataLossError, match=f"{topic}-2 now begins at offset 6, the records from offset 0 were"):
+    with pytest.raises(DataLossError, match=f"{topic}-2: offsets 0 to 5 were deleted"):
         list(strict)
     assert [batch["offset"].to_pylist() for batch in lenient] == [list(range(10)), [6, 7, 8, 9]]
-    assert f"may have been lost: {topic}-2 now begins at offset 6, the records from offset 0" in capsys.readouterr().err
+    assert f"may have been lost: {topic}-2: offsets 0 to 5 were deleted" in capsys.readouterr().err

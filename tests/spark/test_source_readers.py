@@ -105,12 +105,16 @@ def test_the_planner_of_a_stream_warns_once(
     reader = new_stream_reader(layout(read), read)
     start = {topic: {"0": 100, "1": 5, "2": 100}, "gone": {"0": 3}}
     end = reader.latestOffset(start, reader.getDefaultReadLimit())
-    assert end == {topic: {"0": 100, "1": 94, "2": 100}, "(ids)": {topic: admin.describe_topic(topic).topic_id}}
+    assert end == {
+        "(start)": {topic: {"0": 100, "1": 90, "2": 100}},
+        topic: {"0": 100, "1": 94, "2": 100},
+        "(ids)": {topic: admin.describe_topic(topic).topic_id},
+    }
     assert reader.partitions(start, end) == reader.partitions(start, end)
     reader.stop()
     gone, deleted = (line for line in capsys.readouterr().err.splitlines() if "WARN" in line)
     assert "gone-0 is no longer available" in gone
-    assert f"{topic}-1 now begins at offset 90, the records from offset 5 were deleted" in deleted
+    assert f"{topic}-1: offsets 5 to 89 were deleted" in deleted
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
@@ -134,9 +138,10 @@ def test_a_recreated_topic_of_any_length(
     with pytest.raises(DataLossError, match="was recreated"):
         strict.latestOffset(old, everything)
     # After a crash, Spark repeats the batch that it has planned.
-    with pytest.raises(DataLossError, match="was recreated before"):
+    with pytest.raises(DataLossError, match="was recreated"):
         rows(strict, BEGINNING, old)
     assert rows(lenient, BEGINNING, old) == 0
+    assert "was recreated" in capsys.readouterr().err
     new = lenient.latestOffset(old, everything)
     assert rows(lenient, old, new) == count * PARTITIONS
     assert capsys.readouterr().err.count(f"topic {topic} was recreated") == 1

@@ -26,7 +26,9 @@ import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import CorruptRecordError, MisuseError, QueryError, Topic
-from headwater._query import cli, formats, parts, sampling
+from headwater._query import cli
+from headwater._scan import formats, sampling
+from headwater._scan.source import TopicSource
 from support.apache_kafka import Kafka
 
 pytestmark = pytest.mark.strict_warnings
@@ -61,15 +63,15 @@ def ordered(broker: headwater.Broker) -> str:
 @pytest.fixture
 def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Counts the decoded values of each column, and the `offsets` that scans were asked to fetch."""
-    counts, batches = Counter[str](), parts.batches
+    counts, batches = Counter[str](), TopicSource.batches
 
-    def counting(part: headwater.Scan, *limit: Any) -> Iterator[Any]:
-        counts["offsets"] += sum(end - first for _, first, end, _ in part._records()[1])
+    def counting(part: TopicSource, *limit: Any) -> Iterator[Any]:
+        counts["offsets"] += sum(end - first for first, end in part.plan.ranges.values())
         for batch in batches(part, *limit):
             counts.update(dict.fromkeys(part.columns, len(batch)))
             yield batch
 
-    monkeypatch.setattr(parts, "batches", counting)
+    monkeypatch.setattr(TopicSource, "batches", counting)
     return counts
 
 
@@ -116,7 +118,7 @@ def test_a_limit_ends_the_read(
     assert len(rows("SET threads = 2; FROM ordered LIMIT 10", target)) == 10
     assert read.pop("n") <= 100
     assert Topic(ordered, target).lazy().head(10).collect().height == read["n"] == 10
-    assert capsys.readouterr().err.count("from a sample of 24 records: n long, a long, b string") == 2
+    assert capsys.readouterr().err.count("from a sample of 24 records: n long, a long, b string") == 1
 
 
 def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]) -> None:
@@ -166,23 +168,21 @@ def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str
 @pytest.mark.usefixtures("_large")
 def test_values_that_a_sample_has_missed_are_reported(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 0.5}, "oops", *[{"n": 1}] * 30])
-    with pytest.raises(CorruptRecordError, match=r"(?s)offset 30 is bad.*inferred from a sample"):
-        Topic(topic, broker).lazy().collect()
     with pytest.raises(CorruptRecordError, match="offset 31"):
         rows(f'SELECT sum(n) FROM "{topic}"', broker, bad_rows="fail")
     with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
         assert rows(f'SELECT sum(n) FROM "{topic}"', broker) == [(60.5,)]
     with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
-        frame = Topic(topic, broker).scan(envelope="auto").lazy()
+        frame = Topic(topic, broker).lazy()
     assert frame.select(pl.sum("n"), pl.count("value_error")).collect().rows() == [(60.5, 1)]
 
 
 @pytest.mark.usefixtures("_large")
-def test_a_lazy_frame_with_some_fields_reports_a_new_one(broker: Any, topic: str) -> None:
+def test_a_lazy_frame_has_the_fields_of_all_records(broker: Any, topic: str) -> None:
     usual = [{"n": 1, "x": 1}] * 30
     send(broker, topic, [*usual, {"x": "skipped", "empty": None}, {"rare": 1}, *usual])
-    with pytest.raises(CorruptRecordError, match=r"(?s)offset 31 is bad: field `rare`.*inferred from a sample"):
-        Topic(topic, broker).lazy().drop("x").collect()
+    with pytest.warns(RuntimeWarning, match="read as text"):
+        assert Topic(topic, broker).lazy().select(pl.sum("rare")).collect().item() == 1
     assert Topic(topic, broker).lazy(sample=1, columns=["n"]).collect().height == 62
 
 
@@ -196,14 +196,14 @@ def test_a_narrow_terminal_shows_the_fields(broker: Any, topic: str, capsys: Any
     send(broker, topic, [{"carrier": "UA", "origin": "JFK", "delay": 1}])
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    cli.main(target=broker, config={}, lake=[], topic_option=[], raw=False, json=False, query=f'FROM "{topic}"')
+    cli.main(target=broker, config={}, lake=[], topic_option=[], raw=False, query=f'FROM "{topic}"')
     assert {"carrier", "origin", "delay", "offset"} <= set(capsys.readouterr().out.split())
 
 
 def test_one_query_sees_one_range(target: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     send(target, topic, [{"n": 1}, {"n": 2}])
-    frame, batches = Topic(topic, target).lazy(), parts.batches
-    monkeypatch.setattr(parts, "batches", lambda *part: send(target, topic, [{"n": 9}]) or batches(*part))
+    frame, batches = Topic(topic, target).lazy(), TopicSource.batches
+    monkeypatch.setattr(TopicSource, "batches", lambda *part: send(target, topic, [{"n": 9}]) or batches(*part))
     query = f'SELECT sum(a.n), sum(b.offset), max(c.n) FROM "{topic}" a, "{topic}" b, current_state(\'{topic}\') c'
     assert rows(query, target) == [(6, 2, 2)]
     for _ in range(2):
@@ -221,7 +221,7 @@ def test_an_open_transaction_is_left_out(target: Any, topic: str) -> None:
 
 def test_a_frame_notices_deleted_records(target: Any, topic: str) -> None:
     send(target, topic, [{"n": 1}, {"n": 2}])
-    frame = Topic(topic, target).lazy()
+    frame = Topic(topic, target).lazy(start=0)
     headwater.Admin(target).delete_records({(topic, 0): 1})
     assert frame.filter(OFFSET > 0).collect().height == 1
     with pytest.raises(headwater.OffsetError, match="offset 0"):
@@ -481,8 +481,8 @@ def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> Non
     query, file = f'SELECT n FROM "{topic}"', tmp_path / "it's.parquet"
     assert "│     2 │" in run(query)
     assert run(query, "--format", "csv", "--start", "-1") == "n\n2\n"
-    assert run(query, "--json", "--topic-option", f"{topic}:value-schema=n string") == '{"n":"1"}\n{"n":"2"}\n'
-    assert run(f'SELECT count(value) n FROM "{topic}"', "--raw", "--json") == '{"n":2}\n'
+    assert run(query, "--format=json", "--topic-option", f"{topic}:value-schema=n string") == '{"n":"1"}\n{"n":"2"}\n'
+    assert run(f'SELECT count(value) n FROM "{topic}"', "--raw", "--format=json") == '{"n":2}\n'
     assert run(query, "--to", str(file)) == ""
     with pytest.raises(QueryError):
         run("SELECT error('no')", "--to", str(file))
@@ -494,7 +494,7 @@ def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> Non
 def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
     send(broker, topic, [{"n": 1}])
     keyboard, terminal = pty.openpty()
-    command = [sys.executable, "-m", "headwater", "sql", "-b", broker.bootstrap_servers, "--json"]
+    command = [sys.executable, "-m", "headwater", "sql", "-b", broker.bootstrap_servers, "--format=json"]
     with subprocess.Popen(
         command, stdin=terminal, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as shell:

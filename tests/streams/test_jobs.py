@@ -256,13 +256,13 @@ def test_changes_of_topics_are_reported(broker: Broker) -> None:
     job.catch_up()
     add(broker, 1, "aaa")
     admin.delete_records({("one", 0): 2})
-    with pytest.raises(headwater.OffsetError, match="offsets 0 to 1 of `one-0`"):
+    with pytest.raises(headwater.OffsetError, match="one-0: offsets 0 to 1 were deleted"):
         job.catch_up()
     assert totals(broker, on_data_loss="warn")[0].catch_up().records == 1
     admin.delete_topics("one")
     create(broker, one=1)
     add(broker, 1, "aaaa")
-    with pytest.raises(streams.StateError, match="recreated"):
+    with pytest.raises(headwater.DataLossError, match=r"(?s)recreated.*job\.reset"):
         job.catch_up()
     admin.create_partitions("one", 2)
     with pytest.raises(streams.StateError, match=r"stored: .*1 partitions\n  now: .*2 partitions"):

@@ -15,7 +15,8 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import MisuseError, Topic
-from headwater._query import parts, state
+from headwater._query import state
+from headwater._scan.source import RECORD_COLUMNS, TopicSource
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -83,7 +84,7 @@ def test_a_table_without_tombstones_warns(broker: Any, topic: str, tmp_path: Pat
     with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
         assert current(broker, topic, lake=tmp_path) == [2]
     send(broker, topic, (0, "c", {"n": None}))
-    headwater.export(topic, broker, tmp_path, columns=[*parts.RECORD_COLUMNS, "key", "value", "__tombstone"])
+    headwater.export(topic, broker, tmp_path, columns=[*RECORD_COLUMNS, "key", "value", "__tombstone"])
     with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
         assert Topic(topic, broker).count(current_state=True, lake=tmp_path) == 2
     with pytest.raises(MisuseError, match="only applies to a scan"):
@@ -134,15 +135,15 @@ def test_incomplete_change_events_are_reported(broker: Any, topic: str) -> None:
 
 def test_a_second_read_notices_compaction(broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     send(broker, topic, (0, "a", 1), (0, "b", 2))
-    scan, batches = headwater.scan(topic, broker, current_state=True), parts.batches
+    scan, batches = headwater.scan(topic, broker, current_state=True), TopicSource.batches
     assert scan.count() == scan.count() == 2
-    monkeypatch.setattr(parts, "batches", lambda part: (pa.record_batch(rows)[1:] for rows in batches(part)))
+    monkeypatch.setattr(TopicSource, "batches", lambda part: (pa.record_batch(rows)[1:] for rows in batches(part)))
     with pytest.raises(headwater.OffsetError, match="compaction has removed"):
         scan.count()
 
 
 def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    def measured(part: headwater.Scan) -> Iterator[pa.RecordBatch]:
+    def measured(part: TopicSource) -> Iterator[pa.RecordBatch]:
         for rows in batches(part):
             used.append(pa.total_allocated_bytes())
             # A copy, because pyarrow only counts its own memory.
@@ -150,8 +151,8 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
 
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, [bytes(1000)] * 5000, keys=[str(n % 20) for n in range(5000)])
-    used, batches = list[int](), parts.batches
-    monkeypatch.setattr(parts, "batches", measured)
+    used, batches = list[int](), TopicSource.batches
+    monkeypatch.setattr(TopicSource, "batches", measured)
     monkeypatch.setattr(state, "PENDING_BYTES_MIN", 200_000)
     assert len(Topic(topic, broker).to_arrow(current_state=True, batch_size=100)) == 20
     assert max(used) - used[0] < 1_000_000

@@ -20,7 +20,7 @@ def begun(broker: headwater.Broker, topic: str, **config: object) -> Iterator[pa
     with headwater.Producer(broker) as producer:
         for partition in range(PARTITIONS):
             producer.produce_many(topic, [f"{n}" for n in range(COUNT)], partition=partition)
-    scan = headwater.scan(topic, str(broker.bootstrap_servers), columns=["partition"], config=config)
+    scan = headwater.scan(topic, str(broker.bootstrap_servers), start=0, columns=["partition"], config=config)
     batches = iter(pa.RecordBatchReader.from_stream(scan))
     assert next(batches).num_rows == COUNT
     return batches
@@ -33,7 +33,7 @@ def test_deleted_records(broker: headwater.Broker, topic: str) -> None:
     headwater.Admin(broker).delete_records({(topic, last): COUNT})
     found = [next(batches).column(0)[0].as_py() for _ in range(1, last)]
     assert found == list(range(1, last)), "partitions before it are not affected"
-    with pytest.raises(pa.ArrowInvalid, match=rf"{topic}-{last}: offset 0 is outside \[{COUNT}, {COUNT}\]"):
+    with pytest.raises(pa.ArrowInvalid, match=rf"{topic}-{last}: offsets 0 to {COUNT - 1} were deleted"):
         next(batches)
 
 

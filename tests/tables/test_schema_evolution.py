@@ -17,6 +17,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
+from headwater._query.scan import source_of
+from headwater._scan.source import TopicSource
 
 pytestmark = [pytest.mark.strict_warnings, pytest.mark.filterwarnings("error::RuntimeWarning")]
 UTC = dt.timezone.utc
@@ -152,13 +154,14 @@ def test_defaults_of_all_types(subject):
 
 def test_names_that_are_in_use_stay(subject):
     subject.avro(record(field("a")), {"a": 1})
-    inferred, stored = pickle.loads(pickle.dumps(subject.scan().value_schema)), subject.scan()._infer_after(None)
+    inferred, stored = pickle.loads(pickle.dumps(subject.scan().value_schema)), source_of(subject.scan()).plan.inference
     with headwater.Consumer(subject.broker, [subject.topic]) as consumer:
         consumer.poll_arrow(value_format="avro")
         subject.frame(record(field("b", aliases=["a"])))
         subject.avro(record(field("c", aliases=["b"])), {"c": 2})
         assert pa.table(consumer.poll_arrow(value_format="avro", columns=["value"])).to_pylist() == [{"a": 2}]
-    (continued := subject.scan())._infer_after(stored)
+    continued = TopicSource(source_of(subject.scan()).plan.after(stored))
+    continued = headwater.Scan(continued, "continued")
     assert pa.table(continued).to_pylist() == subject.rows(value_schema=inferred) == [{"a": 1}, {"a": 2}]
     for name, schema in [("a", "a int"), ("b", "b int"), ("c", None)]:
         assert subject.rows(value_schema=schema) == [{name: 1}, {name: 2}]
@@ -390,7 +393,7 @@ def test_times_out_of_range(subject, name, kind, stored, texts):
         assert subject.rows(value_schema="x duration[us]") == [{"x": dt.timedelta(0, 0, 1)}, {"x": dt.timedelta(1)}]
     assert texts[1] in subject.rows(bad_rows="column")[1]["value_error"]
     with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
-        subject.scan()._infer_after(subject.scan(end=1)._infer_after(None))
+        _ = source_of(subject.scan()).plan.after(source_of(subject.scan(end=1)).plan.inference).columns
 
 
 def test_nanoseconds_are_not_cut_silently(subject):

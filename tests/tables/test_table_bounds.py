@@ -161,15 +161,15 @@ def test_a_recreated_topic(broker: headwater.Broker, target: Target, topic: str,
     produce(broker, topic, 2)
     with pytest.raises(headwater.OffsetError, match="was recreated after the scan began"):
         scan.count()
-    with pytest.warns(RuntimeWarning, match="reading all partitions from their start"):
+    with pytest.warns(RuntimeWarning, match="the topic may have been recreated"):
         assert read(start={0: 1, 1: 1}, on_data_loss="warn")[0] == [(0, 0), (0, 1)]
 
 
 def test_a_partition_that_the_start_leaves_out(broker: headwater.Broker, topic: str, read: Read) -> None:
     produce(broker, topic, 3, partition=2)
     headwater.Admin(broker).delete_records({(topic, 2): 2})
-    with pytest.warns(RuntimeWarning, match=f"the start has no offset for {topic}-2: offsets 0 to 1 were deleted"):
-        assert read(start={0: 0, 1: 0})[0] == [(2, 2)]
+    with pytest.raises(headwater.DataLossError, match=f"{topic}-2: offsets 0 to 1 were deleted"):
+        read(start={0: 0, 1: 0})
 
 
 def transactions(broker: headwater.Broker, topic: str) -> headwater.Producer:
@@ -217,7 +217,7 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
             producer.produce(topic, "v", partition=1, timestamp=time)
     assert (rows(), rows("--isolation-level", "read_uncommitted")) == (5, 6)
     assert rows("--start", "2026-03-01", "--end", "2026-03-02") == 2
-    assert rows("--start", "1:2", "--start", "2026-03-01", "--end", "2026-03-02") == 1
+    assert rows("--start", "1:2", "--end", "2026-03-02") == 1
     ends = json.loads(export("--json").stdout)["end_offsets"]
     assert ends == f"0:6,1:3,2:0@{headwater.scan(topic, broker).end_offsets.topic_id}"
     assert rows("--start", ends) == 0
@@ -228,7 +228,7 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
         1,
         [
             f"error: {topic}-1: offset 1 was deleted, the partition starts at 2",
-            "hint: `--on-data-loss warn` reads the records that exist",
+            "hint: `--on-data-loss deleted` accepts this loss",
         ],
     )
     assert export("--start", "1:1", "--on-data-loss", "warn", "--quiet").stderr.startswith(f"warning: {topic}-1: ")

@@ -14,7 +14,7 @@ import pytest
 import requests
 from headwater._command import as_flag
 from headwater._durations import seconds
-from headwater._headwater import offsets_at
+from headwater._headwater import Plan
 from support.server import HEADWATER
 
 pytestmark = pytest.mark.strict_warnings
@@ -53,7 +53,9 @@ def test_positions(broker: headwater.Broker, topic: str, start: int | str, end: 
     headwater.Admin(broker).delete_records({(topic, 0): 1})
     scanned = pa.table(headwater.scan(topic, broker, start=start, end=end))
     assert b"".join(scanned["value"].to_pylist()).decode() == expected
-    assert headwater.scan(topic, broker, start=offsets_at(topic, broker, start), end=end).count() == len(expected)
+    assert headwater.scan(topic, broker, start=Plan(topic, broker, start=start).start_offsets, end=end).count() == len(
+        expected
+    )
     consumed = command(broker, "consume", topic, "--start", str(start), "--end", str(end))
     assert (sorted(consumed.stdout.split()), consumed.stderr) == (list(expected), "")
     page = get(broker, topic, start=start, end=end).json()
@@ -74,7 +76,7 @@ def test_offsets_notice_a_recreated_topic_that_holds_them(broker: headwater.Brok
     for start in (offsets, offsets.text, (offsets, "@0")):
         with pytest.raises(headwater.OffsetError, match="was recreated") as caught:
             headwater.scan(topic, broker, start=start).count()
-    assert caught.value.describe(as_flag).endswith("\nhint: `--on-data-loss warn` reads the records that exist")
+    assert caught.value.describe(as_flag).endswith("\nhint: `--on-data-loss recreated` accepts this loss")
     with pytest.warns(RuntimeWarning, match="was recreated"):
         assert headwater.scan(topic, broker, start=offsets, on_data_loss="warn").count() == 7
     for path in ("records", "records.csv", "tail"):

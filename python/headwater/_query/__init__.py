@@ -1,8 +1,9 @@
-"""Queries on top of `scan`: SQL, lazy frames, the current state, and scans that processes share.
+"""`Scan`, and the queries on top of it.
 
-    formats ─► scan ─► sampling ─► parts: fewer records and columns ─┬► dataset ─► session (DuckDB) ─► cli
-                 └───► state ────►                                   └► frames (Polars)
+    a topic (`_scan/source.py`) ─────────────┬► Source ─┬► Scan (`scan.py`)
+    a table and its topic (`lake/_scan.py`) ─┤          ├► a lazy frame of Polars (`frames.py`)
+    the current state of both (`state.py`) ──┘          └► a table of DuckDB
 
-A scan fixes its offsets once, and every read of a query is a part of that scan. A condition only narrows the part. It
-is always applied to the rows too, so a condition that we do not understand costs time, but changes no result.
+A source pins its offsets at its first use, so all reads of a query see the same records. Filters are pushed down to the
+source, and are applied to its rows too. So a filter that we do not understand costs time, but changes no result.
 """

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from headwater._command import target_to_read, with_flags
-from headwater._query.parts import RECORD_COLUMNS
-from headwater._query.sampling import note
 from headwater._query.session import RESULT, Session, split_script, statements
+from headwater._scan.sampling import note
+from headwater._scan.source import RECORD_COLUMNS
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
@@ -43,7 +43,6 @@ def main(
     lake: list[str],
     topic_option: list[tuple[str, str]],
     raw: bool,
-    json: bool,
     query: str | None = None,
     format: str | None = None,
     to: str | None = None,
@@ -53,7 +52,7 @@ def main(
     **options: Any,
 ) -> int:
     has_prompt = query is None and sys.stdin.isatty()
-    format = "json" if json else format or (SUFFIXES.get(Path(to).suffix.lower(), "table") if to else "table")
+    format = format or (SUFFIXES.get(Path(to).suffix.lower(), "table") if to else "table")
     if to and has_prompt:
         raise MisuseError("`--to` needs a query", hint="at the prompt, use `COPY (SELECT …) TO 'file.csv';`")
     if to and format == "table":

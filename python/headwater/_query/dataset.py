@@ -16,9 +16,9 @@ import pyarrow.dataset as ds
 from pyarrow import acero
 from pyarrow.fs import LocalFileSystem
 
-from headwater._headwater import Scan
-from headwater._query import parts
 from headwater._query.interruption import Interruption
+from headwater._scan.pushdown import ALL, Where, where_of
+from headwater._scan.source import Source
 
 MICROSECONDS = pa.timestamp("us", "UTC")
 
@@ -31,10 +31,10 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         failure: why a read has failed. DuckDB only passes on its text.
     """
 
-    def __init__(self, scan: Scan, interruption: Interruption, *, is_sample: bool) -> None:
+    def __init__(self, scan: Source, interruption: Interruption, *, is_sample: bool) -> None:
         self.scan, self.is_sample, self._schema = scan, is_sample, pa.schema(scan)
         self._interruption = interruption
-        self.selections: list[parts.Where] = []
+        self.selections: list[Where] = []
         self.failure: BaseException | None = None
 
     @property
@@ -49,18 +49,18 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
 
     def _batches(self, columns: list[str], condition: ds.Expression | None) -> Iterator[pa.RecordBatch]:
         try:
-            needed, where = columns, parts.ALL
+            needed, where = columns, ALL
             if condition is not None:
                 compared = _compared(condition, [], list(self._schema))
                 needed = [*columns, *(field.name for field in compared)]
                 # DuckDB's times have microseconds, and pyarrow skips nothing if it has to cast the column.
                 fields = [field.with_type(MICROSECONDS) if field.name == "timestamp" else field for field in compared]
-                where = parts.where_of(self.scan, partial(_may_match, condition, pa.schema(fields)))
+                where = where_of(partial(_may_match, condition, pa.schema(fields)), self._schema.names, self.scan.pin())
             self.selections.append(where)
-            if self.is_sample and set(fields_of_values := parts.value_fields(self.scan)).isdisjoint(needed):
+            if self.is_sample and set(fields_of_values := self.scan.value_fields).isdisjoint(needed):
                 # Only decoding finds a field that the sample lacks, whose name DuckDB may have bound to something else.
                 needed = [*needed, *fields_of_values[:1]]
-            part = parts.narrow(self.scan, list(dict.fromkeys(needed)), where)
+            part = self.scan.narrow(list(dict.fromkeys(needed)), where)
             for rows in map(pa.record_batch, self._read(part)):
                 if condition is None:
                     yield rows.select(columns)
@@ -70,9 +70,9 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
             self.failure = error
             raise
 
-    def _read(self, part: Scan) -> Iterator[Any]:
+    def _read(self, part: Source) -> Iterator[Any]:
         self._interruption.watch()
-        for batch in parts.batches(part):
+        for batch in part.batches():
             yield batch
             # DuckDB may ask for the next batch from another thread.
             self._interruption.watch()

@@ -12,10 +12,8 @@ from functools import partial
 from typing import Any
 
 from headwater._extras import require
-from headwater._headwater import Scan
-from headwater._query import parts
-from headwater._query.sampling import sampled
-from headwater.errors import CorruptRecordError
+from headwater._scan.pushdown import ALL, Condition, where_of
+from headwater._scan.source import Source
 
 pl = require("polars", "streams")
 
@@ -29,47 +27,39 @@ BETWEEN = {
 }
 
 
-def of_scan(whole: Scan, *, may_sample: bool = False) -> Any:
-    parts.partitions(whole)  # Fixes the records.
-    scan = sampled(whole) if may_sample else whole
-    schema = pl.Schema(scan)
-    read = partial(_read, scan, schema, is_sample=scan is not whole)
-    return require("polars.io.plugins", "streams").register_io_source(read, schema=schema, explain_name=scan._topic)
+def lazy_frame(source: Source) -> Any:
+    source.pin()
+    schema, plugins = pl.Schema(source), require("polars.io.plugins", "streams")
+    return plugins.register_io_source(partial(_read, source, schema), schema=schema, explain_name=source.plan.topic)
 
 
 def _read(
-    scan: Scan, schema: Any, columns: list[str] | None, predicate: Any, limit: int | None, *_: Any, is_sample: bool
+    source: Source, schema: Any, columns: list[str] | None, predicate: Any, limit: int | None, *_: Any
 ) -> Iterator[Any]:
     columns = schema.names() if columns is None else columns
-    needed, where = columns, parts.ALL
+    needed, where = columns, ALL
     if predicate is not None:
         needed = list(dict.fromkeys([*columns, *predicate.meta.root_names()]))
         # Polars passes both for `head().filter()`, where the limit counts the rows before the condition.
         if limit is None:
-            where = parts.where_of(scan, _condition(predicate, schema))
+            where = where_of(_condition(predicate, schema), source.columns, source.pin())
     if limit == 0:
         return
-    try:
-        for batch in parts.batches(parts.narrow(scan, needed, where), limit):
-            rows = pl.DataFrame(batch)
-            if limit is not None:
-                rows = rows.head(limit)
-                limit -= rows.height
-            yield (rows if predicate is None else rows.filter(predicate))[columns]
-            if limit == 0:
-                return
-    except CorruptRecordError as error:
-        if not is_sample:
-            raise
-        hint = 'the fields were inferred from a sample; `topic.scan(envelope="auto").lazy()` uses all records'
-        raise CorruptRecordError(error.message, error.code, hint=hint) from None
+    for batch in source.narrow(needed, where).batches(limit):
+        rows = pl.DataFrame(batch)
+        if limit is not None:
+            rows = rows.head(limit)
+            limit -= rows.height
+        yield (rows if predicate is None else rows.filter(predicate))[columns]
+        if limit == 0:
+            return
 
 
 def _always(*_: object) -> bool:
     return True
 
 
-def _condition(predicate: Any, schema: Any) -> parts.Condition:
+def _condition(predicate: Any, schema: Any) -> Condition:
     names = set(predicate.meta.root_names())
     if names == {"partition"}:
         return lambda column, low, _: column != "partition" or _holds(predicate, schema, column, low)
@@ -86,7 +76,7 @@ def _condition(predicate: Any, schema: Any) -> parts.Condition:
     return _comparison(predicate, schema, *inputs)
 
 
-def _combined(combine: Any, conditions: list[parts.Condition], *question: Any) -> bool:
+def _combined(combine: Any, conditions: list[Condition], *question: Any) -> bool:
     return bool(combine(condition(*question) for condition in conditions))
 
 
@@ -107,7 +97,7 @@ def _as_comparisons(predicate: Any, inputs: list[Any]) -> Any:
     return None
 
 
-def _comparison(predicate: Any, schema: Any, left: Any, right: Any) -> parts.Condition:
+def _comparison(predicate: Any, schema: Any, left: Any, right: Any) -> Condition:
     is_greater = predicate.meta.eq(left > right) or predicate.meta.eq(left >= right)
     if not (is_greater or predicate.meta.eq(left < right) or predicate.meta.eq(left <= right)):
         return _always

@@ -22,13 +22,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from headwater._extras import require
-from headwater._headwater import Scan, Snapshot, pinned
-from headwater._query import parts
-from headwater._query.formats import recognized_scan
+from headwater._headwater import Snapshot, pinned
 from headwater._query.interruption import Interruption
 from headwater._query.mistakes import WORD, explained
-from headwater._query.sampling import note, sampled, widened
+from headwater._query.scan import Scan, recognized_scan, source_of
 from headwater._runtime.clients import Clients
+from headwater._scan.sampling import note, sampled, widened
+from headwater._scan.source import Source
 from headwater._topic import Topic
 from headwater._types import ScanTarget
 from headwater.errors import CorruptRecordError, HeadwaterError, MisuseError, QueryError
@@ -223,7 +223,7 @@ class _Statement:
         # By the name of its missing table: the prefix of a view, and the topics that it can mean.
         self._unopened: dict[str, tuple[str, list[str]]] = {}
         # One scan for each topic, which infers from all records if it must.
-        self._wholes: dict[str, Scan] = {}
+        self._wholes: dict[str, Source] = {}
         self._datasets: dict[str, ScanDataset] = {}
         self._widened: set[str] = set()
 
@@ -290,23 +290,23 @@ class _Statement:
                 hint=f'use one in its exact spelling, or rename one in Python: `tables={{"a": Topic("{name}", …)}}`',
             )
         if name not in self._wholes:
-            self._wholes[name] = self._session.open(name)
-            parts.partitions(self._wholes[name])  # Fixes the records.
+            self._wholes[name] = source_of(self._session.open(name))
+            self._wholes[name].pin()
         self._connection.execute(f"DROP VIEW temp.{_quoted(prefix + name)}")
         del self._unopened[missing]
-        self._register(prefix + name, (state.of_scan if prefix else self._sampled)(self._wholes[name]))
+        self._register(prefix + name, (state.current_state if prefix else self._sampled)(self._wholes[name]))
 
-    def _sampled(self, whole: Scan) -> Scan:
+    def _sampled(self, whole: Source) -> Source:
         """Avoids a sample that may lack a field such as `user`: DuckDB would answer `user = 'Ann'` without reading."""
         sample, words = sampled(whole), re.findall(r"\w+", re.sub(r"'[^']*'", "", self._text.lower()))
         if sample is not whole and (
-            missing := CONSTANTS.intersection(words) - {field.lower() for field in parts.value_fields(sample)}
+            missing := CONSTANTS.intersection(words) - {field.lower() for field in sample.value_fields}
         ):
             note(f"inferring the fields from all records, because the sample has no `{min(missing)}`")
             return whole
         return sample
 
-    def _register(self, view: str, records: Scan) -> None:
+    def _register(self, view: str, records: Source) -> None:
         from headwater._query.dataset import ScanDataset
 
         is_sample = records is not self._wholes.get(view, records)

@@ -1,4 +1,4 @@
-"""The current state of a topic. A `Scan` with `current_state=True` passes its calls here.
+"""The source of a scan with `current_state=True`: the last row of each key of another source.
 
 It reads the history once, in any order, and regularly drops all rows but the last one of each key and partition.
 Deleted keys stay until the end, because an older row may still follow from a table or another partition.
@@ -18,64 +18,72 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import Scan, scan
-from headwater._query import parts
+from headwater._headwater import Plan
+from headwater._scan.projection import ProjectedSource, Projection
+from headwater._scan.pushdown import ALL, Where
+from headwater._scan.source import KEY_COLUMNS, RECORD_COLUMNS, Source
 from headwater._types import Offsets
-from headwater.errors import HeadwaterError, MisuseError, OffsetError
-from headwater.lake._scan import Projection
+from headwater.errors import MisuseError, OffsetError
 
 # New rows are collected until they are as large as the state, but at least this large.
 PENDING_BYTES_MIN = 8 << 20
 OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
-OPTIONAL_COLUMNS = ("__key", "__value", TOMBSTONE, "__schema_id", "__type")
 UNAVAILABLE = "__debezium_unavailable_value"
 
 
-def of_arguments(
-    topic: str, target: Any, bounds: tuple[Any, Any], table: tuple[Any, Any], options: Any
-) -> CurrentState:
-    columns = options.pop("columns")
-    history = scan(topic, target, start=bounds[0], end=bounds[1], lake=table[0], catalog=table[1], **options)
-    return CurrentState(history, columns, options["batch_size"])
+def current_state(history: Source) -> Source:
+    return history if isinstance(history, CurrentState) else CurrentState(history)
 
 
-def of_scan(history: Scan) -> Scan:
-    return history if isinstance(history._delegate, CurrentState) else history._delegating(CurrentState(history))
-
-
-class CurrentState:
-    can_split = False
-
-    def __init__(self, history: Scan, columns: Sequence[str] | None = None, batch_size: int = 65_536) -> None:
-        self.failure: HeadwaterError | None = None
+class CurrentState(ProjectedSource):
+    def __init__(self, history: Source, columns: Sequence[str] | None = None, batch_size: int = 65_536) -> None:
         self._history, self._columns, self._batch_size = history, columns, batch_size
-        self._topic = history._topic
         # The number of rows and the sum of their offsets in the first read. Narrowed copies share the list.
         self._first_read: list[int] = []
 
+    @property
+    def plan(self) -> Plan:
+        return self._history.plan
+
+    def pin(self) -> list[int]:
+        return self._history.pin()
+
     @cached_property
-    def _projection(self) -> Projection:
-        optional = [name for name in self._columns or () if name in OPTIONAL_COLUMNS]
+    def projection(self) -> Projection:
+        optional = [name for name in self._columns or () if name in self._history.optional_columns]
         columns = None if self._columns is None else list(self._columns)
         return Projection(pa.schema(self._part([*self._history.columns, *optional])), columns, self._history.columns)
 
-    @property
-    def schema(self) -> pa.Schema:
-        return self._projection.schema
+    def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> CurrentState:
+        part = copy.copy(self)
+        part.projection = self.projection.only(columns)
+        return part
 
-    def _part(self, columns: list[str]) -> Scan:
-        """Returns the history with these columns. Those of a topic can include optional ones."""
-        history, columns = self._history, list(dict.fromkeys(columns))
-        if history._delegate:
-            return parts.narrow(history, columns)
-        decoded = parts.narrow(history, [name for name in columns if name in history.columns])
-        own = decoded._options["columns"] or decoded.columns
-        added = [name for name in columns if name not in decoded.columns]
-        return history._part(history._records(), [*own, *added], history._inference())
+    def split(self) -> list[Source]:
+        raise MisuseError(
+            "the current state cannot be split, because one partition does not show whether a key has moved",
+            hint="if no key has, create a scan with `partitions=[N]` for each partition",
+        )
+
+    def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
+        yield from map(self.projection.apply, self._rows(self.projection.sources).to_batches(self._batch_size))
+
+    def count(self) -> int:
+        return len(self._rows([]))
+
+    def end_offsets(self) -> Offsets:
+        return self._history.end_offsets()
+
+    def _part(self, columns: list[str]) -> Source:
+        return self._history.narrow(list(dict.fromkeys(columns)))
 
     @property
+    def _topic(self) -> str:
+        return self.plan.topic
+
+    @cached_property
     def _has_events(self) -> bool:
-        return bool(self.tail()._options["envelope"] == "debezium")
+        return self.plan.options.get("envelope") == "debezium"
 
     @cached_property
     def _markers(self) -> list[str]:
@@ -84,11 +92,11 @@ class CurrentState:
         errors = [name for name in names if name == "value_error"]
         if self._has_events:
             return [OPERATION, *errors, *(name for name in names if name == SOURCE_TIME)]
-        return [TOMBSTONE] if TOMBSTONE in names or not self._history._delegate else self._value_columns
+        return [TOMBSTONE] if TOMBSTONE in (*names, *self._history.optional_columns) else self._value_columns
 
     @property
     def _value_columns(self) -> list[str]:
-        others = (*parts.RECORD_COLUMNS, *parts.KEY_COLUMNS, "__key", TOMBSTONE)
+        others = (*RECORD_COLUMNS, *KEY_COLUMNS, "__key", TOMBSTONE)
         return [name for name in self._history.columns if name not in others] or ["value"]
 
     def _rows(self, columns: list[str], *, needs_values: bool = False) -> pa.Table:
@@ -101,7 +109,7 @@ class CurrentState:
         part = self._part([*needed, *columns])
         state = truncations = pa.Table.from_batches([], pa.schema(part))
         pending, pending_bytes = [], 0
-        for batch in parts.batches(part):
+        for batch in part.batches():
             rows = pa.table(pa.record_batch(batch))
             if self._has_events and pc.any(is_truncation := _is(rows[OPERATION], "t")).as_py():
                 truncations = _last(pa.concat_tables([truncations, rows.filter(is_truncation)]), by_key=False)
@@ -185,33 +193,6 @@ class CurrentState:
                     f"`{field.name}` of `{self._topic}` has `{UNAVAILABLE}` where an update left out a large value; "
                     "`REPLICA IDENTITY FULL` makes PostgreSQL send it"
                 )
-
-    def batches(self) -> Iterator[pa.RecordBatch]:
-        try:
-            yield from map(self._projection.apply, self._rows(self._projection.sources).to_batches(self._batch_size))
-        except HeadwaterError as error:
-            self.failure = error
-            raise
-
-    def stream(self, requested_schema: object | None) -> object:
-        return pa.RecordBatchReader.from_batches(self.schema, self.batches()).__arrow_c_stream__(requested_schema)
-
-    def narrow(self, columns: Sequence[str] | None, _: parts.Where) -> CurrentState:
-        part = copy.copy(self)
-        part._projection = self._projection.only(columns)
-        return part
-
-    def partitions(self) -> list[int]:
-        return parts.partitions(self._history)
-
-    def tail(self) -> Scan:
-        return self._history._delegate.tail() if self._history._delegate else self._history
-
-    def count(self) -> int:
-        return len(self._rows([]))
-
-    def end_offsets(self) -> Offsets:
-        return self._history.end_offsets
 
 
 def _warn(message: str) -> None:

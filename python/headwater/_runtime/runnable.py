@@ -19,7 +19,7 @@ from headwater._durations import Duration, seconds
 from headwater._runtime.progress import Display, R
 from headwater._runtime.waits import SILENT_SECONDS_MAX
 from headwater._runtime.worker import Goal, Worker
-from headwater.errors import ClosedError, TimedOutError
+from headwater.errors import ClosedError, DataLossError, TimedOutError
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -183,7 +183,8 @@ class Runnable(ABC, Generic[W, R]):
         for worker in failed:
             worker.error = None
         if error:
-            raise error
+            # The stack of the worker would only hide the message.
+            raise error.with_traceback(None) if isinstance(error, DataLossError) else error
 
 
 @contextmanager

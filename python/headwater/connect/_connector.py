@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Literal, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from headwater._durations import Duration
 from headwater._headwater import Admin, Record
@@ -179,12 +179,12 @@ class Sink(Connector, ABC):
         topic: the topic to read. The sink waits until it exists.
         start: where the first run starts once the topic exists, as in `headwater.scan`: "earliest", "latest", an
             offset, -5 for five before the end, or a time. Later runs continue at the stored position.
-        on_data_loss: "warn" continues with the oldest record if the next one was deleted, or the topic was recreated.
+        on_data_loss: the losses after which the sink warns and continues, as in `headwater.scan`.
     """
 
     topic: str
     start: Position = "earliest"
-    on_data_loss: Literal["fail", "warn"] = "fail"
+    on_data_loss: str = "fail"
 
     def open(self, context: Context) -> Mapping[str, Any] | None:
         """Connects, and returns the position that `write` stored last, or `{}` at first.

@@ -7,14 +7,15 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 from headwater import lake
 from headwater._durations import Duration, seconds
 from headwater._runtime.dead_letters import BadRecord
 from headwater._types import Position
 from headwater.connect._connector import Connector, Context, PipelineError
-from headwater.connect._runner.transfer import Output, await_topic
+from headwater.connect._runner.delivery import await_topic
+from headwater.connect._runner.transfer import Output
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
 from headwater.lake._exporter import option_names
@@ -31,7 +32,7 @@ class LakeSink(Connector):
         topic: the topic to read. The sink waits until it exists.
         to: the directory, URL or name of the table.
         start: where a new table starts, as in `headwater.scan`; default: the oldest record.
-        on_data_loss: "warn" continues with the oldest record if the next one was deleted, or the topic was recreated.
+        on_data_loss: the losses after which the sink warns and continues, as in `headwater.scan`.
         commit_interval: the time between commits once the sink has caught up.
         options: more arguments of `headwater.lake.Exporter`, such as `format`, `partition_by` and `value_format`.
     """
@@ -39,7 +40,7 @@ class LakeSink(Connector):
     topic: str
     to: str | os.PathLike[str]
     start: Position | None = None
-    on_data_loss: Literal["fail", "warn"] = "fail"
+    on_data_loss: str = "fail"
     commit_interval: Duration = "1m"
     options: dict[str, Any] = field(default_factory=dict, repr=False)
 
@@ -68,7 +69,7 @@ def _check_options(options: dict[str, Any]) -> None:
     settings = {each.name for each in fields(LakeSink)}
     if misplaced := options.keys() & settings:
         raise ConfigError(f"`{min(misplaced)}` is a setting of the sink", hint="move it out of `options`")
-    known = option_names() - settings - {"end", "lake", "overwrite"}
+    known = option_names() - settings - {"end", "overwrite"}
     if unknown := options.keys() - known:
         raise ConfigError(f"unknown option `{min(unknown)}`", hint=f"the options are {', '.join(sorted(known))}")
 
@@ -103,7 +104,8 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
     options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
     options |= {"start": sink.start, "on_data_loss": sink.on_data_loss}
     settings = lake.Exporter(sink.topic, clients.target, sink.to, **options)._settings
-    transfer = Transfer(settings, set_aside, report, worker.warn)
+    settings.feed.warn = worker.warn
+    transfer = Transfer(settings, set_aside, report)
     while await_topic(worker, sink.topic):
         transfer.catch_up(is_following=True)
         report()

@@ -11,9 +11,8 @@ from difflib import get_close_matches
 from typing import Any
 
 from headwater._durations import Duration, seconds
-from headwater._headwater import is_backup, scan
+from headwater._headwater import is_backup
 from headwater._runtime.clients import Clients
-from headwater._runtime.compaction import CompactionCheck
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
@@ -23,7 +22,7 @@ from headwater._types import Position, ScanTarget
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
 from headwater.lake._formats import Location
 from headwater.lake._progress import Progress
-from headwater.lake._source import OnDataLoss, Source
+from headwater.lake._source import Feed
 from headwater.lake._table import Format, log
 from headwater.lake._transfer import Settings, Transfer
 
@@ -31,6 +30,11 @@ from headwater.lake._transfer import Settings, Transfer
 LAG_SECONDS = 5.0
 # A dead letter has more headers than its record, so it needs a higher limit than the exported topic.
 DEAD_LETTER_BYTES_MAX = 64 << 20
+# The options that an exporter shares with `scan`.
+SCAN_OPTIONS = (
+    *("partitions", "isolation_level", "columns", "batch_size", "bad_rows", "envelope", "schema_registry"),
+    *("value_format", "value_schema", "key_format", "key_schema"),
+)
 
 
 class Exporter(Runnable["_ExportWorker", Progress]):
@@ -51,11 +55,10 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         partition_by: a column with timestamps, dates or ISO 8601 text, or with milliseconds since 1970 if its name ends
             in `_ms`; "timestamp" is the time of the record. The table gets a column `NAME_day` with the day in UTC,
             and is partitioned by it.
-        start, end: positions as in `scan`. Offsets say where a new table starts and where this run ends. Times stay
-            with the table: later runs only add the records of that period. `end` works only with `catch_up`.
+        start, end: positions as in `scan`. Offsets say where a new table starts and where this run ends. Times are
+            the period of the table, so later runs must repeat an end time. `end` works only with `catch_up`.
         overwrite: the first run replaces a local Parquet export instead of continuing it.
-        on_data_loss: what to do if records were deleted before they were exported, or the topic was recreated. "warn"
-            issues a `RuntimeWarning` and continues with the records that exist.
+        on_data_loss: the losses since the last run that only cause a warning, as in `scan`.
         dead_letters: a topic for the records that cannot be decoded, which then stay out of the table. It gets each of
             them at least once, and is created if needed. Replaces `bad_rows`.
         commit_interval: the time between two commits of `run` and `start`.
@@ -69,7 +72,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     Raises:
         MisuseError: an argument is invalid, `to` holds something else, or the records do not fit the table's types.
         MissingLibraryError: the extra for the format or for S3 is not installed.
-        OffsetError: records are missing or the topic was recreated, and `on_data_loss` is "fail".
+        DataLossError: the topic lacks records, and `on_data_loss` does not accept that.
         CorruptRecordError: a value does not match and `bad_rows` is "fail".
         StorageError: the table cannot be read or written.
     """
@@ -86,7 +89,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         start: Position | None = None,
         end: Position | None = None,
         overwrite: bool = False,
-        on_data_loss: OnDataLoss = "fail",
+        on_data_loss: str = "fail",
         dead_letters: str | None = None,
         commit_interval: Duration = "1m",
         commit_records: int | None = None,
@@ -110,18 +113,15 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             ("bad_rows", dead_letters and options.get("bad_rows"), "does not apply together with `dead_letters`"),
             ("dead_letters", dead_letters in (topic, ""), "must name another topic than the exported one"),
             ("dead_letters", dead_letters and is_offline, "needs a running broker"),
-            ("current_state", "current_state" in options, "only applies to a scan"),
-            ("lake", "lake" in options, "only applies to a scan"),
         ]:
             if is_wrong:
                 raise MisuseError(f"`{name}` {problem}", arguments={name: None, "dead_letters": None})
         self._clients = Clients(target, config)  # type: ignore[arg-type]
         self._can_follow = end is None and not is_offline
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
-        source = Source(topic, target, on_data_loss, options | {"config": self._clients.for_scans})
-        check = None if is_offline else CompactionCheck(self._clients, topic, needs_history=True)
+        feed = Feed(topic, target, on_data_loss, options | {"config": self._clients.for_scans})
         self._settings = Settings(
-            source, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level, check
+            feed, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level
         )
 
     @property
@@ -148,8 +148,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
 
 def option_names() -> set[str]:
     """Returns the keyword arguments of an exporter, including those that it passes to `scan`."""
-    parameters = [*inspect.signature(Exporter).parameters.values(), *inspect.signature(scan).parameters.values()]
-    return {each.name for each in parameters if each.kind is each.KEYWORD_ONLY}
+    parameters = inspect.signature(Exporter).parameters.values()
+    return {each.name for each in parameters if each.kind is each.KEYWORD_ONLY} | {*SCAN_OPTIONS}
 
 
 def _check_names(options: dict[str, Any]) -> None:
@@ -158,6 +158,8 @@ def _check_names(options: dict[str, Any]) -> None:
         name = min(unknown)
         if name == "follow":
             hint = "`lake.Exporter(...).run()` follows a topic"
+        elif name in ("current_state", "lake", "sample"):
+            hint = "it only applies to a scan"
         elif similar := get_close_matches(name, known, 1):
             hint = f"did you mean `{similar[0]}`?"
         else:
@@ -195,11 +197,10 @@ class _ExportWorker(Worker):
             self.pause(min(due - time.monotonic(), LAG_SECONDS) if self.is_following else LAG_SECONDS)
 
     def is_temporary(self, error: Exception) -> bool:
-        is_accepted = isinstance(error, OffsetError) and self._exporter._settings.source.on_data_loss == "warn"
         # Retry only after the cluster has answered once. Before that, the address or the topic is probably wrong.
         if self.transfer.progress.lag is None:
             return isinstance(error, OffsetError) and error.retriable
-        return is_accepted or super().is_temporary(error)
+        return super().is_temporary(error)
 
 
 def export(

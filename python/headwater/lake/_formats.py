@@ -39,7 +39,7 @@ def describe(table: Location, *, catalog: Any = None) -> TableDescription | None
     files = opened.files()
     totals = sum(file.rows for file in files), len(files), sum(file.size for file in files)
     columns = state.columns.names + ([state.day_column] if state.day_column else [])
-    return TableDescription(state.topic, opened.format, Offsets(state.offsets, state.topic_id), *totals, columns)
+    return TableDescription(state.topic, opened.format, state.checkpoint, *totals, columns)
 
 
 def open_existing(location: Location, catalog: Any) -> tuple[Table, State]:

@@ -50,8 +50,8 @@ def merge_files(table: Table, zstd_level: int, *, only_similar: bool) -> int:
         if table.state is None or not groups:
             return replaced
         if table.gap:
-            hint = 'an export with `on_data_loss="warn"` accepts this'
-            raise OffsetError(table.gap, hint=hint, arguments={"on_data_loss": "warn"})
+            hint = 'an export with `on_data_loss="truncated"` accepts this'
+            raise OffsetError(table.gap, hint=hint, arguments={"on_data_loss": "truncated"})
         try:
             with committing(table, table.state, zstd_level) as commit:
                 while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:

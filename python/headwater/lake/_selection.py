@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._query.parts import Where, intersect
+from headwater._scan.pushdown import Where, intersect
 from headwater.lake._source import overlap
 from headwater.lake._table import EPOCH
 

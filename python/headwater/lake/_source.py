@@ -1,44 +1,52 @@
-"""The topic of a table: the options that it is read with, the offsets that the table lacks, and gaps."""
+"""The topic of a table: the options that it is read with, and the records that the table lacks."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from os import PathLike
-from typing import Any, Literal
+from typing import Any
 
-from headwater._headwater import Scan, Snapshot, TableColumns, infer_schema, pinned, scan
-from headwater._query.formats import recognize
-from headwater._runtime.clients import Clients
-from headwater._runtime.origins import Continued, continued
+from headwater._headwater import Loss, Plan, TableColumns, pinned
+from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
+from headwater._scan.formats import infer, recognize
 from headwater._schemas import is_definition
 from headwater._types import Offsets
 from headwater.errors import CorruptRecordError, MisuseError, OffsetError
-from headwater.lake._table import SLOW_SECONDS, State, listed, log, warn
-
-OnDataLoss = Literal["fail", "warn"]
+from headwater.lake._table import SLOW_SECONDS, State, log, warn
 
 SCHEMAS = ("value_schema", "key_schema")
 # Options that a later export may change. Any other change would mix two meanings in one table.
-CHANGEABLE = (*SCHEMAS, "bad_rows", "sample", "columns", "schema_registry")
+CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "schema_registry")
 ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
 # Options that may hold secrets, or that do not affect the rows.
 NOT_STORED = ("config", "batch_size")
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
-ALL_OFFSETS = range(2**63 - 1)
 TYPE_SAMPLE_RECORDS = 100
 
 
-class Source:
-    def __init__(self, topic: str, target: Any, on_data_loss: OnDataLoss, options: dict[str, Any]) -> None:
-        self.topic, self.on_data_loss, self._origin = topic, on_data_loss, target
+class Feed:
+    """Reads the topic of a table. An export calls `begin` once, and then `resume` and `read` for each commit.
+
+    Attributes:
+        warn: reports an accepted loss.
+        restart: how the user replaces the table if its topic was recreated.
+    """
+
+    def __init__(self, topic: str, cluster: Any, on_data_loss: str, options: dict[str, Any]) -> None:
+        check_on_data_loss(on_data_loss)
+        self.topic, self._on_data_loss, self._origin = topic, on_data_loss, cluster
+        self.warn: Callable[[str], object] = warn_of_loss
+        self.restart = "an export to a new table starts again"
         # If the origin is a backup, each run reads one snapshot of it.
-        self._target = target
+        self._cluster = cluster
+        self._starts_anywhere = False
         self._given = {name: value for name, value in options.items() if value is not None}
         # A table stores the envelope that was recognized, so that later records cannot change it.
         self._recognizes = self._given.get("envelope") == "auto"
@@ -46,54 +54,63 @@ class Source:
             del self._given["envelope"]
         self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
-    def _scan(self, stored: dict[str, Any], **changes: Any) -> Scan:
+    def _plan(self, stored: dict[str, Any], **changes: Any) -> Plan:
         options = stored | self._given | changes
         # JSON has turned the pair of a schema file and columns into a list.
         pairs = {name: tuple(options[name]) for name in SCHEMAS if type(options.get(name)) is list}
-        return scan(self.topic, self._target, **(options | pairs))
+        return Plan(self.topic, self._cluster, **(options | pairs))
 
-    def _extent(self, records: Scan, *, warns: bool = False) -> tuple[str | None, dict[int, tuple[int, int]]]:
+    def _look_up(self, plan: Plan) -> Offsets:
+        """Pins the offsets of a plan, and returns its start."""
         with waiting(f"the cluster to list the offsets of `{self.topic}`", after=SLOW_SECONDS):
-            return records._extent(warns)
+            return plan.start_offsets
+
+    def accept(self, losses: Sequence[Loss], state: State | None = None) -> None:
+        """Warns of the losses of the table with this state, or raises a `DataLossError`."""
+        restart = self.restart if state else None
+        accept(losses, self._accepted(state), self.warn, restart=restart, arguments={"overwrite": None})
+
+    def _accepted(self, state: State | None) -> str:
+        """Returns `on_data_loss`. Like a scan, a new table without a start takes the records that still exist."""
+        is_new = state is not None and not state.columns.names
+        return "deleted" if is_new and self._starts_anywhere and self._on_data_loss == "fail" else self._on_data_loss
 
     def begin(
         self, stored: State | None, start: Any, end: Any, partition_by: str | None, is_following: bool
     ) -> tuple[State, dict[int, int]]:
         """Resolves the positions of a run. Returns the state of a new table, and the offsets at which the run ends."""
-        self._target = pinned(self._origin)
+        self._cluster = pinned(self._origin)
         options = self._options(stored) if stored else self._stored
         if self._recognizes and not stored:
-            bounds = {"start": start, "end": end, "on_data_loss": self.on_data_loss, "envelope": "auto"}
-            found = recognize(self.topic, self._target, self._given | bounds, needs_values=True)
+            bounds = {"start": start, "end": end, "on_data_loss": self._on_data_loss, "envelope": "auto"}
+            found = recognize(self.topic, self._cluster, self._given | bounds, needs_values=True)
             options = {name: value for name, value in found._asdict().items() if value} | options
-        records = self._scan(options, start=start, end=end, on_data_loss=self.on_data_loss)
-        times, has_start_offsets = records._bounds()
+        plan = self._plan(options, start=start, end=end, on_data_loss="warn")
+        times, self._starts_anywhere = plan.times, start in (None, "earliest")
         if stored:
-            records = self._scan(options, end=end, on_data_loss=self.on_data_loss)
-            if has_start_offsets:
+            if plan.offset_limits[0] is not None:
                 log.warning("ignoring the start, because the table continues from its own offsets")
-            if stored.times[1] is not None and times[1] is None:
-                log.warning("the table was created with an end time, so it only gets records from before that time")
-        # A scan warns about missing offsets and open transactions. An export that follows gets the records of these
-        # transactions later, so it only needs the warnings if it has a start.
-        topic_id, ranges = self._extent(records, warns=not is_following or start is not None)
-        firsts, ends = ({partition: both[side] for partition, both in ranges.items()} for side in (0, 1))
+            plan = self._plan(options, end=end, on_data_loss="warn")
+        firsts, ends = self._look_up(plan), _ends(plan)
+        self.accept(plan.losses)
+        # An export that follows gets the records of open transactions later.
+        for shortfall in () if is_following else plan.shortfalls:
+            warnings.warn(shortfall, RuntimeWarning, stacklevel=1)
         if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
             log.warning("the table already has records after the end")
         partition_by = partition_by or (stored.partition_by if stored else None)
-        return State(self.topic, topic_id, firsts, times, partition_by, options, TableColumns(), None), ends
+        return State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None), ends
 
     def ends(self, state: State) -> dict[int, int]:
         """Returns the current end of each partition of a table."""
-        return {at: end for at, (_, end) in self._extent(self._scan(self._options(state)))[1].items()}
+        return _ends(self._plan(self._options(state)))
 
     def end_offsets(self, state: State) -> Offsets:
         """Returns the first offset of each partition that the table lacks, also because of its end time."""
-        offsets = state.offsets
-        if state.times[1] is not None:
-            _, later = self._extent(self._scan(state.options, start=_time(state.times[1])))
-            offsets = {at: min(offset, later.get(at, (offset,))[0]) for at, offset in offsets.items()}
-        return Offsets(offsets, state.topic_id)
+        if state.times[1] is None:
+            return state.checkpoint
+        later = self._look_up(self._plan(state.options, start=_time(state.times[1])))
+        return Offsets({at: min(offset, later.get(at, offset)) for at, offset in state.offsets.items()}, state.topic_id)
 
     def _options(self, state: State) -> dict[str, Any]:
         if state.topic != self.topic:
@@ -109,80 +126,36 @@ class Source:
                 )
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
-        options = dict(state.options)
-        if self._stored.get("value_schema") not in (None, options.get("value_schema")):
-            # Drop `sample`, which `scan` rejects together with `value_schema`.
-            options.pop("sample", None)
-        return options | self._stored
+        return state.options | self._stored
 
-    def compare(
-        self, state: State, table_gap: str | None, wanted: Callable[[int], range | None], *, is_export: bool = False
+    def resume(
+        self, state: State, table_gap: str | None, wanted: Callable[[int], range], *, checks_compaction: bool
     ) -> tuple[State, dict[int, int]]:
-        """Returns the state to continue from, after any gap that the user accepts, and the offsets to read up to.
+        """Returns the state to continue from, after the losses that the user accepts, and the offsets to read up to.
 
-        `wanted` returns the offsets of a partition that matter, or None for all.
+        `wanted` returns the offsets of a partition that this run reads.
         """
-        options = self._options(state)
-        topic_id, ranges = self._extent(self._scan(options))
-        stable = {partition: end for partition, (_, end) in ranges.items()}
-        if any(offset > stable.get(partition, -1) for partition, offset in state.offsets.items()):
-            # The table is ahead of the committed records. That is no loss if an open transaction holds them back.
-            topic_id, ranges = self._extent(self._scan(options, isolation_level="read_uncommitted"))
-        ends = {partition: end for partition, (_, end) in ranges.items()}
-        is_shorter = any(offset > ends.get(partition, -1) for partition, offset in state.offsets.items())
-        is_recreated = topic_id != state.topic_id if topic_id and state.topic_id else is_shorter
-        gaps, offsets = [table_gap] if table_gap else [], {}
-        if is_recreated and (copy := self._in_copy(state)):
-            state, is_recreated = replace(state, offsets=copy.offsets), False
-            gaps += copy.losses
-        elif is_recreated:
-            stood = ",".join(f"{partition}:{offset}" for partition, offset in state.offsets.items())
-            gaps.append(
-                f"the topic `{self.topic}` was recreated or is in another cluster (id {topic_id}, was "
-                f"{state.topic_id}), so any records of the old one from the offsets {stood} on are missing, and "
-                "all records of this one are new to the table"
-            )
-        elif is_shorter and is_export and isinstance(self._target, Snapshot):
-            # Accepting this as a gap would move the offsets back, and the next export would repeat rows.
-            raise MisuseError(
-                f"the table has newer records of `{self.topic}` than the backup",
-                hint="export from the cluster, from a newer backup, or to a new table",
-            )
-        for partition, (first, end) in ranges.items():
-            offset, name = 0 if is_recreated else state.offsets.get(partition, 0), f"{self.topic}-{partition}"
-            selected = ALL_OFFSETS if (selected := wanted(partition)) is None else selected
-            if overlap(range(offset, first), selected):
-                gaps.append(f"{name}: offsets {offset} to {first - 1} were deleted before they were exported")
-                offset = first
-            elif offset > end:
-                gaps.append(f"{name}: the log has lost offsets {end} to {offset - 1}, which the table has")
-            offsets[partition] = min(offset, end)
-            ends[partition] = min(max(stable.get(partition, 0), offset), end, selected.stop)
-        self.report(gaps)
-        if not is_recreated and state.offsets.keys() - offsets.keys():
-            raise OffsetError(f"the broker does not list all partitions of `{self.topic}` yet", retriable=True)
+        options, needs = self._options(state), "history" if checks_compaction and state.columns.names else None
+        plan = self._plan(options, start=state.checkpoint, on_data_loss="warn", needs=needs)
+        offsets, losses = self._look_up(plan), [Loss("truncated", table_gap)] if table_gap else []
+        for loss in plan.losses:
+            match loss.deleted:
+                case (partition, first, end) if not overlap(range(first, end), wanted(partition)):
+                    # The run that wants these records will report them.
+                    offsets[partition] = first
+                case _:
+                    losses.append(loss)
+        self.accept(losses, state)
+        ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
         if state.options.get("value_schema") not in (options.get("value_schema"), REQUIRED):
             self._check_same_fields(state, options, ends)
-        return replace(state, topic_id=topic_id, offsets=offsets, options=options), ends
-
-    def has_same_offsets(self, state: State, topic_id: str) -> bool:
-        """Returns whether this is the id of the table's topic, or the topic has it and is a copy of the table's."""
-        if topic_id == state.topic_id:
-            return True
-        return topic_id == self._extent(self._scan(self._options(state)))[0] and self._in_copy(state) is not None
-
-    def _in_copy(self, state: State) -> Continued | None:
-        if isinstance(self._target, Snapshot | PathLike):
-            return None
-        with Clients(self._target, self._given.get("config")).admin() as admin:
-            return continued(admin, self.topic, state.topic_id, state.offsets)
+        return replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), options=options), ends
 
     def _check_same_fields(self, state: State, options: dict[str, Any], ends: dict[int, int]) -> None:
         """The column `value_key` can hold the field `key` or `value_key`. A new schema must not change which."""
 
         def fields(**changes: Any) -> dict[str, str]:
-            nothing = self._scan(options, start=ends, end=ends, columns=["value"], **changes)
-            nothing._infer_after(state.inference)
+            nothing = self._plan(options, start=ends, end=ends, columns=["value"], **changes).after(state.inference)
             return dict(zip(nothing.columns, TableColumns(nothing.value_schema).names, strict=False))
 
         prefixed = [name for name in state.columns.names if name.startswith("value_") and name not in ERROR_COLUMNS]
@@ -201,14 +174,7 @@ class Source:
                     arguments={"value_schema": None},
                 )
 
-    def report(self, gaps: list[str]) -> None:
-        if gaps and self.on_data_loss == "fail":
-            hint = '`on_data_loss="warn"` accepts the gap'
-            raise OffsetError(listed(gaps), "OFFSET_OUT_OF_RANGE", hint=hint, arguments={"on_data_loss": "warn"})
-        if gaps:
-            warn(f"{listed(gaps)}; continuing with the records that exist")
-
-    def read(self, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False) -> tuple[Scan, State]:
+    def read(self, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False) -> tuple[Plan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
         options = state.options
         if sets_bad_aside and not state.is_decoded:
@@ -222,20 +188,19 @@ class Source:
                     f"`dead_letters` replaces the column `{min(selected)}`", arguments={"dead_letters": None}
                 )
             options = options | {"bad_rows": "column"}
-        bounds = {"start": (state.offsets, _time(state.times[0])), "end": (ends, _time(state.times[1]))}
-        # A cluster's new gaps must fail this read, so that `compare` sees them. A backup also has gaps between records.
-        accepts_gaps = isinstance(self._target, Snapshot) and self.on_data_loss == "warn"
-        records = self._scan(options, **bounds, **({"on_data_loss": "warn"} if accepts_gaps else {}))
-        topic_id, ranges = self._extent(records, warns=accepts_gaps)
-        if topic_id != state.topic_id:
-            raise OffsetError(f"the topic `{self.topic}` was recreated while it was read")
+        since, until = map(_time, state.times)
+        bounds = {"start": (state.checkpoint, since), "end": (Offsets(ends, state.topic_id), until)}
+        records = self._plan(options, **bounds, on_data_loss=self._accepted(state)).after(state.inference)
+        if self._look_up(records).topic_id != state.topic_id:
+            raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
+        self.accept(records.losses, state)
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
-            inference = records._infer_after(state.inference)
+            inference = records.inference
         if inference:
             # Reset the counts, so that the stored text only changes when the fields do.
             seen = json.loads(inference)
             inference = json.dumps(seen | {"records": 1, "bad": min(seen["bad"], 1), "first_bad": ""})
-        offsets = state.offsets | {partition: end for partition, (_, end) in ranges.items()}
+        offsets = state.offsets | _ends(records)
         columns = state.columns.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
         known = (
             [state.record_type] if state.record_type else json.loads(state.inference or "{}").get("record_types", [])
@@ -265,12 +230,12 @@ class Source:
         if schema is None or is_plain or is_file:
             return []
         names = ("value_format", "envelope", "schema_registry", "start", "end", "partitions", "config")
-        infer = partial(infer_schema, self.topic, self._target, **{n: options[n] for n in names if n in options})
+        inferred = partial(infer, self.topic, self._cluster, **{n: options[n] for n in names if n in options})
         # Values with too many fields to infer are a reason to choose the fields.
         with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS), suppress(CorruptRecordError):
             # As JSON, each value either has fields or is bad. If there are only tombstones, the sample is too short.
-            probe = infer(sample=TYPE_SAMPLE_RECORDS, value_format="json", envelope=None, schema_registry=None)
-            return infer(sample=TYPE_SAMPLE_RECORDS if probe.names or probe.bad_records else None).record_types
+            probe = inferred(sample=TYPE_SAMPLE_RECORDS, value_format="json", envelope=None, schema_registry=None)
+            return inferred(sample=TYPE_SAMPLE_RECORDS if probe.names or probe.bad_records else None).record_types
         return []
 
 
@@ -281,6 +246,10 @@ def _stored(name: str, value: object) -> Any:
         return REQUIRED if name == "schema_registry" else json.loads(json.dumps(value))
     except TypeError:
         return REQUIRED
+
+
+def _ends(plan: Plan) -> dict[int, int]:
+    return {partition: end for partition, (_, end) in plan.ranges.items()}
 
 
 def _time(time_ms: object) -> str | None:

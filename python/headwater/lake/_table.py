@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import IO, Any, ClassVar, Literal
 
 from headwater._headwater import TableColumns
+from headwater._types import Offsets
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 log = logging.getLogger("headwater.lake")
@@ -81,6 +82,10 @@ class State:
     record_type: str | None = None
 
     @property
+    def checkpoint(self) -> Offsets:
+        return Offsets(self.offsets, self.topic_id)
+
+    @property
     def day_column(self) -> str | None:
         """The column with the day. It also names folders, and readers skip those that start with an underscore."""
         return self.partition_by and re.sub(r"[^A-Za-z0-9]", "_", self.partition_by).lstrip("_") + "_day"
@@ -92,6 +97,9 @@ class State:
     def folder(self, day: date | None) -> str:
         """Returns the folder of a day with a final slash; nothing if the table is not partitioned."""
         return f"{self.day_column}={day or NO_DAY}/" if self.day_column else ""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return State.from_json, (self.to_json(),)
 
     def to_json(self) -> str:
         return json.dumps({**vars(self), "columns": self.columns.to_text(), "version": STATE_VERSION}, sort_keys=True)

@@ -5,22 +5,23 @@ The caller is the worker of an exporter or of a pipeline, which retries after er
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from headwater._headwater import Scan, TableRows
-from headwater._runtime.compaction import CompactionCheck
+from headwater._headwater import Plan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
+from headwater.errors import MisuseError
 from headwater.lake._columns import check_new_text, check_partitioning, retyped, warn_about_neighbours
 from headwater.lake._directory import ParquetDirectory, replacing
 from headwater.lake._files import committing
 from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
-from headwater.lake._source import Source, check_unchanged
-from headwater.lake._table import CONFLICTS_MAX, SLOW_SECONDS, ConflictError, Format, State, Table, log, warn
+from headwater.lake._source import Feed, check_unchanged
+from headwater.lake._table import CONFLICTS_MAX, SLOW_SECONDS, ConflictError, Format, State, Table, log
 
 COMMIT_RECORDS = 2_000_000
 
@@ -29,7 +30,7 @@ COMMIT_RECORDS = 2_000_000
 class Settings:
     """The arguments of `Exporter`."""
 
-    source: Source
+    feed: Feed
     to: Location
     format: Format | None
     catalog: Any
@@ -40,8 +41,6 @@ class Settings:
     commit_records: int | None
     merge: bool
     zstd_level: int
-    # None for a stopped broker or a backup, which an admin client cannot ask.
-    compaction: CompactionCheck | None
 
 
 class Transfer:
@@ -52,15 +51,15 @@ class Transfer:
         settings: Settings,
         set_aside: Callable[[list[BadRecord]], object] | None,
         on_commit: Callable[[], object],
-        warn: Callable[[str], object] = warn,
     ) -> None:
-        self.progress, self._warn = Progress(), warn
-        self._settings, self._source, self._set_aside, self._on_commit = settings, settings.source, set_aside, on_commit
+        self.progress = Progress()
+        self._settings, self._feed, self._set_aside, self._on_commit = settings, settings.feed, set_aside, on_commit
         self._commit_records = int(settings.commit_records or COMMIT_RECORDS)
         self._table: Table | None = None
         # The state of a new table. It is looked up once, because positions such as "latest" move.
         self._first: State | None = None
-        self._wanted: dict[int, range] = {}
+        # The offsets of `end`.
+        self._ends: dict[int, int] = {}
 
     def has_full_commit(self) -> bool:
         """Updates the lag, and returns whether it has reached `commit_records`."""
@@ -74,6 +73,8 @@ class Transfer:
         settings = self._settings
         with interruptible():
             table = self._table = self._table or open_table(settings.to, settings.format, settings.catalog)
+            if isinstance(table, ParquetDirectory) and table.scratch and not is_following:
+                self._feed.restart = "`overwrite=True` replaces the table"
             if settings.overwrite and table.state:
                 with replacing(table) as new:
                     self._fill(new, is_following)
@@ -90,16 +91,16 @@ class Transfer:
         settings = self._settings
         if self._first is None:
             bounds = settings.start, settings.end
-            self._first, ends = self._source.begin(table.state, *bounds, settings.partition_by, is_following)
-            self._wanted = {} if settings.end is None else {at: range(end) for at, end in ends.items()}
-        state, goal = self._look(table)
+            self._first, ends = self._feed.begin(table.state, *bounds, settings.partition_by, is_following)
+            self._ends = {} if settings.end is None else ends
+        state, goal = self._look(table, checks_compaction=True)
         # A single commit makes a first export complete or absent, and infers its types from all records.
         is_whole = table.scratch and not (table.state or is_following or settings.commit_records)
-        conflicts, is_first = 0, not (table.state and any(state.offsets.values()))
+        conflicts = 0
         while _needs_commit(table, state, ends := self._next_ends(state.offsets, goal, bool(is_whole))):
             sleep(0)
             try:
-                self._commit(table, state, ends, is_first)
+                self._commit(table, state, ends)
             except ConflictError:
                 if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
                     raise
@@ -114,7 +115,7 @@ class Transfer:
                 self.progress.end_offsets.text,
             )
 
-    def _look(self, table: Table) -> tuple[State, dict[int, int]]:
+    def _look(self, table: Table, *, checks_compaction: bool = False) -> tuple[State, dict[int, int]]:
         """Loads the table, and returns the state to continue from and the ends of the partitions."""
         assert self._first is not None
         table.refresh()
@@ -123,10 +124,19 @@ class Transfer:
         check_unchanged("partition_by", state.partition_by, self._settings.partition_by)
         for name, stored, given in zip(("start", "end"), state.times, self._first.times, strict=True):
             check_unchanged(name, stored, given)
-        state, ends = self._source.compare(state, table.gap, self._wanted.get, is_export=True)
+        if state.times[1] is not None and self._first.times[1] is None:
+            raise MisuseError(
+                "the table has left out the records after an end time, so it cannot get all records now",
+                hint="pass the same `end` to add late records of its period, or export to a new table",
+                arguments={"end": None},
+            )
+        state, ends = self._feed.resume(state, table.gap, self._wanted, checks_compaction=checks_compaction)
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
-        self.progress = self.progress._replace(lag=lag, end_offsets=self._source.end_offsets(state), uncommitted=0)
+        self.progress = self.progress._replace(lag=lag, end_offsets=self._feed.end_offsets(state), uncommitted=0)
         return state, ends
+
+    def _wanted(self, partition: int) -> range:
+        return range(self._ends.get(partition, sys.maxsize))
 
     def _next_ends(self, offsets: dict[int, int], goal: dict[int, int], is_whole: bool) -> dict[int, int]:
         """Advances all partitions by the same share of their lag, so that a commit covers few days."""
@@ -139,8 +149,8 @@ class Transfer:
             lag_left, records_left = lag_left - lag, records_left - share
         return ends
 
-    def _commit(self, table: Table, before: State, ends: dict[int, int], is_first: bool) -> None:
-        records, state = self._source.read(before, ends, sets_bad_aside=self._set_aside is not None)
+    def _commit(self, table: Table, before: State, ends: dict[int, int]) -> None:
+        records, state = self._feed.read(before, ends, sets_bad_aside=self._set_aside is not None)
         check_partitioning(state)
         check_new_text(before, state)
         old = before.columns.types()
@@ -154,11 +164,7 @@ class Transfer:
         with committing(table, state, self._settings.zstd_level) as commit:
             for file in outdated:
                 commit.rewrite([file])
-            earlier = self.progress.dead_letters
             commit.append(self._good_rows(records))
-            count, check = self.progress.uncommitted + self.progress.dead_letters - earlier, self._settings.compaction
-            if check and (warning := check.warning(before.offsets, state.offsets, count, is_first=is_first)):
-                self._warn(warning)
         added, done = commit.files[len(outdated) :], self.progress
         self.progress = done._replace(
             records=done.records + done.uncommitted,
@@ -166,7 +172,7 @@ class Transfer:
             files=done.files + len(added),
             bytes_written=done.bytes_written + sum(file.size for file in added),
             lag=max((done.lag or 0) - sum(state.offsets.values()) + sum(before.offsets.values()), 0),
-            end_offsets=self._source.end_offsets(state),
+            end_offsets=self._feed.end_offsets(state),
             uncommitted=0,
         )
         self._on_commit()
@@ -177,11 +183,11 @@ class Transfer:
         if isinstance(table, ParquetDirectory) and table.state:
             warn_about_neighbours(table.name, table.state, table.neighbours())
 
-    def _good_rows(self, records: Scan) -> Iterator[TableRows]:
-        topic, reader = self._source.topic, None
+    def _good_rows(self, records: Plan) -> Iterator[TableRows]:
+        topic, reader = self._feed.topic, None
         while True:
             with waiting(f"records of `{topic}`", after=SLOW_SECONDS):
-                reader = reader or records._rows(with_records=self._set_aside is not None)
+                reader = reader or records.batches(with_records=self._set_aside is not None)
                 if (rows := next(reader, None)) is None:
                     return
             rows, bad = rows.split_bad() if self._set_aside else (rows, [])

@@ -9,7 +9,9 @@ from typing import Any, Literal
 import polars as pl
 
 from headwater._durations import Duration, milliseconds
-from headwater._headwater import InferredSchema, scan
+from headwater._headwater import InferredSchema
+from headwater._query.scan import scan
+from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
 from headwater._types import Position, Target
@@ -47,7 +49,7 @@ class Job(Runnable[Instance, Progress]):
         batch_size: the most records of a topic in one transaction, up to 65,536. The job never waits for a full batch.
         timeout: how long until others replace an instance that has failed, and the limit for writing a transaction.
         batch_timeout: how long until others replace an instance that is alive, but does not finish its batch.
-        on_data_loss: whether to stop or to continue if retention has deleted input before the job has read it.
+        on_data_loss: the losses of input after which the job warns and continues, as in `headwater.scan`.
         on_topic_change: whether to stop or to continue if the last job with this name had other inputs or outputs.
         config: client settings for connections, such as those for TLS and SASL, or `config_file`. Also settings that
             only affect speed, such as `compression_type`. Only the connection settings of a file are used.
@@ -64,7 +66,7 @@ class Job(Runnable[Instance, Progress]):
         batch_size: int = _BATCH_SIZE_MAX,
         timeout: Duration = "15s",
         batch_timeout: Duration = "5m",
-        on_data_loss: Literal["fail", "warn"] = "fail",
+        on_data_loss: str = "fail",
         on_topic_change: Literal["fail", "warn"] = "fail",
         config: Mapping[str, Any] | None = None,
     ) -> None:
@@ -72,9 +74,9 @@ class Job(Runnable[Instance, Progress]):
             raise MisuseError(f"the name of a job consists of letters, digits, `.`, `_` and `-`, got {name!r}")
         if not 1 <= batch_size <= _BATCH_SIZE_MAX:
             raise MisuseError(f"`batch_size` expects a number from 1 to {_BATCH_SIZE_MAX}, got {batch_size}")
-        for argument, value in {"on_data_loss": on_data_loss, "on_topic_change": on_topic_change}.items():
-            if value not in ("fail", "warn"):
-                raise MisuseError(f"`{argument}` expects `fail` or `warn`, got {value!r}")
+        check_on_data_loss(on_data_loss)
+        if on_topic_change not in ("fail", "warn"):
+            raise MisuseError(f"`on_topic_change` expects `fail` or `warn`, got {on_topic_change!r}")
         super().__init__(name)
         self.name = name
         self._settings = Settings(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
 
+use headwater_client::checkpoint::Checkpoint;
 use headwater_record::Uuid;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -108,9 +109,20 @@ impl ScanBound {
         })
     }
 
-    /// Returns whether the offsets belong to another topic than the one with this id, which is zero if unknown.
-    pub fn is_of_other_topic(&self, topic_id: Uuid) -> bool {
-        !topic_id.is_zero() && self.topic_id.is_some_and(|own| own != topic_id)
+    /// Returns the offsets that are given as numbers, for the partitions that hold the offsets `held`.
+    ///
+    /// An offset for all partitions only has to exist in the longest one.
+    pub fn checkpoint(&self, held: &BTreeMap<i32, Range<i64>>) -> Option<Checkpoint> {
+        let offsets = match self.offsets.as_ref()? {
+            OffsetBound::Each(offsets) => offsets.clone(),
+            OffsetBound::All(offset) => {
+                let longest = held.values().map(|held| held.end).max();
+                let within = |end: i64| if Some(end) == longest { *offset } else { end.min(*offset) };
+                held.iter().map(|(partition, held)| (*partition, within(held.end))).collect()
+            }
+            OffsetBound::Earliest | OffsetBound::BeforeEnd(_) => return None,
+        };
+        Some(Checkpoint { topic_id: self.topic_id.unwrap_or_default(), offsets })
     }
 
     /// Returns the limit on the offsets in the form that is parsed.

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arrow_schema::ArrowError;
+use headwater_client::checkpoint::NotReached;
 use headwater_client::{ClientError, TooLarge};
 use headwater_log::{OpenError, StorageError};
 use headwater_record::BatchError;
 
 use crate::extent::listed;
 use crate::source::PartitionSource;
-use crate::{Gap, Interruption};
+use crate::{Interruption, Loss, OnDataLoss};
 
 /// A position in a segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,12 +136,17 @@ pub enum ScanError {
     /// A backup could not be read. Its errors name the partition themselves.
     #[error(transparent)]
     Backup(headwater_bucket::Error),
-    /// The bounds name offsets that the topic does not hold: change them, or accept the loss.
-    #[error("{}", listed(gaps, ", "))]
+    /// The topic lacks records that the scan needs: change its bounds, or accept the loss.
+    #[error("{}", listed(losses, ", "))]
     DataLoss {
-        /// One gap for each affected partition.
-        gaps: Vec<Gap>,
+        /// What is missing.
+        losses: Vec<Loss>,
+        /// The narrowest option that accepts it.
+        accepted_by: OnDataLoss,
     },
+    /// A mirror or a backup has not reached the bounds.
+    #[error(transparent)]
+    NotReached(#[from] NotReached),
     /// The topic is no longer the one whose extent the plan has.
     #[error("topic {topic} was recreated after the scan began")]
     Recreated {
@@ -154,8 +160,10 @@ pub enum ScanError {
     #[error(transparent)]
     Open(Box<dyn std::error::Error + Send + Sync>),
     /// The plan names partitions that the topic does not have.
-    #[error("the topic does not have the requested partitions {partitions:?}")]
+    #[error("topic {topic} does not have the requested partitions {partitions:?}")]
     UnknownPartitions {
+        /// The topic.
+        topic: Arc<str>,
         /// Their numbers.
         partitions: Vec<i32>,
     },
@@ -165,11 +173,11 @@ pub enum ScanError {
 }
 
 impl ScanError {
-    pub(crate) fn source(of: &dyn PartitionSource, source: SourceError) -> ScanError {
+    /// Adds the name of the partition to the error of its source.
+    pub fn source(of: &dyn PartitionSource, source: SourceError) -> ScanError {
         match source {
             SourceError::Interrupted(reason) => ScanError::Interrupted(reason),
             SourceError::Backup(error) => ScanError::Backup(error),
-            SourceError::Gap(offsets) => ScanError::DataLoss { gaps: vec![Gap::inside(of, offsets)] },
             source => ScanError::Source { topic: of.topic().clone(), partition: of.partition(), source },
         }
     }

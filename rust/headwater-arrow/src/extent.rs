@@ -5,26 +5,24 @@
 //!  ─ deleted ──────┼──────── visible ────────┼─── not yet visible ──┼── never written ─
 //! ```
 //!
-//! A bound in the deleted or the never written part is a [`Gap`]. A start time gives the first offset through the time
-//! index. An end time gives no last offset, because the index only knows the largest timestamps: an older record can
-//! follow anywhere.
+//! A bound with offsets is a checkpoint, so [`resume`] decides about it. A start time gives the first offset through the
+//! time index. An end time gives no last offset, because the index only knows the largest timestamps: an older record
+//! can follow anywhere.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use headwater_client::checkpoint::{Checkpoint, Compaction, Resumed, TopicState, resume};
 use headwater_record::Uuid;
 
 use crate::OffsetBound::BeforeEnd;
 use crate::source::{Bounds, PartitionSource};
-use crate::{OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError};
+use crate::{Interrupt, Loss, LossKind, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError};
 
 /// Maximum number of partitions that one message describes.
 const LISTED_MAX: usize = 4;
-/// A missing offset of this size is more likely a time in milliseconds.
-const TIME_LIKE_MIN: i64 = 100_000_000_000;
-const TIME_HINT: &str = "a time in milliseconds is written `@MILLISECONDS`";
 
 /// The offsets of a scan, fixed when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,8 +33,12 @@ pub struct Extent {
     pub topic_id: Uuid,
     /// The partitions, in the order of reading.
     pub partitions: Vec<PartitionExtent>,
-    /// How the extent differs from what the bounds ask for, as sentences for the user.
-    pub warnings: Vec<String>,
+    /// The losses that the plan has accepted.
+    pub losses: Vec<Loss>,
+    /// Why the extent ends earlier than the bounds ask for, as sentences for the user.
+    pub shortfalls: Vec<String>,
+    /// The losses that are accepted while these offsets are read.
+    pub on_data_loss: OnDataLoss,
 }
 
 /// The offsets of a scan in one partition.
@@ -51,32 +53,21 @@ pub struct PartitionExtent {
     pub end_offset: i64,
 }
 
-/// Describes offsets in the bounds of a scan that the topic does not hold.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Gap(String);
-
-impl Gap {
-    fn at(topic: &str, partition: i32, offset: i64, Bounds { start, high_watermark, .. }: Bounds) -> Gap {
-        let problem = if offset >= start {
-            let cause = if offset < TIME_LIKE_MIN { "the topic may have been recreated" } else { TIME_HINT };
-            format!("there is no offset {offset}, the partition ends at {high_watermark} ({cause})")
-        } else if offset + 1 == start {
-            format!("offset {offset} was deleted, the partition starts at {start}")
-        } else {
-            format!("offsets {offset} to {} were deleted, the partition starts at {start}", start - 1)
-        };
-        Gap(format!("{topic}-{partition}: {problem}"))
+/// Returns the warning about `losses`, if there are any.
+///
+/// # Errors
+/// [`ScanError::DataLoss`] with those that `on_data_loss` does not accept.
+pub fn accept(losses: &[Loss], on_data_loss: OnDataLoss) -> Result<Option<String>, ScanError> {
+    let fatal = Vec::from_iter(losses.iter().filter(|loss| !on_data_loss.accepts(loss.kind)).cloned());
+    if !fatal.is_empty() {
+        let accepted_by = fatal.iter().fold(on_data_loss, |option, loss| option.and(loss.kind));
+        return Err(ScanError::DataLoss { losses: fatal, accepted_by });
     }
+    Ok(warning(losses))
+}
 
-    pub(crate) fn inside(source: &dyn PartitionSource, offsets: Range<i64>) -> Gap {
-        Gap(format!("{}-{}: {}", source.topic(), source.partition(), SourceError::Gap(offsets)))
-    }
-
-    /// Creates the gap for offsets that carry another topic id.
-    pub fn of_other_topic(topic: &str) -> Gap {
-        Gap(format!("topic {topic} was recreated, or the offsets belong to another topic"))
-    }
+fn warning(losses: &[Loss]) -> Option<String> {
+    (!losses.is_empty()).then(|| listed(losses, "; "))
 }
 
 /// Joins the first few items, and counts the others.
@@ -94,59 +85,83 @@ impl Extent {
     /// # Errors
     /// [`ScanError`], in particular [`ScanError::DataLoss`].
     pub fn of(plan: &ScanPlan, sources: &mut [Box<dyn PartitionSource>]) -> Result<Extent, ScanError> {
-        let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
-        let topic_id = sources.first().map_or(Uuid::ZERO, |source| source.topic_id());
-        if plan.start.is_of_other_topic(topic_id) || plan.end.is_of_other_topic(topic_id) {
-            return Extent::without_foreign_offsets(plan.clone(), sources, &topic, topic_id);
-        }
         let chosen = choose(plan, sources)?;
         check_order(plan, chosen.iter().map(|index| sources[*index].partition()))?;
-        chosen.iter().for_each(|index| sources[*index].expect_bounds());
-        let mut found = Vec::with_capacity(chosen.len());
-        for index in chosen {
-            plan.interrupt.check()?;
-            let source = &mut *sources[index];
-            let bounds = source.bounds(&*plan.interrupt).map_err(|error| ScanError::source(source, error))?;
-            found.push((index, bounds));
-        }
-        let last = found.iter().map(|(_, bounds)| bounds.high_watermark).max().unwrap_or_default();
-        let starts_after_end = |(index, bounds): &(usize, Bounds)| {
-            let end = if plan.start.is_shared() { last } else { bounds.high_watermark };
-            plan.start.offset_of(sources[*index].partition()) > Some(end)
-        };
-        let is_recreated = found.iter().any(starts_after_end);
-        let (gaps, unnamed, held_back, shortfalls) = Default::default();
-        let mut planner = Planner { plan, last, is_recreated, gaps, unnamed, held_back, shortfalls };
+        let found = look_up(sources, chosen, &*plan.interrupt)?;
+        let mut planner = Planner::new(plan, sources, &found);
+        let Resumed { offsets: firsts, losses } = planner.resume_start(sources, &found)?;
+        planner.losses = losses;
+        let lasts = planner.resume_end(sources, &firsts)?;
         let mut partitions = Vec::with_capacity(found.len());
         for (index, bounds) in found {
             let source = &mut *sources[index];
-            let offsets = planner.offsets(source, bounds);
+            let [first, last] = [&firsts, &lasts].map(|offsets| offsets.get(&source.partition()).copied());
+            let offsets = planner.offsets(source, bounds, first, last);
             let extent = apply_times(plan, source, offsets);
-            let extent = extent.map_err(|error| ScanError::source(source, error))?;
-            planner.warn_of_gaps(source, &extent.range);
-            partitions.push(extent);
+            partitions.push(extent.map_err(|error| ScanError::source(source, error))?);
         }
-        Ok(Extent { topic, topic_id, partitions, warnings: planner.finish()? })
+        accept(&planner.losses, plan.on_data_loss)?;
+        // A moment later, a scan without a particular start would not have had the deleted records either.
+        let on_data_loss = match plan.start == ScanBound::default() || plan.start == ScanBound::EARLIEST {
+            true => plan.on_data_loss.and(LossKind::Deleted),
+            false => plan.on_data_loss,
+        };
+        let (shortfalls, Planner { topic, losses, .. }) = (planner.shortfalls(), planner);
+        Ok(Extent { topic: topic.name, topic_id: topic.id, partitions, losses, shortfalls, on_data_loss })
     }
 
-    fn without_foreign_offsets(
-        mut plan: ScanPlan,
+    /// Returns how the extent differs from what the bounds ask for, as sentences for the user.
+    pub fn warnings(&self) -> Vec<String> {
+        warning(&self.losses).into_iter().chain(self.shortfalls.clone()).collect()
+    }
+
+    /// Returns the part of the extent within these offsets of these partitions.
+    #[must_use]
+    pub fn within(&self, ranges: &BTreeMap<i32, Range<i64>>) -> Extent {
+        let partitions = self.partitions.iter().filter_map(|whole| {
+            let wanted = ranges.get(&whole.partition)?;
+            let end = whole.range.end.min(wanted.end);
+            let range = whole.range.start.max(wanted.start).min(end)..end;
+            Some(PartitionExtent { range, end_offset: whole.end_offset.min(end), ..*whole })
+        });
+        let (topic, partitions) = (self.topic.clone(), partitions.collect());
+        Extent { topic, partitions, losses: Vec::new(), shortfalls: Vec::new(), ..*self }
+    }
+
+    /// Skips the offsets whose records are older than `time_ms`. Blocking.
+    ///
+    /// # Errors
+    /// [`ScanError`].
+    pub fn skip_before(
+        &mut self,
+        time_ms: i64,
         sources: &mut [Box<dyn PartitionSource>],
-        topic: &str,
-        topic_id: Uuid,
-    ) -> Result<Extent, ScanError> {
-        let gap = Gap::of_other_topic(topic);
-        if plan.on_data_loss == OnDataLoss::Fail {
-            return Err(ScanError::DataLoss { gaps: vec![gap] });
+        interrupt: &dyn Interrupt,
+    ) -> Result<(), ScanError> {
+        let indexes = self.indexes_in(sources)?;
+        let mut firsts = Vec::with_capacity(indexes.len());
+        for (part, index) in self.partitions.iter().zip(&indexes) {
+            let source = &mut *sources[*index];
+            let first = first_at(source, time_ms, &part.range, interrupt);
+            firsts.push(first.map_err(|error| ScanError::source(source, error))?);
         }
-        for bound in [&mut plan.start, &mut plan.end] {
-            if bound.is_of_other_topic(topic_id) {
-                (bound.offsets, bound.topic_id) = (None, None);
+        let found = firsts.into_iter().zip(look_up(sources, indexes, interrupt)?);
+        for (part, (first, (_, bounds))) in self.partitions.iter_mut().zip(found) {
+            // The time index has forgotten deleted records. They stay in the range, so that the read reports them.
+            if first > bounds.start {
+                part.range.start = first;
             }
         }
-        let mut extent = Extent::of(&plan, sources)?;
-        extent.warnings.push(format!("{gap}; reading without these offsets"));
-        Ok(extent)
+        Ok(())
+    }
+
+    /// Returns the index of each partition's source, after checking that the topic is still the same.
+    pub(crate) fn indexes_in(&self, sources: &[Box<dyn PartitionSource>]) -> Result<Vec<usize>, ScanError> {
+        if sources.first().is_some_and(|source| source.topic_id() != self.topic_id) {
+            return Err(ScanError::Recreated { topic: self.topic.clone() });
+        }
+        let partitions = Some(self.partitions.iter().map(|part| part.partition).collect());
+        choose(&ScanPlan { partitions, ..ScanPlan::default() }, sources)
     }
 
     /// Returns where a next scan starts, by partition.
@@ -159,12 +174,15 @@ impl Extent {
 fn choose(plan: &ScanPlan, sources: &[Box<dyn PartitionSource>]) -> Result<Vec<usize>, ScanError> {
     let mut indexes: BTreeMap<i32, usize> =
         sources.iter().map(|source| source.partition()).zip(0..).collect();
-    let named = [plan.partitions.clone().unwrap_or_default(), plan.start.partitions(), plan.end.partitions()];
+    // With a topic id, a missing partition is no typing error, and `resume` explains it.
+    let typed = |bound: &ScanBound| if bound.topic_id.is_none() { bound.partitions() } else { Vec::new() };
+    let named = [plan.partitions.clone().unwrap_or_default(), typed(&plan.start), typed(&plan.end)];
     let mut unknown: Vec<i32> = named.concat().into_iter().filter(|at| !indexes.contains_key(at)).collect();
     if !unknown.is_empty() {
         unknown.sort_unstable();
         unknown.dedup();
-        return Err(ScanError::UnknownPartitions { partitions: unknown });
+        let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
+        return Err(ScanError::UnknownPartitions { topic, partitions: unknown });
     }
     Ok(match &plan.partitions {
         Some(partitions) => partitions.iter().filter_map(|partition| indexes.remove(partition)).collect(),
@@ -180,43 +198,152 @@ fn check_order(plan: &ScanPlan, partitions: impl Iterator<Item = i32>) -> Result
     if is_reversed || counts_are_reversed { Err(ScanError::Reversed) } else { Ok(()) }
 }
 
+/// Returns the bounds of the sources with these indexes.
+fn look_up(
+    sources: &mut [Box<dyn PartitionSource>],
+    indexes: Vec<usize>,
+    interrupt: &dyn Interrupt,
+) -> Result<Vec<(usize, Bounds)>, ScanError> {
+    indexes.iter().for_each(|index| sources[*index].expect_bounds());
+    let bounds = |index: usize| {
+        interrupt.check()?;
+        let source = &mut *sources[index];
+        Ok((index, source.bounds(interrupt).map_err(|error| ScanError::source(source, error))?))
+    };
+    indexes.into_iter().map(bounds).collect()
+}
+
 /// Compares the offsets of a plan with the partitions, and collects the differences.
 struct Planner<'a> {
     plan: &'a ScanPlan,
-    /// The largest high watermark. An offset for all partitions only has to exist in the longest one.
-    last: i64,
-    /// Whether a start lies after the end, so that the starts of the other partitions mean nothing either.
-    is_recreated: bool,
-    gaps: Vec<Gap>,
-    /// The deleted records of partitions that the start leaves out. They may have been added since the last run.
-    unnamed: Vec<Gap>,
+    topic: TopicState,
+    losses: Vec<Loss>,
     held_back: Vec<String>,
     /// The partitions that may end early, by reason.
     shortfalls: BTreeMap<&'static str, Vec<String>>,
 }
 
-impl Planner<'_> {
-    fn offsets(&mut self, source: &dyn PartitionSource, bounds: Bounds) -> Range<i64> {
+impl<'a> Planner<'a> {
+    fn new(plan: &'a ScanPlan, sources: &[Box<dyn PartitionSource>], found: &[(usize, Bounds)]) -> Self {
+        let mut topic = TopicState::default();
+        if let Some(source) = sources.first() {
+            (topic.name, topic.id, topic.is_backup) =
+                (source.topic().clone(), source.topic_id(), source.is_backup());
+        }
+        for (index, bounds) in found {
+            topic.partitions.insert(sources[*index].partition(), bounds.start..bounds.high_watermark);
+        }
+        let (losses, held_back, shortfalls) = Default::default();
+        Planner { plan, topic, losses, held_back, shortfalls }
+    }
+
+    /// Returns the checkpoint of a bound in the plan's partitions. Looks up the origins if it has another topic id.
+    fn checkpoint(
+        &mut self,
+        bound: &ScanBound,
+        sources: &[Box<dyn PartitionSource>],
+    ) -> Result<Option<Checkpoint>, ScanError> {
+        let Some(mut checkpoint) = bound.checkpoint(&self.topic.partitions) else { return Ok(None) };
+        if self.plan.partitions.is_some() {
+            checkpoint.offsets.retain(|partition, _| self.topic.partitions.contains_key(partition));
+        }
+        if let Some(source) = sources.first().filter(|_| checkpoint.is_of_other_topic(self.topic.id)) {
+            let origins = source.origins(&*self.plan.interrupt);
+            self.topic.origins = origins.map_err(|error| ScanError::source(&**source, error))?;
+        }
+        Ok(Some(checkpoint))
+    }
+
+    fn resume_start(
+        &mut self,
+        sources: &mut [Box<dyn PartitionSource>],
+        found: &[(usize, Bounds)],
+    ) -> Result<Resumed, ScanError> {
+        let Some(checkpoint) = self.checkpoint(&self.plan.start, sources)? else {
+            return Ok(Resumed::default());
+        };
+        let compaction = self.compaction(&checkpoint, sources, found)?.unwrap_or_default();
+        Ok(resume(&checkpoint, &TopicState { compaction, ..self.topic.clone() })?)
+    }
+
+    /// Searches the unread offsets for the traces of compaction, if the plan asks for that.
+    fn compaction(
+        &self,
+        checkpoint: &Checkpoint,
+        sources: &mut [Box<dyn PartitionSource>],
+        found: &[(usize, Bounds)],
+    ) -> Result<Option<Compaction>, ScanError> {
+        let Some(needs) = self.plan.needs.filter(|_| !checkpoint.topic_id.is_zero()) else { return Ok(None) };
+        let unread = found
+            .iter()
+            .map(|(index, bounds)| (*index, checkpoint.offset(sources[*index].partition())..bounds.end));
+        let (unread, interrupt) =
+            (Vec::from_iter(unread.filter(|(_, range)| !range.is_empty())), &*self.plan.interrupt);
+        let Some(cluster) = unread.first().and_then(|(index, _)| sources[*index].cluster()) else {
+            return Ok(None);
+        };
+        let settings = cluster.compaction(&self.topic.name, needs, interrupt);
+        let Some(mut compaction) = settings.map_err(|error| ScanError::source(&*sources[0], error))? else {
+            return Ok(None);
+        };
+        for (index, range) in unread {
+            let Some(kept_ms) = compaction.kept_ms(range.start) else { continue };
+            let source = &mut *sources[index];
+            let age_ms = cluster.gap_age_ms(source, range, kept_ms, interrupt);
+            let age_ms = age_ms.map_err(|error| ScanError::source(source, error))?;
+            compaction.gap_ages_ms.extend(age_ms.map(|age_ms| (source.partition(), age_ms)));
+        }
+        Ok(Some(compaction))
+    }
+
+    /// Returns the offsets of the end in this topic, and leaves only the losses that affect a read up to there.
+    fn resume_end(
+        &mut self,
+        sources: &[Box<dyn PartitionSource>],
+        firsts: &BTreeMap<i32, i64>,
+    ) -> Result<BTreeMap<i32, i64>, ScanError> {
+        let Some(mut end) = self.checkpoint(&self.plan.end, sources)? else { return Ok(BTreeMap::new()) };
+        let mut named = self.topic.clone();
+        named.partitions.retain(|partition, _| end.offsets.contains_key(partition));
+        named.origins.iter_mut().for_each(|origin| origin.gaps.clear());
+        if self.plan.end.is_shared() {
+            end.offsets.iter_mut().for_each(|(at, offset)| *offset = named.partitions[at].end.min(*offset));
+        }
+        let Resumed { offsets, mut losses } = resume(&end, &named)?;
+        if !losses.iter().any(|loss| loss.kind == LossKind::Recreated) {
+            end.offsets
+                .iter_mut()
+                .for_each(|(at, offset)| *offset = *offsets.get(at).unwrap_or(&0).min(offset));
+        } else if end.is_of_other_topic(named.id) {
+            end.offsets.clear();
+        }
+        // If the start has offsets, they decide which deleted records are lost.
+        losses.retain(|loss| !self.losses.contains(loss) && (loss.deleted.is_none() || firsts.is_empty()));
+        let is_after_end =
+            |(at, deleted): &(i32, Range<i64>)| end.offsets.get(at).is_some_and(|end| *end <= deleted.start);
+        self.losses.retain(|loss| !loss.deleted.as_ref().is_some_and(is_after_end));
+        self.losses.extend(losses);
+        Ok(end.offsets)
+    }
+
+    /// Returns the offsets to read. `first` and `last` are the resumed offsets of the bounds.
+    fn offsets(
+        &mut self,
+        source: &dyn PartitionSource,
+        bounds: Bounds,
+        first: Option<i64>,
+        last: Option<i64>,
+    ) -> Range<i64> {
         let ScanPlan { start, end, .. } = self.plan;
-        let (topic, partition) = (source.topic(), source.partition());
-        let (first, last) = (start.offset_of(partition), end.offset_of(partition));
-        let start_max = if start.is_shared() { self.last } else { bounds.high_watermark };
-        let end_max = if end.is_shared() { i64::MAX } else { bounds.high_watermark };
-        // An empty range of deleted offsets loses nothing.
-        let start_min = if first == last { 0 } else { bounds.start };
-        let missing_start = first.filter(|offset| !(start_min..=start_max).contains(offset));
-        let missing_end = last.filter(|offset| !(start_min..=end_max).contains(offset));
-        if let Some(offset) = missing_start.or(missing_end) {
-            self.gaps.push(Gap::at(topic, partition, offset, bounds));
-        }
-        if first.is_none() && start.by_partition().is_some() && bounds.start > 0 {
-            self.unnamed.push(Gap::at(topic, partition, 0, bounds));
-        }
-        let visible = bounds.start..bounds.end;
+        let (topic, partition, visible) = (source.topic(), source.partition(), bounds.start..bounds.end);
+        // A next scan must still notice the deleted records after the end.
         let first =
-            start.offset_in(partition, &visible).filter(|_| missing_start.is_none() && !self.is_recreated);
+            first.map(|first| first.min(last.unwrap_or(first))).or(start.offset_in(partition, &visible));
         // `latest` is the default end, so it also warns of an open transaction.
-        let last = end.offset_in(partition, &visible).filter(|_| *end != ScanBound::LATEST);
+        let last = match end.by_partition() {
+            Some(_) => last,
+            None => end.offset_in(partition, &visible).filter(|_| *end != ScanBound::LATEST),
+        };
         if let Some(reason) =
             source.shortfall().filter(|_| last.is_none_or(|last| last > bounds.high_watermark))
         {
@@ -231,35 +358,13 @@ impl Planner<'_> {
         first..last.min(bounds.end).max(first)
     }
 
-    /// A scan that accepts no loss only fails when it reaches a gap, because a query may read just a part of it.
-    fn warn_of_gaps(&mut self, source: &dyn PartitionSource, range: &Range<i64>) {
-        if self.plan.on_data_loss == OnDataLoss::Warn {
-            let inside =
-                source.gaps().into_iter().filter(|gap| gap.start.max(range.start) < gap.end.min(range.end));
-            self.gaps.extend(inside.map(|gap| Gap::inside(source, gap)));
-        }
-    }
-
-    /// Returns the warnings.
-    fn finish(self) -> Result<Vec<String>, ScanError> {
+    fn shortfalls(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if !self.gaps.is_empty() {
-            if self.plan.on_data_loss == OnDataLoss::Fail {
-                return Err(ScanError::DataLoss { gaps: self.gaps });
-            }
-            let from =
-                if self.is_recreated { "all partitions from their start" } else { "the records that exist" };
-            warnings.push(format!("{}; reading {from}", listed(&self.gaps, "; ")));
-        }
-        if !self.unnamed.is_empty() {
-            warnings.push(format!("the start has no offset for {}", listed(&self.unnamed, "; ")));
-        }
+        let longest = self.topic.partitions.values().map(|held| held.end).max().unwrap_or_default();
         let shared_end = self.plan.end.offset_of(0).filter(|_| self.plan.end.is_shared());
-        if let Some(end) = shared_end.filter(|end| *end > self.last) {
-            warnings.push(format!(
-                "no partition reaches the end offset {end}; the longest ends at {}",
-                self.last
-            ));
+        if let Some(end) = shared_end.filter(|end| *end > longest) {
+            warnings
+                .push(format!("no partition reaches the end offset {end}; the longest ends at {longest}"));
         }
         if !self.held_back.is_empty() {
             let places = listed(&self.held_back, ", ");
@@ -269,7 +374,7 @@ impl Planner<'_> {
         for (reason, places) in &self.shortfalls {
             warnings.push(format!("later records may be missing because {reason}: {}", listed(places, ", ")));
         }
-        Ok(warnings)
+        warnings
     }
 }
 
@@ -279,17 +384,26 @@ fn apply_times(
     source: &mut dyn PartitionSource,
     mut range: Range<i64>,
 ) -> Result<PartitionExtent, SourceError> {
-    let mut first_at = |time_ms: i64, range: &Range<i64>| {
-        // ListOffsets gives negative times another meaning.
-        if time_ms < 0 || range.is_empty() {
-            return Ok(range.start);
-        }
-        let found = source.offset_for_timestamp(time_ms, &*plan.interrupt);
-        found.map(|offset| offset.unwrap_or(range.end).clamp(range.start, range.end))
-    };
     if let Some(time_ms) = plan.start.time_ms {
-        range.start = first_at(time_ms, &range)?;
+        range.start = first_at(source, time_ms, &range, &*plan.interrupt)?;
     }
-    let end_offset = plan.end.time_ms.map_or(Ok(range.end), |time_ms| first_at(time_ms, &range))?;
+    let end_offset = plan
+        .end
+        .time_ms
+        .map_or(Ok(range.end), |time_ms| first_at(source, time_ms, &range, &*plan.interrupt))?;
     Ok(PartitionExtent { partition: source.partition(), range, end_offset })
+}
+
+/// Returns the first offset in `range` whose record has at least this time, or the end of the range.
+fn first_at(
+    source: &mut dyn PartitionSource,
+    time_ms: i64,
+    range: &Range<i64>,
+    interrupt: &dyn Interrupt,
+) -> Result<i64, SourceError> {
+    // ListOffsets gives negative times another meaning.
+    if time_ms < 0 || range.is_empty() {
+        return Ok(range.start);
+    }
+    Ok(source.offset_for_timestamp(time_ms, interrupt)?.unwrap_or(range.end).clamp(range.start, range.end))
 }

@@ -6,7 +6,10 @@ use arrow_array::RecordBatch;
 use headwater_record::BatchError;
 
 use crate::source::PartitionSource;
-use crate::{DecodeError, Decoder, FilePosition, Filled, OnDataLoss, ScanError, ScanPlan, SourceError};
+use crate::{
+    DecodeError, Decoder, FilePosition, Filled, Loss, LossKind, OnDataLoss, ScanError, ScanPlan, SourceError,
+    Warnings, accept,
+};
 
 /// Reads one partition batch by batch.
 pub(crate) struct PartitionScan {
@@ -19,15 +22,16 @@ pub(crate) struct PartitionScan {
     reading: bool,
     read_length: usize,
     file: Option<FilePosition>,
-    skips_deleted: bool,
+    warnings: Warnings,
 }
 
 impl PartitionScan {
-    /// Creates a scan of the offsets in `range`.
+    /// Creates a scan of the offsets in `range`. It adds the losses that the plan accepts to `warnings`.
     pub(crate) fn new(
         mut source: Box<dyn PartitionSource>,
         range: Range<i64>,
         plan: &ScanPlan,
+        warnings: Warnings,
     ) -> PartitionScan {
         if !range.is_empty() {
             source.announce(range.clone());
@@ -42,13 +46,13 @@ impl PartitionScan {
             reading: false,
             read_length: 0,
             file: None,
-            skips_deleted: false,
+            warnings,
         }
     }
 
     /// Makes the scan pass over records that are deleted while it runs, instead of failing.
     pub(crate) fn skip_deleted(&mut self) {
-        self.skips_deleted = true;
+        self.plan.on_data_loss = OnDataLoss::WARN;
     }
 
     /// Returns the next batch, `None` at the end. Blocking. Must not be called again after an error.
@@ -89,17 +93,29 @@ impl PartitionScan {
         })
     }
 
+    /// Continues at `next`, if the plan accepts the loss.
+    fn skip(&mut self, loss: Loss, next: i64) -> Result<(), ScanError> {
+        accept(&[loss], self.plan.on_data_loss)?.into_iter().for_each(|warning| self.warnings.add(warning));
+        self.next = next;
+        Ok(())
+    }
+
     fn read(&mut self) -> Result<(), ScanError> {
         let raw = match self.source.read(self.next, self.plan.read_size(), &*self.plan.interrupt) {
-            Err(SourceError::OffsetOutOfRange { start, .. }) if self.skips_deleted && start > self.next => {
-                self.next = start;
-                return Ok(());
+            Err(SourceError::OffsetOutOfRange { start, .. }) if start > self.next => {
+                let loss = Loss::deleted(self.source.topic(), self.source.partition(), self.next..start);
+                return self.skip(loss, start);
             }
-            Err(SourceError::Gap(gap))
-                if self.skips_deleted || self.plan.on_data_loss == OnDataLoss::Warn =>
-            {
-                self.next = gap.end;
-                return Ok(());
+            Err(SourceError::Gap(gap)) => {
+                let (topic, partition) = (self.source.topic(), self.source.partition());
+                let loss = Loss::of_offsets(
+                    LossKind::NotCopied,
+                    topic,
+                    partition,
+                    &gap,
+                    "deleted before the backup",
+                );
+                return self.skip(loss, gap.end);
             }
             read => read.map_err(|error| ScanError::source(&*self.source, error))?,
         };

@@ -3,25 +3,15 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::{BatchLimits, BytesLayout, Extent, Interrupt, Projection, ScanBound, Uninterrupted};
+use crate::{BatchLimits, BytesLayout, Extent, Interrupt, OnDataLoss, Projection, ScanBound, Uninterrupted};
 
-/// What to do if the bounds of a scan name offsets that the topic does not hold.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OnDataLoss {
-    /// Fail before reading anything.
-    #[default]
-    Fail,
-    /// Read the records that exist, and add a warning to the [`Extent`].
-    Warn,
-}
-
-impl std::str::FromStr for OnDataLoss {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        serde_json::from_value(name.into()).map_err(|_| format!(r#"expects "fail" or "warn", got {name:?}"#))
-    }
+/// What a reader needs of a compacted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// The last version of each key, and every deletion.
+    State,
+    /// Every version of each key.
+    History,
 }
 
 /// A scan: which records, as which columns, in batches of which size. Cheap to clone.
@@ -35,8 +25,10 @@ pub struct ScanPlan {
     pub end: ScanBound,
     /// The partitions to read, in this order (default: all sources).
     pub partitions: Option<Vec<i32>>,
-    /// What to do if `start` or `end` names offsets that the topic does not hold (default: fail).
+    /// The losses that only cause a warning (default: none).
     pub on_data_loss: OnDataLoss,
+    /// What to look for if the topic is compacted and `start` has a topic id (default: nothing).
+    pub needs: Option<Needs>,
     /// The extent of an earlier scan with these bounds, to read the same records again (default: look it up).
     pub extent: Option<Arc<Extent>>,
     /// Size of the Arrow batches (default: 64 Ki rows, 64 MiB).
@@ -55,7 +47,8 @@ impl Default for ScanPlan {
             start: ScanBound::default(),
             end: ScanBound::default(),
             partitions: None,
-            on_data_loss: OnDataLoss::Fail,
+            on_data_loss: OnDataLoss::FAIL,
+            needs: None,
             extent: None,
             limits: BatchLimits::default(),
             read_size: 0,

@@ -1,6 +1,6 @@
 //! A scan as a stream of Arrow batches.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arrow_array::{RecordBatch, RecordBatchReader};
@@ -18,6 +18,7 @@ pub struct Scan {
     extent: Arc<Extent>,
     partitions: VecDeque<PartitionScan>,
     warnings: Option<Warnings>,
+    losses: Warnings,
 }
 
 impl Scan {
@@ -30,20 +31,18 @@ impl Scan {
             Some(extent) => extent.clone(),
             None => Arc::new(Extent::of(&plan, &mut sources)?),
         };
-        if sources.first().is_some_and(|source| source.topic_id() != extent.topic_id) {
-            return Err(ScanError::Recreated { topic: extent.topic.clone() });
-        }
-        let mut sources: BTreeMap<_, _> =
-            sources.into_iter().map(|source| (source.partition(), source)).collect();
-        let mut partitions = VecDeque::new();
-        for part in &extent.partitions {
-            let unknown = || ScanError::UnknownPartitions { partitions: vec![part.partition] };
-            let source = sources.remove(&part.partition).ok_or_else(unknown)?;
-            partitions.push_back(PartitionScan::new(source, part.range.clone(), &plan));
+        let indexes = extent.indexes_in(&sources)?;
+        let plan = ScanPlan { on_data_loss: extent.on_data_loss, ..plan };
+        let mut sources = Vec::from_iter(sources.into_iter().map(Some));
+        let (mut partitions, losses) = (VecDeque::new(), Warnings::default());
+        for (part, source) in
+            extent.partitions.iter().zip(indexes.into_iter().filter_map(|at| sources[at].take()))
+        {
+            partitions.push_back(PartitionScan::new(source, part.range.clone(), &plan, losses.clone()));
         }
         let typed = plan.projection.typed(Part::Value).or(plan.projection.typed(Part::Key));
         let warnings = typed.map(|typed| typed.decoding.warnings.clone());
-        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, warnings })
+        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, warnings, losses })
     }
 
     /// Returns the offsets that the scan reads.
@@ -54,6 +53,11 @@ impl Scan {
     /// Returns the warnings that decoding has found since the last call.
     pub fn take_warnings(&self) -> Vec<String> {
         self.warnings.as_ref().map(Warnings::take).unwrap_or_default()
+    }
+
+    /// Returns the warnings about the records that were skipped since the last call.
+    pub fn take_losses(&self) -> Vec<String> {
+        self.losses.take()
     }
 
     /// Returns the next batch, `None` at the end. Blocking.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use headwater_arrow::{OnDataLoss, ScanBound};
+use headwater_arrow::{LossKind, OnDataLoss, ScanBound};
 use headwater_client::Explanation;
 use headwater_client::mirror::MirrorState;
 use headwater_copier::{Bound, Error, Job, Options, Progress, Report, Selection};
@@ -78,7 +78,7 @@ impl CopyFlags {
             topic_config: self.topic_config.iter().cloned().collect(),
             replication_factor: self.replication_factor,
             rate: self.rate,
-            accepts_loss: self.on_data_loss == OnDataLoss::Warn,
+            accepts_loss: self.on_data_loss.accepts(LossKind::Deleted),
             recopies: self.recopy,
             ..Options::default()
         })

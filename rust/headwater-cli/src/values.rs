@@ -124,13 +124,4 @@ pub(crate) struct ValueFlags {
     /// values, otherwise `fail`]
     #[arg(long, value_name = "HOW", requires = "decoded")]
     bad_rows: Option<BadRows>,
-    /// Infer the fields from only this many records; a later value that does not fit is bad [default: all records]
-    #[arg(
-        long,
-        value_name = "COUNT",
-        value_parser = clap::value_parser!(u32).range(1..),
-        requires = "decoded",
-        conflicts_with = "value_schema"
-    )]
-    sample: Option<u32>,
 }

@@ -18,6 +18,7 @@
 pub mod admin;
 pub mod assignor;
 mod backoff;
+pub mod checkpoint;
 mod client;
 pub mod config;
 pub mod consumer;

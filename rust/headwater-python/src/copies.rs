@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headwater_arrow::OnDataLoss;
+use headwater_arrow::{LossKind, OnDataLoss};
 use headwater_cli::{copy_bound, parse_rate};
 use headwater_client::{Admin, AdminConfig};
 use headwater_copier::{Error, Job, Options, Plan, Selection};
@@ -182,7 +182,7 @@ pub(crate) fn options(arguments: &Bound<'_, PyDict>) -> PyResult<Options> {
             }
             "on_data_loss" => {
                 options.accepts_loss =
-                    choice::<OnDataLoss>(py, &name, &value.to_string())? == OnDataLoss::Warn
+                    choice::<OnDataLoss>(py, &name, &value.to_string())?.accepts(LossKind::Deleted)
             }
             "recopy" => options.recopies = value.is_truthy()?,
             "read_only" => options.read_only = value.is_truthy()?,

@@ -139,9 +139,6 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
 pub(crate) const BAD_VALUE: &str =
     "`bad_rows=\"column\"` keeps such a value in the column value_raw, with the reason in value_error";
 
-/// The hint for bounds that name offsets which the topic does not hold.
-pub(crate) const DATA_LOSS: &str = "`on_data_loss=\"warn\"` reads the records that exist";
-
 /// The hint for an unknown topic.
 pub(crate) const UNKNOWN_TOPIC: &str =
     "Admin.list_topics() lists the topics, Admin.create_topic() creates one";

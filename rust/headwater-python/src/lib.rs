@@ -81,9 +81,9 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::inspect::{partition_bounds, read_records, replica_end_offset};
     #[pymodule_export]
-    use super::tables::scan::{Scan, infer_schema, scan};
+    use super::tables::loss::{Loss, accept_losses};
     #[pymodule_export]
-    use super::tables::selection::offsets_at;
+    use super::tables::plan::Plan;
     #[pymodule_export]
     use super::tables::snapshot::{Snapshot, is_backup, pinned};
     #[pymodule_export]

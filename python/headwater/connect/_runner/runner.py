@@ -9,6 +9,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
+from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import watched
 from headwater._types import Target
@@ -16,10 +17,11 @@ from headwater.connect._config import validate
 from headwater.connect._connector import Connector, Context, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
 from headwater.connect._postgres.source import PostgresSource
+from headwater.connect._runner.delivery import run_sink
 from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import Statuses, log
 from headwater.connect._runner.topics import Cluster, position_topic, put, status_topic
-from headwater.connect._runner.transfer import run_sink, run_source, transactional_id
+from headwater.connect._runner.transfer import run_source, transactional_id
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.connect._secrets import Redactor
 from headwater.errors import ConfigError
@@ -144,6 +146,7 @@ def check(
 
 def _check(cluster: Cluster, name: str, connector: Connector) -> None:
     redact = Redactor(vars(connector))
+    check_on_data_loss(getattr(connector, "on_data_loss", "fail"))
     connector.check(Context(name, {}, lambda text: log.warning("%s: %s", name, redact(text)), cluster.admin))
 
 

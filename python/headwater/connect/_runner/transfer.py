@@ -1,7 +1,7 @@
-"""One attempt to run a source or a sink. Each starts from the stored position, so a retry is the same as a restart.
+"""Writes the output of a pipeline in transactions, and runs a source. `delivery.py` runs a sink.
 
 A source is a generator of batches. Each batch is committed with its position in one transaction. Only then does the
-generator resume, and acknowledge the data. A sink stores its offsets in its target, together with the data.
+generator resume, and acknowledge the data. Each attempt starts from the stored position, like a restart.
 """
 
 from __future__ import annotations
@@ -11,19 +11,14 @@ from contextlib import closing, suppress
 from typing import Any
 
 from headwater._durations import milliseconds, seconds
-from headwater._headwater import Consumer, Record, offsets_at
-from headwater._runtime.compaction import CompactionCheck
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, place
-from headwater._runtime.origins import continued
-from headwater._runtime.waits import sleep, waiting
-from headwater.connect._connector import START_AGAIN, BadRecordError, Context, Message, PipelineError, Sink, Source
+from headwater._runtime.waits import waiting
+from headwater.connect._connector import Context, Message, PipelineError, Source
 from headwater.connect._json import to_bytes
-from headwater.connect._rows import RowSink
 from headwater.connect._runner.identity import IDENTITY
-from headwater.connect._runner.merge import Merge
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
 from headwater.connect._runner.worker import PipelineWorker
-from headwater.errors import AuthorizationError, BrokerError, HeadwaterError, OffsetError
+from headwater.errors import AuthorizationError, BrokerError, HeadwaterError
 
 BUFFER_BYTES_MAX = 8 << 20
 _DAY_MS = 86_400_000
@@ -198,171 +193,3 @@ def run_source(source: Source, worker: PipelineWorker) -> None:
                 if batch.caught_up:
                     worker.end_round(seconds("interval", source.interval))
         output.commit()
-
-
-def await_topic(worker: PipelineWorker, topic: str) -> bool:
-    """Waits until the topic of a sink exists. Returns False if the pipeline stops first."""
-    worker.status.topic = worker.redact(topic)
-    note = worker.redact(f"waiting for the topic `{topic}`, which does not exist")
-    while not worker.stopping.is_set():
-        if worker.cluster.has(topic):
-            worker.status.warnings = [warning for warning in worker.status.warnings if warning != note]
-            return True
-        # No warning in the first round, because a source of the same runner may be creating the topic.
-        if worker.rounds:
-            worker.warn(note)
-        worker.end_round(1.0)
-    return False
-
-
-def run_sink(sink: Sink, worker: PipelineWorker) -> None:
-    if not await_topic(worker, sink.topic):
-        return
-    # Keep fetches short: one that waits for a partition delays the partition that `Merge` asks for next.
-    consumer = worker.cluster.clients.consumer(
-        auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX, fetch_max_wait_ms=100
-    )
-    with consumer, closing(Output(worker)) as output, closing(sink):
-        delivery = _Delivery(sink, worker, consumer, output)
-        worker.progress(0)
-        while not worker.stopping.is_set():
-            try:
-                delivery.round()
-            except OffsetError:
-                if not delivery.skip_missing():
-                    raise
-
-
-class _Delivery:
-    """Hands the records of all partitions to a sink."""
-
-    def __init__(self, sink: Sink, worker: PipelineWorker, consumer: Consumer, output: Output) -> None:
-        self._sink, self._worker, self._consumer, self._output = sink, worker, consumer, output
-        context = output.take_over()
-        if isinstance(sink, RowSink):
-            sink._create_decoder(consumer)
-        stored = sink.open(context)
-        self._sink_stores_position = stored is not None
-        position = context.position if stored is None else stored
-        self._origin: Mapping[str, str | None] = position.get("origin", {})
-        self._offsets: dict[str, int] = dict(position.get("offsets", {}))
-        with waiting(CLUSTER):
-            self._cluster_id = worker.cluster.admin.describe_cluster().cluster_id
-        self._is_first_run = not any(self._offsets.values())
-        needs_history = getattr(sink, "mode", None) != "upsert"
-        self._compaction = CompactionCheck(worker.cluster.clients, sink.topic, needs_history=needs_history)
-
-    def _on_loss(self, problem: str) -> None:
-        if self._sink.on_data_loss == "fail":
-            raise PipelineError(problem, hint=f'`on_data_loss="warn"` continues, and {START_AGAIN}')
-        self._worker.warn(problem)
-
-    def skip_missing(self) -> bool:
-        """Moves each offset that its partition lacks to the oldest record. Returns whether the position has changed."""
-        admin, before = self._worker.cluster.admin, self._offsets
-        with waiting(CLUSTER):
-            self._assign()
-            partitions = self._consumer.assignment()
-            starts, ends = self._consumer.beginning_offsets(partitions), admin.list_offsets(partitions)
-        for at, start in starts.items():
-            if not start <= (offset := self._offsets[str(at.partition)]) <= (ends[at] or 0):
-                self._on_loss(
-                    f"partition {at.partition} of `{at.topic}` no longer holds the next record, at offset {offset}, "
-                    f"and now starts at offset {start}"
-                )
-                self._write([], self._offsets | {str(at.partition): start})
-        self._consumer.assign([])
-        return self._offsets is not before
-
-    def _assign(self) -> None:
-        """Checks that the offsets belong to this topic, and finds partitions that were added."""
-        topic = self._worker.cluster.admin.describe_topic(self._sink.topic)
-        origin = {"cluster": self._cluster_id, "topic": topic.name, "topic id": topic.topic_id}
-        if self._origin.get("topic") == topic.name and self._origin.get("topic id") != topic.topic_id:
-            self._continue_in_copy(origin)
-        for what, stored in self._origin.items():
-            if stored != origin[what] and what == "topic id":
-                self._on_loss(f"`{topic.name}` was recreated, so the stored offsets belong to another topic id")
-                self._offsets = {}
-                self._consumer.assign([])
-            elif stored != origin[what]:
-                raise PipelineError(
-                    f"the stored offsets belong to another {what}: `{stored}`, not `{origin[what]}`",
-                    hint=f"if another pipeline has the same name, rename this one; otherwise {START_AGAIN}",
-                )
-        is_first, self._origin = not self._origin, origin
-        if is_first and (sink := self._sink).start != "earliest":
-            clients = self._worker.cluster.clients
-            first = offsets_at(
-                sink.topic, clients.target, sink.start, on_data_loss=sink.on_data_loss, config=clients.for_scans
-            )
-            # Stored at once, because "latest" would mean other offsets after a restart.
-            self._write([], {str(partition): offset for partition, offset in first.items()})
-        partitions = [(topic.name, each.partition) for each in topic.partitions]
-        if len(partitions) != len(self._consumer.assignment()):
-            self._consumer.assign(partitions)
-            for partition, start in self._consumer.beginning_offsets(partitions).items():
-                self._consumer.seek(partition, self._offsets.setdefault(str(partition.partition), start))
-            self._worker.status.offsets = self._offsets
-            self._merge = Merge(self._worker.cluster.admin, self._consumer)
-
-    def _continue_in_copy(self, origin: Mapping[str, str | None]) -> None:
-        """Keeps the offsets if the topic is a copy of the one that they belong to."""
-        admin, offsets = self._worker.cluster.admin, {int(at): offset for at, offset in self._offsets.items()}
-        if copy := continued(admin, self._sink.topic, self._origin.get("topic id"), offsets):
-            for loss in copy.losses:
-                self._on_loss(loss)
-            self._origin, self._offsets = origin, {str(at): offset for at, offset in copy.offsets.items()}
-            self._consumer.assign([])
-
-    def round(self) -> None:
-        """Delivers at least the records that exist now."""
-        with waiting(CLUSTER):
-            self._assign()
-        for records in self._merge.batches():
-            if (offsets := self._merge.offsets()) != self._offsets:
-                starts, ends = ({int(at): each[at] for at in offsets} for each in (self._offsets, offsets))
-                if warning := self._compaction.warning(starts, ends, len(records), is_first=self._is_first_run):
-                    self._worker.warn(warning)
-                self._write(self._parse(records), offsets)
-        self._is_first_run = False
-        self._sink.on_caught_up()
-        self._worker.end_round(0)
-
-    def _parse(self, records: Sequence[Record]) -> list[tuple[Record, Any]]:
-        parsed = []
-        for record in records:
-            try:
-                parsed.append((record, self._sink.parse(record)))
-            except BadRecordError as error:
-                self._reject(record, error)
-        return parsed
-
-    def _reject(self, record: Record, error: BadRecordError) -> None:
-        origin = record.topic, record.partition, record.offset
-        self._output.reject(BadRecord(*origin, record.key, record.value, record.headers, error.message), error.hint)
-
-    def _write(self, parsed: list[tuple[Record, Any]], offsets: dict[str, int]) -> None:
-        sleep(0)
-        # Dead letters are committed before the position moves past them.
-        self._output.commit()
-        position = {"origin": self._origin, "offsets": offsets}
-        try:
-            if parsed or self._sink_stores_position:
-                self._sink.write([item for _, item in parsed], position)
-        except BadRecordError as error:
-            if not parsed:
-                raise
-            half = (len(parsed) + 1) // 2
-            if len(parsed) == 1:
-                self._reject(parsed[0][0], error)
-            else:
-                middle = {str(record.partition): record.offset + 1 for record, _ in parsed[:half]}
-                self._write(parsed[:half], self._offsets | middle)
-            self._write(parsed[half:], offsets)
-            return
-        if not self._sink_stores_position:
-            self._output.send((), position)
-            self._output.commit()
-        self._worker.status.offsets = self._offsets = offsets
-        self._worker.progress(len(parsed))

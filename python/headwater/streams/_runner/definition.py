@@ -13,7 +13,8 @@ from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import TypedDict
 
-from headwater._headwater import Admin, offsets_at
+from headwater._headwater import Admin
+from headwater._runtime.checkpoints import resume
 from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
@@ -53,7 +54,7 @@ def claim_name(admin: Admin, settings: Settings, plan: Plan) -> dict[str, Start]
             if stored.route == ours.route and all(node.topic in stored.starts for node in plan.sources):
                 return stored.starts
             ours = replace(ours, version=stored.version + 1, starts=stored.starts)
-        new = {node.topic: _resolve(admin, settings, node) for node in plan.sources if node.topic not in ours.starts}
+        new = {node.topic: _resolve(settings, node) for node in plan.sources if node.topic not in ours.starts}
         with settings.clients.producer() as producer:
             value = json.dumps(asdict(replace(ours, starts=ours.starts | new)))
             producer.send(settings.definition, value, partition=0).result()
@@ -77,16 +78,11 @@ def _check(settings: Settings, plan: Plan, stored: _Definition, ours: _Definitio
             log.warning(message, settings.name, node.topic)
 
 
-def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
-    start = Start(argument=str(source.start), topic_id=admin.describe_topic(source.topic).topic_id, offsets={})
-    # The earliest offsets are not stored, because retention may move them before the first commit.
-    if source.start != "earliest":
-        config = settings.clients.connection
-        found = offsets_at(
-            source.topic, settings.target, source.start, on_data_loss=settings.on_data_loss, config=config
-        )
-        start["offsets"] = {str(partition): offset for partition, offset in found.items()}
-    return start
+def _resolve(settings: Settings, source: Source) -> Start:
+    first, losses = resume(settings.clients, source.topic, source.start)
+    settings.accept(losses)
+    offsets = {str(partition): offset for partition, offset in first.items()}
+    return Start(argument=str(source.start), topic_id=first.topic_id or "", offsets=offsets)
 
 
 def _read(admin: Admin, settings: Settings) -> _Definition | None:

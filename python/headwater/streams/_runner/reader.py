@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -10,12 +11,13 @@ from functools import partial
 
 import polars as pl
 
-from headwater._headwater import Admin
-from headwater._runtime.origins import continued, origin_of
+from headwater._headwater import Admin, Loss
+from headwater._runtime.checkpoints import origins_of, resume
 from headwater._runtime.topics import read_to_end
 from headwater._runtime.waits import Obstacle
-from headwater.errors import AuthorizationError, HeadwaterError, OffsetError
-from headwater.streams._errors import RESET_HINT, StateError, log
+from headwater._types import Offsets
+from headwater.errors import AuthorizationError, HeadwaterError
+from headwater.streams._errors import log
 from headwater.streams._mistakes import Sample
 from headwater.streams._operators.inputs import TOMBSTONE, Repartition, Source, TableSource
 from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output
@@ -49,52 +51,52 @@ class Reader:
         self._sample = Sample(settings.name, node) if is_sampled and isinstance(node, Source) else None
 
     def assign(self, admin: Admin, tasks: Iterable[Task], start: Start | None) -> None:
-        """Continues at the checkpoints of these tasks, after checking that the topic still has those offsets."""
+        """Continues at the checkpoints of these tasks, or at `start` for those that have none."""
         name, topic = self.node.name, self.node.topic
         own = {task.partition: task for task in tasks if self.node in task.inputs}
-        topic_id = admin.describe_topic(topic).topic_id
-        starts, ends = (offsets(admin, topic, list(own), at) for at in ("earliest", "latest"))
         self.pause(set())
         self.consumer.assign((topic, partition) for partition in own)
+        # After a switch to a copy, the tasks that have not committed since then still have the id of its source.
+        by_id: dict[str | None, dict[int, int]] = defaultdict(dict)
         for partition, task in own.items():
-            checkpoint = task.checkpoint
-            if start and str(partition) in start["offsets"]:
-                checkpoint.offsets.setdefault(name, start["offsets"][str(partition)])
-                checkpoint.topic_ids.setdefault(name, start["topic_id"])
-            checkpoint.offsets.setdefault(name, starts[partition])
-            if checkpoint.topic_ids.setdefault(name, topic_id) != topic_id:
-                self._continue_in_copy(admin, task, topic_id)
-            if checkpoint.topic_ids[name] != topic_id or (offset := checkpoint.offsets[name]) > ends[partition]:
-                raise StateError(
-                    f"the topic `{topic}` was recreated or truncated after the job read it", hint=RESET_HINT
-                )
-            if offset < starts[partition]:
-                self._lose(f"offsets {offset} to {starts[partition] - 1} of `{topic}-{partition}` were deleted unread")
-            self.consumer.seek((topic, partition), max(offset, starts[partition]))
+            topic_id, offset = self._position(task, start)
+            by_id[topic_id][partition] = offset
+        for topic_id, stored in by_id.items():
+            checkpoint = None if topic_id is None else Offsets(stored, topic_id or None)
+            needs = "history" if isinstance(self.node, Source) else None
+            resumed, losses = resume(self._settings.clients, topic, checkpoint, partitions=list(stored), needs=needs)
+            if topic_id and topic_id != resumed.topic_id:
+                losses += self._split_transactions(admin, own[min(stored)].plan, topic_id)
+            self._settings.accept(losses)
+            for partition, offset in resumed.items():
+                state = own[partition].checkpoint
+                state.topic_ids[name], state.offsets[name] = resumed.topic_id or "", offset
+                self.consumer.seek((topic, partition), offset)
 
-    def _continue_in_copy(self, admin: Admin, task: Task, topic_id: str) -> None:
-        """Moves a checkpoint to the topic if that is a copy of the one that the task has read.
+    def _position(self, task: Task, start: Start | None) -> tuple[str | None, int]:
+        """Returns the topic id and the offset at which a task continues. The id is None for the oldest record."""
+        name, partition = self.node.name, str(task.partition)
+        if name in task.checkpoint.offsets:
+            return task.checkpoint.topic_ids[name], task.checkpoint.offsets[name]
+        # Retention may move the earliest offsets before the first commit.
+        if start is None or (start["argument"] == "earliest" and partition in start["offsets"]):
+            return None, 0
+        return start["topic_id"], start["offsets"].get(partition, 0)
+
+    def _split_transactions(self, admin: Admin, plan: Plan, topic_id: str) -> list[Loss]:
+        """Checks the job's topics if its input is a copy of the topic with this id.
 
         Only a planned promotion keeps each transaction whole, so that state and results match the input.
         """
-        name, checkpoint = self.node.name, task.checkpoint
-        position = {task.partition: checkpoint.offsets[name]}
-        if not (copy := continued(admin, self.node.topic, checkpoint.topic_ids[name], position)):
-            return
-        written = (topic for node in task.plan.nodes for topic in node.topics if topic)
+        chain = [origin.topic_id for origin in origins_of(admin, self.node.topic)]
+        if topic_id not in chain:
+            return []
+        written = (topic for node in plan.nodes for topic in node.topics if topic)
+        problem = "was copied without a planned promotion, so results may be missing or repeated"
         for topic in sorted({self.node.topic, self._settings.changelog, *written}):
-            if (origin := origin_of(admin, topic)) and not origin.is_planned:
-                self._lose(f"`{topic}` was copied without a planned promotion, so results may be missing or repeated")
-                break
-        for loss in copy.losses:
-            self._lose(loss)
-        checkpoint.topic_ids[name], checkpoint.offsets[name] = topic_id, copy.offsets.get(task.partition, 0)
-
-    def _lose(self, problem: str) -> None:
-        if self._settings.on_data_loss == "fail":
-            hint = 'pass `on_data_loss="warn"` to `Job` to continue'
-            raise OffsetError(problem, fatal=True, hint=hint, arguments={"on_data_loss": "warn"})
-        log.warning("job %s: %s", self._settings.name, problem)
+            if not all(origin.is_planned for origin in origins_of(admin, topic)[: chain.index(topic_id) + 1]):
+                return [Loss("not-copied", f"`{topic}` {problem}")]
+        return []
 
     def pause(self, partitions: set[int]) -> None:
         """Pauses exactly these partitions."""

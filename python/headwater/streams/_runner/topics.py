@@ -6,10 +6,11 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Literal
 
-from headwater._headwater import Admin, Consumer
+from headwater._headwater import Admin, Consumer, Loss
+from headwater._runtime.checkpoints import accept
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import Waits
@@ -43,7 +44,7 @@ class Settings:
     batch_timeout_ms: int
     batch_size: int
     state_bytes_max: int
-    on_data_loss: Literal["fail", "warn"]
+    on_data_loss: str
     on_topic_change: Literal["fail", "warn"]
 
     @property
@@ -68,6 +69,11 @@ class Settings:
     @cached_property
     def clients(self) -> Clients:
         return Clients(self.target, self.config)
+
+    def accept(self, losses: list[Loss]) -> None:
+        """Logs the losses of an input, or raises a `DataLossError`."""
+        warn = partial(log.warning, "job %s: %s", self.name)
+        accept(losses, self.on_data_loss, warn, restart="`job.reset()` deletes the state and starts again")
 
     def waits(self) -> Waits:
         """Returns a reporter for the waits of a call outside the job's thread."""

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_bucket::{Backup, LogReader, State, StoredLog};
-use headwater_client::IsolationLevel;
+use headwater_client::{IsolationLevel, Origin};
 use headwater_record::Uuid;
 use tokio::runtime::Handle;
 
@@ -15,6 +15,7 @@ use crate::{Interrupt, SourceError};
 pub struct BackupSource {
     reader: LogReader,
     topic_id: Uuid,
+    origins: Arc<[Origin]>,
     isolation: IsolationLevel,
     runtime: Handle,
     shortfall: Option<&'static str>,
@@ -33,13 +34,15 @@ impl BackupSource {
         isolation: IsolationLevel,
         runtime: &Handle,
     ) -> Option<Sources> {
-        let (topic_id, _) = state.topic(topic)?;
+        let (topic_id, stored) = state.topic(topic)?;
+        let origins = Arc::<[Origin]>::from(stored.origins.clone());
         let source = |log: StoredLog| -> Box<dyn PartitionSource> {
             let shortfall = state.shortfall(topic_id, log.partition.partition);
             let (reader, runtime) = (backup.reader(log), runtime.clone());
             Box::new(BackupSource {
                 reader,
                 topic_id,
+                origins: origins.clone(),
                 isolation,
                 runtime,
                 shortfall,
@@ -73,8 +76,12 @@ impl PartitionSource for BackupSource {
         Ok(Bounds { start: state.start, end, high_watermark: state.end })
     }
 
-    fn gaps(&self) -> Vec<Range<i64>> {
-        self.reader.log().state.gaps.iter().map(|gap| gap.offsets.clone()).collect()
+    fn is_backup(&self) -> bool {
+        true
+    }
+
+    fn origins(&self, _: &dyn Interrupt) -> Result<Vec<Origin>, SourceError> {
+        Ok(self.origins.to_vec())
     }
 
     fn shortfall(&self) -> Option<&'static str> {
@@ -112,8 +119,8 @@ impl PartitionSource for BackupSource {
         if offset < start {
             return Err(SourceError::OffsetOutOfRange { offset, start, end });
         }
-        if let Some(gap) = self.gaps().into_iter().find(|gap| gap.contains(&offset)) {
-            return Err(SourceError::Gap(gap));
+        if let Some(gap) = self.reader.log().state.gaps.iter().find(|gap| gap.offsets.contains(&offset)) {
+            return Err(SourceError::Gap(gap.offsets.clone()));
         }
         let ahead = match self.skipped.get(self.skipped.partition_point(|span| span.end <= offset)) {
             Some(span) if span.contains(&offset) => {

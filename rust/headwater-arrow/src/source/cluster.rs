@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_client::{
-    AutoOffsetReset, Bootstrap, ClientError, Consumer, ConsumerConfig, FetchedPartition, IsolationLevel,
-    PollLimits,
+    Admin, AdminConfig, AutoOffsetReset, Bootstrap, ClientError, Consumer, ConsumerConfig, FetchedPartition,
+    IsolationLevel, PollLimits,
 };
 use headwater_env::Env;
 use headwater_env::sync::MutexGuard;
@@ -22,7 +22,7 @@ use headwater_record::{TopicPartition, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::{Bounds, PartitionSource, RawBatches, Sources, WAIT_SLICE};
+use super::{Bounds, Cluster, PartitionSource, RawBatches, Sources, WAIT_SLICE};
 use crate::{Interrupt, SourceError};
 
 /// How long to wait for data before checking that the records still exist.
@@ -304,6 +304,13 @@ impl PartitionSource for ClusterSource {
 
     fn partition(&self) -> i32 {
         self.partition.partition
+    }
+
+    fn cluster(&self) -> Option<Cluster> {
+        let Shared { consumer, runtime, .. } = &*self.shared;
+        let limit = Duration::from_millis(consumer.config().default_api_timeout_ms);
+        let admin = Admin::with_client(consumer.client().clone(), AdminConfig::default()).within(limit);
+        Some(Cluster { admin, runtime: runtime.clone() })
     }
 
     fn expect_bounds(&mut self) {

@@ -12,7 +12,7 @@ use headwater_env::{DiskFile, FileMap};
 use headwater_log::{Isolation as LogIsolation, Log, ReadError, Slice, StorageError};
 use headwater_record::Uuid;
 
-use super::{Bounds, PartitionSource, RawBatches};
+use super::{Bounds, Cluster, PartitionSource, RawBatches};
 use crate::{BytesLayout, FilePosition, Interrupt, SourceError};
 
 impl From<ReadError> for SourceError {
@@ -101,6 +101,7 @@ pub struct LogSource {
     log: Log,
     isolation: IsolationLevel,
     reader: SegmentReader,
+    cluster: Option<Cluster>,
 }
 
 impl LogSource {
@@ -112,7 +113,20 @@ impl LogSource {
         isolation: IsolationLevel,
         layout: BytesLayout,
     ) -> LogSource {
-        LogSource { topic: topic.into(), partition, log, isolation, reader: SegmentReader::new(layout) }
+        LogSource {
+            topic: topic.into(),
+            partition,
+            log,
+            isolation,
+            reader: SegmentReader::new(layout),
+            cluster: None,
+        }
+    }
+
+    /// Adds the cluster of the log, which knows the origins and the settings of the topic.
+    #[must_use]
+    pub fn in_cluster(self, cluster: Cluster) -> LogSource {
+        LogSource { cluster: Some(cluster), ..self }
     }
 }
 
@@ -127,6 +141,10 @@ impl PartitionSource for LogSource {
 
     fn partition(&self) -> i32 {
         self.partition
+    }
+
+    fn cluster(&self) -> Option<Cluster> {
+        self.cluster.clone()
     }
 
     fn bounds(&mut self, _: &dyn Interrupt) -> Result<Bounds, SourceError> {

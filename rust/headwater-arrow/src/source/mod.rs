@@ -13,7 +13,7 @@ use std::time::Duration;
 pub use backup::BackupSource;
 use bytes::Bytes;
 pub use cluster::{ClusterSources, SCAN_SETTINGS};
-use headwater_client::FetchedPartition;
+use headwater_client::{FetchedPartition, Origin};
 pub use headwater_record::AbortedTransaction;
 use headwater_record::Uuid;
 pub use log::{LogSource, SegmentReader};
@@ -21,6 +21,7 @@ pub use memory::MemorySource;
 pub use read_only::{ReadOnlySources, StoppedDirError};
 use tokio::runtime::Handle;
 
+pub use crate::topic_state::Cluster;
 use crate::{FilePosition, Interrupt, ScanError, SourceError};
 
 /// The interval at which a waiting source checks the interrupt.
@@ -100,9 +101,22 @@ pub trait PartitionSource: Send {
     /// [`SourceError`].
     fn bounds(&mut self, interrupt: &dyn Interrupt) -> Result<Bounds, SourceError>;
 
-    /// Returns the offsets whose records are known to be lost. Reading them fails with [`SourceError::Gap`].
-    fn gaps(&self) -> Vec<Range<i64>> {
-        Vec::new()
+    /// Returns the running cluster that has the partition.
+    fn cluster(&self) -> Option<Cluster> {
+        None
+    }
+
+    /// Returns whether the partition is in a backup.
+    fn is_backup(&self) -> bool {
+        false
+    }
+
+    /// Returns the topics that this topic is a copy of.
+    ///
+    /// # Errors
+    /// [`SourceError`].
+    fn origins(&self, interrupt: &dyn Interrupt) -> Result<Vec<Origin>, SourceError> {
+        self.cluster().map_or(Ok(Vec::new()), |cluster| cluster.origins(self.topic(), interrupt))
     }
 
     /// Returns why the source may end earlier than the partition that it was copied from.
@@ -145,7 +159,7 @@ pub trait PartitionSource: Send {
 }
 
 /// Waits for `work` and checks `interrupt` meanwhile.
-fn wait<T>(
+pub(crate) fn wait<T>(
     runtime: &Handle,
     interrupt: &dyn Interrupt,
     work: impl Future<Output = Result<T, impl Into<SourceError>>>,

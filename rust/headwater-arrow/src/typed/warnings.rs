@@ -49,7 +49,7 @@ impl Warnings {
         !self.0.lock().allows_absent_fields
     }
 
-    pub(super) fn add(&self, warning: String) {
+    pub(crate) fn add(&self, warning: String) {
         let (mut state, warning) = (self.0.lock(), warning.replace('\0', ""));
         if state.seen.len() < WARNINGS_MAX && state.seen.insert(warning.clone()) {
             state.pending.push(warning);

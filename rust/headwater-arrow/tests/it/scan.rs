@@ -126,10 +126,11 @@ fn nothing_is_read_before_the_first_batch() {
             Err(SourceError::OffsetOutOfRange { offset: 1, start: 2, end: 3 })
         }
     }
-    let mut scan = Scan::new(ScanPlan::default(), vec![Box::new(Untouchable("t".into()))]).unwrap();
+    let plan = ScanPlan { start: ScanBound::offset(1), ..ScanPlan::default() };
+    let mut scan = Scan::new(plan, vec![Box::new(Untouchable("t".into()))]).unwrap();
     assert_eq!(scan.schema(), *Projection::all(BytesLayout::Binary).schema());
     let error = scan.next().unwrap().unwrap_err();
-    assert!(error.to_string().contains("t-0: offset 1 is outside [2, 3]"), "{error}");
+    assert!(error.to_string().contains("t-0: offset 1 was deleted, the partition starts at 2"), "{error}");
     assert!(scan.next().is_none(), "ends after an error");
 }
 

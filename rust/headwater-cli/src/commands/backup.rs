@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use headwater_arrow::{OnDataLoss, parse_duration};
+use headwater_arrow::{LossKind, OnDataLoss, parse_duration};
 use headwater_bucket::{At, Bucket, bucket_at};
 use headwater_copier::{
     BackupDescription, BackupOptions, Job, Options, Progress, RestoreReport, Selection, backup, check_backup,
@@ -114,7 +114,7 @@ impl Backup {
             interval: self.interval,
             retention: self.retention,
             rate: self.rate,
-            accepts_loss: self.on_data_loss == OnDataLoss::Warn,
+            accepts_loss: self.on_data_loss.accepts(LossKind::Deleted),
             recopies: self.recopy,
         };
         let (bucket, job) = (open(session, location)?, Job::new(&session.env, self.follow));

@@ -76,15 +76,15 @@ pub(crate) struct Export {
     #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',')]
     columns: Option<Vec<String>>,
     /// Where a new table starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition
-    /// (`0:17,1:4`, or the `end_offsets` of `--json`), a date and time (UTC by default), or `@MILLISECONDS`; give it
-    /// twice for both offsets and a time [default: earliest]
+    /// (`0:17,1:4`, or the `end_offsets` of `--json`), a date and time (UTC by default), or `@MILLISECONDS`
+    /// [default: earliest]
     #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
-    start: Option<Vec<ScanBound>>,
-    /// Where to stop (exclusive), in the same forms; a time also applies to later runs [default: latest]
+    start: Option<ScanBound>,
+    /// Where to stop (exclusive), in the same forms [default: latest]
     #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
-    end: Option<Vec<ScanBound>>,
-    /// What to do if records were deleted before they were exported, or the topic was recreated: `fail`, or `warn` and
-    /// export the records that exist
+    end: Option<ScanBound>,
+    /// What to do if the topic lacks records: `fail`, `warn` and continue, or the losses to continue after, from
+    /// `deleted,truncated,recreated,not-copied`
     #[arg(long, value_name = "HOW", default_value = "fail")]
     on_data_loss: OnDataLoss,
     /// Send the records that cannot be decoded to this topic, instead of the table

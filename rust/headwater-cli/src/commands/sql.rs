@@ -23,23 +23,16 @@ use crate::values::ValueFlags;
 #[derive(Debug, Args, Serialize)]
 #[command(after_help = examples!(
     "headwater sql \"SELECT carrier, avg(dep_delay) FROM flights GROUP BY 1\"",
-    "headwater sql \"FROM flights WHERE timestamp > now() - INTERVAL 1 MINUTE\" --json",
+    "headwater sql \"FROM flights WHERE timestamp > now() - INTERVAL 1 MINUTE\" --format json",
     "headwater sql \"FROM flights JOIN 'airlines.csv' USING (carrier)\" --to flights.parquet",
     "headwater sql \"FROM current_state('shop.public.orders')\" --lake lake/orders",
 ))]
-#[command(mut_arg("sample", |sample| sample.help(
-    "Infer the fields from only this many records; a later value that does not fit is bad [default: as many as the \
-     query needs]"
-)))]
 pub(crate) struct Sql {
     /// Statements in DuckDB's SQL, separated by `;` [default: a prompt, or the statements from stdin]
     query: Option<String>,
     /// `table`, `csv`, `json` (one object per line) or `parquet` [default: by the name of `--to`, or `table`]
     #[arg(long, value_name = "FORMAT", value_parser = ["table", "csv", "json", "parquet"], hide_possible_values = true)]
     format: Option<String>,
-    /// Print each row as a JSON object, like `--format json`
-    #[arg(long, conflicts_with = "format")]
-    json: bool,
     /// Write the result of the last statement to this file, replacing it
     #[arg(short = 'o', long, value_name = "FILE")]
     to: Option<PathBuf>,
@@ -52,12 +45,12 @@ pub(crate) struct Sql {
     /// Where each topic starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition
     /// (`0:17,1:4`), a date and time (UTC by default), or `@MILLISECONDS` [default: earliest]
     #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
-    start: Option<Vec<ScanBound>>,
+    start: Option<ScanBound>,
     /// Where each topic ends (exclusive), in the same forms [default: latest]
     #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
-    end: Option<Vec<ScanBound>>,
-    /// What to do if a topic lacks offsets that `--start`, `--end` or `--lake` need: `fail`, or `warn` and read the
-    /// records that exist
+    end: Option<ScanBound>,
+    /// What to do if the topic lacks records: `fail`, `warn` and continue, or the losses to continue after, from
+    /// `deleted,truncated,recreated,not-copied`
     #[arg(long, value_name = "HOW", default_value = "fail")]
     on_data_loss: OnDataLoss,
     /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:

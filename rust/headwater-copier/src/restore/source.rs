@@ -17,7 +17,9 @@ use super::cut::Cut;
 use crate::backup::entries;
 use crate::error::{Cause, Error, Result};
 use crate::selection::Selection;
-use crate::source::{Answer, Each, Fetched, Origins, Position, ReadRequest, Source, SourceGroup, SourceTopic};
+use crate::source::{
+    Answer, Each, Fetched, Origins, Position, ReadRequest, Source, SourceGroup, SourceTopic,
+};
 
 const QUEUES: u32 = 4;
 /// A smaller piece counts as this size, which limits the number of requests for one read.
@@ -71,7 +73,8 @@ impl Source for BackupSource {
 
     fn origins<'a>(&'a self, topics: &'a [&'a str]) -> Answer<'a, Origins> {
         let found = topics.iter().filter_map(|name| self.cut.topics.get(*name));
-        let origins: Origins = found.map(|(id, _)| (*id, self.cut.state.topics[id].origins.clone())).collect();
+        let origins: Origins =
+            found.map(|(id, _)| (*id, self.cut.state.topics[id].origins.clone())).collect();
         Box::pin(ready(Ok(origins)))
     }
 

@@ -220,9 +220,10 @@ impl From<ScanError> for Error {
     fn from(error: ScanError) -> Self {
         match error {
             ScanError::Source { source: SourceError::Client(error), .. } => error.into(),
-            ScanError::Source { .. } | ScanError::DataLoss { .. } | ScanError::Recreated { .. } => {
-                Self::kafka(ErrorCode::OffsetOutOfRange, error)
-            }
+            ScanError::Source { .. }
+            | ScanError::DataLoss { .. }
+            | ScanError::NotReached(_)
+            | ScanError::Recreated { .. } => Self::kafka(ErrorCode::OffsetOutOfRange, error),
             ScanError::Decode(DecodeError::BadValue { .. }) => Self::unprocessable(error)
                 .hint("correct `value_schema`, set it to `infer`, or add `bad_rows=column`"),
             ScanError::Decode(DecodeError::Registry(_)) => Self::unprocessable(error)

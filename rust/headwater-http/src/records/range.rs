@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_arrow::{Gap, OffsetBound, ScanBound};
+use headwater_arrow::{Loss, LossKind, OffsetBound, ScanBound};
 use headwater_client::admin::{OffsetSpec, TopicDescription};
+use headwater_client::checkpoint::{TopicState, resume};
 use headwater_client::{Admin, ErrorCode, IsolationLevel};
 use headwater_record::{TopicPartition, Uuid};
 use serde::Deserialize;
@@ -59,9 +60,6 @@ impl Selection {
         isolation: IsolationLevel,
     ) -> Result<Self> {
         let topic = described.name.as_str();
-        if start.is_of_other_topic(described.topic_id) || end.is_of_other_topic(described.topic_id) {
-            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, Gap::of_other_topic(topic)));
-        }
         let all = 0..described.partitions.len() as i32;
         let chosen = partitions.map_or_else(|| all.clone().collect(), |partitions| partitions.0.clone());
         let (starts, ends) = (start.partitions(), end.partitions());
@@ -71,7 +69,18 @@ impl Selection {
         let (topic, mut warnings) = (Arc::<str>::from(topic), Warnings::default());
         let names = chosen.iter().map(|index| TopicPartition::new(Arc::clone(&topic), *index)).collect();
         let held = log_ranges(admin, names, &mut warnings).await?;
-        check_start(start, &held, &mut warnings)?;
+        for loss in losses(admin, described, start, &held).await? {
+            if loss.kind != LossKind::Deleted || !start.is_shared() {
+                return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss));
+            }
+            warnings.add(loss);
+        }
+        if end.topic_id.is_some()
+            && let Some(loss) =
+                losses(admin, described, end, &held).await?.iter().find(|loss| loss.deleted.is_none())
+        {
+            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss));
+        }
         let mut lookup = Lookup { admin, held, isolation, warnings };
         let visible = lookup.offsets(&ScanBound::LATEST, |held| held.end).await?;
         let starts = lookup.offsets(start, |held| held.start).await?;
@@ -140,23 +149,26 @@ impl Selection {
     }
 }
 
-fn check_start(start: &ScanBound, held: &LogRanges, warnings: &mut Warnings) -> Result<()> {
-    let longest = held.values().map(|range| range.end).max().unwrap_or_default();
-    for (name, Range { start: first, end }) in held {
-        let missing = match start.offset_of(name.partition) {
-            exact if !start.is_shared() => exact.filter(|offset| !(*first..=*end).contains(offset)),
-            Some(offset) if offset < *first => {
-                warnings.add(format_args!("the records of {name} before offset {first} were deleted"));
-                None
-            }
-            shared => shared.filter(|offset| *offset > longest && *end == longest),
-        };
-        if let Some(offset) = missing {
-            let message = format!("{name} has no offset {offset}: it starts at {first} and ends at {end}");
-            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, message));
-        }
+/// Returns what a reader at `bound` has lost in the available partitions that it names.
+async fn losses(
+    admin: &Admin,
+    topic: &TopicDescription,
+    bound: &ScanBound,
+    held: &LogRanges,
+) -> Result<Vec<Loss>> {
+    let mut state =
+        TopicState { name: topic.name.as_str().into(), id: topic.topic_id, ..TopicState::default() };
+    let named = held.iter().filter(|(name, _)| bound.offset_of(name.partition).is_some());
+    state.partitions.extend(named.map(|(name, held)| (name.partition, held.clone())));
+    let Some(mut checkpoint) = bound.checkpoint(&state.partitions) else { return Ok(Vec::new()) };
+    checkpoint.offsets.retain(|partition, _| state.partitions.contains_key(partition));
+    if checkpoint.is_of_other_topic(state.id) {
+        state.origins = admin.origins(&topic.name).await?;
     }
-    Ok(())
+    match resume(&checkpoint, &state) {
+        Ok(resumed) => Ok(resumed.losses),
+        Err(error) => Err(Error::kafka(ErrorCode::OffsetOutOfRange, &error).hint(error.place.remedy())),
+    }
 }
 
 struct Lookup<'a> {

@@ -9,7 +9,6 @@ use headwater_client::admin::{
     AclFilter, ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions,
     NewTopic, OffsetSpec, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, TopicDescription,
 };
-use headwater_client::mirror::PLANNED_NOTE;
 use headwater_client::{
     AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata,
 };
@@ -512,20 +511,10 @@ impl Admin {
         })
     }
 
-    fn _origin(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+    fn _origins(slf: &Bound<'_, Self>, topic: String) -> Outcome {
         call(slf, async move |py, this| {
-            let found =
-                this.style.wait(py, this.inner.describe_mirrors(Some(&[&topic]))).await?.remove(&topic);
-            Ok(found.filter(|one| !one.mirror.source.topic.is_empty()).map(|one| {
-                let (ends, mirror) =
-                    (BTreeMap::from_iter(one.copied_ends().into_iter().enumerate()), one.mirror);
-                let is_promoted = !mirror.state.is_copy();
-                let is_planned = is_promoted && mirror.notes.contains_key(PLANNED_NOTE);
-                let gaps = mirror.partitions.iter().enumerate().flat_map(|(index, partition)| {
-                    partition.gaps.iter().map(move |gap| (index, gap.offsets.start, gap.offsets.end))
-                });
-                (mirror.source.topic_id.to_string(), ends, Vec::from_iter(gaps), is_promoted, is_planned)
-            }))
+            let origins = this.style.wait(py, this.inner.origins(&topic)).await?.into_iter();
+            Ok(Vec::from_iter(origins.map(|one| (one.topic_id.to_string(), one.ends, one.is_planned))))
         })
     }
 

@@ -15,7 +15,7 @@ use pyo3::types::{PyCapsule, PyDict, PyTuple};
 
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::signals::check_stop;
-use crate::tables::{capsule, values};
+use crate::tables::{capsule, loss, values};
 use crate::wait::without_gil;
 
 /// Runs `work` without the GIL, and issues the warnings that it adds to its argument.
@@ -195,6 +195,7 @@ impl TableReader {
             Batches::Scan(scan) => {
                 let batch = without_gil(py, || scan.lock().next_batch());
                 values::warn(py, &without_gil(py, || scan.lock().take_warnings()))?;
+                loss::warn(py, &without_gil(py, || scan.lock().take_losses()))?;
                 batch.map_err(|error| error.into_py_err(py))
             }
             Batches::File(file) => run(py, |_| file.lock().next_batch()),

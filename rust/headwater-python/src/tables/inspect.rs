@@ -4,11 +4,12 @@
 //! commits nothing.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::source::{PartitionSource, RawBatches};
-use headwater_arrow::{BytesLayout, Interrupt, SourceError};
+use headwater_arrow::{BytesLayout, Interrupt, ScanError, SourceError};
 use headwater_client::{ClientError, FetchedPartition};
 use headwater_env::Disk;
 use headwater_record::{BatchError, batches};
@@ -56,7 +57,8 @@ pub(crate) fn replica_end_offset(py: Python<'_>, folder: PathBuf) -> Option<i64>
     without_gil(py, || headwater_log::read_end_offset(&Disk::REAL, &folder).ok())
 }
 
-/// Returns the first `limit` committed records between two offsets of each partition, in order.
+/// Returns the first `limit` committed records between two offsets of each partition, in order. Leaves out
+/// those that are deleted meanwhile.
 #[pyfunction]
 pub(crate) fn read_records(
     topic: &str,
@@ -95,11 +97,15 @@ fn read(
     let mut next = start;
     while next < end && records.len() < limit {
         let raw = without_gil(py, || source.read(next, READ_BYTES, interrupt));
-        if let Err(SourceError::Gap(gap)) = &raw {
-            next = gap.end;
+        if let Err(
+            SourceError::Gap(Range { end: first, .. }) | SourceError::OffsetOutOfRange { start: first, .. },
+        ) = raw
+            && first > next
+        {
+            next = first;
             continue;
         }
-        let raw = raw.map_err(|error| error.into_py_err(py))?;
+        let raw = raw.map_err(|error| ScanError::source(source, error).into_py_err(py))?;
         let (whole, after) = check(&raw, next).map_err(|(offset, reason)| {
             let reason = reason.to_string();
             ClientError::CorruptBatch { topic: Arc::clone(&topic), partition, offset, reason }.into_py_err(py)

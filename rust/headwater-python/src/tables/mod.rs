@@ -3,7 +3,8 @@
 pub(crate) mod capsule;
 pub(crate) mod export;
 pub(crate) mod inspect;
-pub(crate) mod lake;
+pub(crate) mod loss;
+pub(crate) mod plan;
 pub(crate) mod scan;
 pub(crate) mod schema_registry;
 pub(crate) mod selection;

@@ -1,70 +1,34 @@
-//! Reads the arguments that select the records of a scan or an export: `start`, `end`, `partitions`, `on_data_loss`.
+//! Converts the arguments `start` and `end`.
 
 use std::collections::BTreeMap;
 
-use headwater_arrow::{BoundError, BytesLayout, Extent, OnDataLoss, ScanBound, ScanPlan};
+use headwater_arrow::{BoundError, OffsetBound, ScanBound};
+use headwater_record::Uuid;
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyList, PyTuple};
 
 use crate::convert::offset_spec::position_text;
 use crate::convert::tuples::{make, read_offset, read_partition};
-use crate::errors::{IntoPyErr, choice, invalid_argument, misuse};
-use crate::signals::python_interrupt;
-use crate::tables::sources::{self, ReadConfig};
-use crate::tables::values::warn;
-use crate::wait::without_gil;
+use crate::errors::{invalid_argument, misuse};
 
-/// Returns the plan of a scan of `topic` that signals can interrupt.
-pub(crate) fn plan(
-    py: Python<'_>,
-    topic: &str,
-    start: Option<&Bound<'_, PyAny>>,
-    end: Option<&Bound<'_, PyAny>>,
-    partitions: Option<Vec<i32>>,
-    on_data_loss: &str,
-) -> PyResult<ScanPlan> {
-    let read = |what, given: Option<_>| given.map(|given| bound(what, topic, given)).transpose();
-    Ok(ScanPlan {
-        start: read("start", start)?.unwrap_or_default(),
-        end: read("end", end)?.unwrap_or_default(),
-        partitions,
-        on_data_loss: choice(py, "on_data_loss", on_data_loss)?,
-        interrupt: python_interrupt(),
-        ..ScanPlan::default()
-    })
+/// Creates `headwater.Offsets`. `topic_id` is zero if it is unknown.
+pub(crate) fn checkpoint(py: Python<'_>, offsets: BTreeMap<i32, i64>, topic_id: Uuid) -> PyResult<Py<PyAny>> {
+    Ok(make(py, "Offsets", (offsets, (!topic_id.is_zero()).then(|| topic_id.to_string())))?.unbind())
 }
 
-/// Returns the first offset that a scan with this `start` reads in each partition.
-#[pyfunction]
-#[pyo3(signature = (topic, target, start, *, partitions=None, on_data_loss="fail", isolation_level=None, config=None))]
-pub(crate) fn offsets_at<'py>(
-    topic: &str,
-    target: &Bound<'py, PyAny>,
-    start: Option<&Bound<'_, PyAny>>,
-    partitions: Option<Vec<i32>>,
-    on_data_loss: &str,
-    isolation_level: Option<&str>,
-    config: Option<&Bound<'_, PyAny>>,
-) -> PyResult<Bound<'py, PyAny>> {
-    let py = target.py();
-    let plan = plan(py, topic, start, None, partitions, on_data_loss)?;
-    let config = ReadConfig::read(target, config, isolation_level)?;
-    let mut sources = sources::open(target, topic, BytesLayout::Binary, &config, &plan.interrupt)?;
-    let extent =
-        without_gil(py, || Extent::of(&plan, &mut sources)).map_err(|error| error.into_py_err(py))?;
-    if plan.on_data_loss == OnDataLoss::Warn {
-        warn(py, &extent.warnings)?;
+/// Returns the limit on the offsets in the form of an argument.
+pub(crate) fn offset_limit(py: Python<'_>, bound: &ScanBound) -> PyResult<Py<PyAny>> {
+    match &bound.offsets {
+        None => Ok(py.None()),
+        Some(OffsetBound::Earliest) => "earliest".into_py_any(py),
+        Some(OffsetBound::BeforeEnd(0)) => "latest".into_py_any(py),
+        Some(OffsetBound::BeforeEnd(count)) => 0_i64.saturating_sub_unsigned(*count).into_py_any(py),
+        Some(OffsetBound::All(offset)) => offset.into_py_any(py),
+        Some(OffsetBound::Each(offsets)) => {
+            checkpoint(py, offsets.clone(), bound.topic_id.unwrap_or_default())
+        }
     }
-    with_topic_id(py, extent.partitions.iter().map(|at| (at.partition, at.range.start)).collect(), &extent)
-}
-
-/// Creates `headwater.Offsets` for the topic of `extent`.
-pub(crate) fn with_topic_id<'py>(
-    py: Python<'py>,
-    offsets: BTreeMap<i32, i64>,
-    extent: &Extent,
-) -> PyResult<Bound<'py, PyAny>> {
-    make(py, "Offsets", (offsets, (!extent.topic_id.is_zero()).then(|| extent.topic_id.to_string())))
 }
 
 /// Reads an offset, `{partition: offset}`, a time, the text of a position, or a pair of offsets and a time.

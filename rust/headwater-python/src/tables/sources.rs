@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::source::{
-    ClusterSources, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources, StoppedDirError,
+    Cluster, ClusterSources, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources,
+    StoppedDirError,
 };
 use headwater_arrow::{BytesLayout, DecodeLimit, Interrupt, Schemas};
-use headwater_client::{AdminConfig, Client, ConsumerConfig, IsolationLevel};
+use headwater_client::{Admin, AdminConfig, Client, ClientConfig, ConsumerConfig, IsolationLevel};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
 use pyo3::types::PyString;
@@ -65,8 +66,11 @@ pub(crate) fn open(
     if let Ok(broker) = target.cast::<Broker>()
         && let Some(logs) = broker.get().local_logs(py, topic)?
     {
+        // It only connects if a checkpoint needs more than the logs.
+        let admin = Admin::with_client(client(target, ClientConfig::default())?, AdminConfig::default());
+        let cluster = Cluster { admin, runtime: runtime()?.handle().clone() };
         let source = |(partition, log)| -> Box<dyn PartitionSource> {
-            Box::new(LogSource::new(topic, partition, log, isolation, layout))
+            Box::new(LogSource::new(topic, partition, log, isolation, layout).in_cluster(cluster.clone()))
         };
         return Ok(logs.into_iter().map(source).collect());
     }
@@ -114,8 +118,12 @@ pub(crate) fn registry(
             .map(Some)
             .map_err(|error| error.into_py_err(py));
     }
-    let client = Client::new(env()?, target::bootstrap(target)?, config.0.client.clone());
-    schema_registry::in_cluster(client.map_err(|error| error.into_py_err(target.py()))?).map(Some)
+    schema_registry::in_cluster(client(target, config.0.client.clone())?).map(Some)
+}
+
+fn client(target: &Bound<'_, PyAny>, config: ClientConfig) -> PyResult<Client> {
+    let client = Client::new(env()?, target::bootstrap(target)?, config);
+    client.map_err(|error| error.into_py_err(target.py()))
 }
 
 fn of_cluster(

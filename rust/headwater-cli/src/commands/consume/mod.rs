@@ -15,7 +15,7 @@ use clap::Args;
 use decoders::Decoders;
 use headwater_arrow::source::ClusterSources;
 use headwater_arrow::{
-    BadRows, Extent, Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError,
+    BadRows, Extent, Interruption, LossKind, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError,
 };
 use headwater_client::{ClientConfig, Consumer, ConsumerConfig};
 use headwater_record::TopicPartition;
@@ -71,8 +71,8 @@ pub(crate) struct Consume {
     /// Where to stop (exclusive), in the same forms
     #[arg(long, value_name = "WHERE", default_value = "latest", allow_negative_numbers = true, conflicts_with_all = ["follow", "group"])]
     end: ScanBound,
-    /// What to do if `--start` or `--end` names offsets that the topic does not hold: `fail`, or `warn` and print the
-    /// records that exist
+    /// What to do if the topic lacks records: `fail`, `warn` and continue, or the losses to continue after, from
+    /// `deleted,truncated,recreated,not-copied`
     #[arg(long, value_name = "HOW", default_value = "fail", conflicts_with = "group")]
     on_data_loss: OnDataLoss,
     /// Partitions to read [default: all]
@@ -156,8 +156,8 @@ impl Consume {
 
     fn config(&self) -> Result<ConsumerConfig, Failure> {
         let reset = match &self.group {
-            None if self.on_data_loss == OnDataLoss::Fail => "none",
-            None => "earliest",
+            None if self.on_data_loss.accepts(LossKind::Deleted) => "earliest",
+            None => "none",
             Some(_) => self.group_start("--group")?,
         };
         let mut settings = vec![("allow.auto.create.topics", "false"), ("auto.offset.reset", reset)];
@@ -194,7 +194,7 @@ impl Consume {
         let (topic, times) = (self.topic.clone(), plan.times());
         let sources = ClusterSources::new(consumer.clone(), Handle::current());
         let extent = session.env.blocking(move || find_extent(&sources, &topic, &plan)).await?;
-        extent.warnings.iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
+        extent.warnings().iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
         let ranges = extent
             .partitions
             .iter()
@@ -251,10 +251,11 @@ fn find_extent(cluster: &ClusterSources, topic: &str, plan: &ScanPlan) -> Result
         cluster.of_topic(topic, &*plan.interrupt).map_err(failed)?.ok_or_else(|| no_such_topic(topic))?;
     Extent::of(plan, &mut sources).map_err(|error| match error {
         ScanError::Source { source, .. } => failed(source),
-        ScanError::DataLoss { .. } => {
-            Failure::new(error).hint("`--on-data-loss warn` prints the records that exist")
+        ScanError::DataLoss { accepted_by, .. } => {
+            Failure::new(error).hint(format!("`--on-data-loss {accepted_by}` accepts this loss"))
         }
-        ScanError::UnknownPartitions { partitions } => {
+        ScanError::NotReached(error) => Failure::new(&error).hint(error.place.remedy()),
+        ScanError::UnknownPartitions { partitions, .. } => {
             let (count, missing) = (sources.len(), partitions[0]);
             Failure::usage(format!("`{topic}` has {count} partitions, there is no partition {missing}"))
         }

@@ -9,8 +9,8 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from headwater._headwater import Record, Scan, infer_schema, pinned, scan
-from headwater._query.sampling import note, peek
+from headwater._headwater import InferredSchema, Plan, Record
+from headwater._scan.sampling import note, peek
 from headwater.errors import MisuseError
 
 # Up to this share of other values are bad records. More make a topic ambiguous.
@@ -38,9 +38,15 @@ class _Kind(NamedTuple):
     is_event: bool | None = False
 
 
-def recognized_scan(topic: str, target: Any, options: Mapping[str, Any]) -> Scan:
-    """Returns a scan that recognizes its formats, unless the options or the table of `lake` have them."""
-    target = pinned(target)
+def infer(topic: str, cluster: Any, **options: Any) -> InferredSchema:
+    """Returns the fields of the values, without printing them."""
+    schema = Plan(topic, cluster, **options).value_schema
+    assert schema is not None
+    return schema
+
+
+def recognized(topic: str, target: Any, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the options of a query's scan. Recognizes the formats, unless the options or their `lake` have them."""
     options = {"batch_size": BATCH_SIZE, **options}
     if not options.keys() & {"value_format", "envelope"} and options.get("lake") is None:
         options |= recognize(topic, target, options)._asdict()
@@ -48,7 +54,7 @@ def recognized_scan(topic: str, target: Any, options: Mapping[str, Any]) -> Scan
     if options.get("value_format") in (None, "json") and not may_have_schemas:
         # The registry is meant for the other topics of the query.
         options.pop("schema_registry", None)
-    return scan(topic, target, **options)
+    return options
 
 
 def recognize(topic: str, target: Any, options: Mapping[str, Any], *, needs_values: bool = False) -> Formats:
@@ -100,9 +106,9 @@ def _kinds(topic: str, target: Any, options: Mapping[str, Any]) -> list[_Kind]:
     def only(*names: str) -> dict[str, Any]:
         return {name: options[name] for name in ("isolation_level", "config", *names) if options.get(name) is not None}
 
-    _, ranges = scan(topic, target, **only("start", "end", "partitions", "on_data_loss"))._extent()
+    ranges = Plan(topic, target, **only("start", "end", "partitions", "on_data_loss")).ranges
     if all(first == end for first, end in ranges.values()):
-        _, ranges = scan(topic, target, **only())._extent()
+        ranges = Plan(topic, target, **only()).ranges
     kinds = []
     by_id: dict[bytes, _Kind] = {}
     for record in peek(topic, target, ranges, options):
@@ -118,16 +124,21 @@ def _kinds(topic: str, target: Any, options: Mapping[str, Any]) -> list[_Kind]:
     if kinds:
         return kinds
     # The subject of an empty topic can have a schema, and values can lie between tombstones.
-    schema = infer_schema(topic, target, value_format="auto", sample=SEARCHED_RECORDS, **only("schema_registry"))
+    schema = infer(topic, target, value_format="auto", sample=SEARCHED_RECORDS, **only("schema_registry"))
     if schema.names:
         return [_Kind("the format of each value", _is_event(schema.names))]
     return [_Kind(BYTES)] if schema.bad_records else []
 
 
 def _registered_kind(record: Record, target: Any, options: dict[str, Any]) -> _Kind:
-    place: dict[str, Any] = {"partitions": [record.partition], "start": record.offset, "end": record.offset + 1}
+    place: dict[str, Any] = {
+        "partitions": [record.partition],
+        "start": record.offset,
+        "end": record.offset + 1,
+        "on_data_loss": "warn",
+    }
     for value_format, name in REGISTRY_FORMATS.items():
-        schema = infer_schema(record.topic, target, **options | place | {"value_format": value_format})
+        schema = infer(record.topic, target, **options | place | {"value_format": value_format})
         if not schema.bad_records:
             return _Kind(name, _is_event(schema.names))
     return _Kind(UNKNOWN_ID)

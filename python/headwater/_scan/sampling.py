@@ -11,8 +11,9 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from headwater._headwater import Record, Scan, read_records, scan
-from headwater._query.parts import Where, records_of
+from headwater._headwater import Plan, Record, read_records
+from headwater._scan.pushdown import Where
+from headwater._scan.source import Source, TopicSource
 
 # Inference reads all of a topic up to about this size.
 SMALL_TOPIC_BYTES = 16 << 20
@@ -54,39 +55,44 @@ def peek(topic: str, target: Any, ranges: Ranges, options: Mapping[str, Any]) ->
     return [record for records in (*firsts.values(), *lasts.values()) for record in records]
 
 
-def sampled(whole: Scan) -> Scan:
-    """Returns the scan with a schema from a sample, or `whole` itself if a sample is not needed or not safe."""
-    options = whole._options
-    if whole._has_columns() or options["columns"] or options["sample"] or options["bad_rows"] == "column":
+def sampled(whole: Source) -> Source:
+    """Returns the source with a schema from a sample, or `whole` itself if a sample is not needed or not safe."""
+    if not isinstance(whole, TopicSource):
         return whole
-    topic_id, extents, times = whole._records()
-    ranges = {number: (first, end) for number, first, end, _ in extents}
-    peeked = peek(whole._topic, whole._target, _longest(ranges, 1), options)
+    plan = whole.plan
+    options, ranges = plan.options, plan.ranges
+    if plan.has_columns or options["columns"] or options.get("sample") or options.get("bad_rows") == "column":
+        return whole
+    peeked = peek(plan.topic, plan.cluster, _longest(ranges, 1), options)
     size = RECORD_BYTES + sum(len(each.key or b"") + len(each.value or b"") for each in peeked) // max(len(peeked), 1)
     if size * sum(end - first for first, end in ranges.values()) <= SMALL_TOPIC_BYTES:
         return whole
     ranges = _longest(ranges, PARTITIONS_MAX)
     count = 1 + SAMPLE_BYTES // (2 * len(ranges) * size)
-    firsts = [(at, first, min(first + count, end), end) for at, (first, end) in ranges.items()]
-    lasts = [(at, max(done, end - count), end, end) for at, _, done, end in firsts]
-    return _inferred(whole, None, [(topic_id, firsts, times), (topic_id, lasts, times)], _config(options))
+    firsts = {at: (first, min(first + count, end)) for at, (first, end) in ranges.items()}
+    lasts = {at: (max(firsts[at][1], end - count), end) for at, (_, end) in ranges.items()}
+    return _inferred(whole, None, [plan.select([]).narrow(each) for each in (firsts, lasts)], _config(options))
 
 
-def widened(whole: Scan, sample: Scan, selections: Iterable[Where]) -> Scan:
-    """Returns the scan with a schema that also fits the selected records."""
-    places = [records_of(whole, where) for where in selections]
-    if whole._records() in places or (inference := sample._inference()) is None:
+def widened(whole: Source, sample: Source, selections: Iterable[Where]) -> Source:
+    """Returns the source with a schema that also fits the selected records."""
+    parts = [sample.narrow(where=where).plan for where in selections]
+    if any((part.ranges, part.times) == (whole.plan.ranges, whole.plan.times) for part in parts):
         return whole
-    return _inferred(whole, inference[0], places, whole._options["config"])
+    return _inferred(whole, sample.plan.inference, parts, whole.plan.options.get("config"))
 
 
-def _inferred(whole: Scan, inference: str | None, places: list[Any], config: Any) -> Scan:
+def _inferred(whole: Source, inference: str | None, parts: list[Plan], config: Any) -> Source:
+    plan = whole.plan
     # With `bad_rows`, inference counts bad records without a warning, which `whole` will give.
-    reader = scan(whole._topic, whole._target, **whole._options | {"bad_rows": "fail", "config": config})
-    for records in places:
-        inference = reader._part(records, None, None)._infer_after(inference)
+    options = plan.options | {"bad_rows": "fail", "on_data_loss": "warn", "config": config}
+    for part in parts:
+        since, until = (None if time_ms is None else f"@{time_ms}" for time_ms in part.times)
+        if ends := {at: end for at, (first, end) in part.ranges.items() if first < end}:
+            bounds = {"start": (part.start_offsets, since), "end": (ends, until), "partitions": list(ends)}
+            inference = Plan(plan.topic, plan.cluster, **options, **bounds).after(inference).inference
     if inference is None or (seen := json.loads(inference))["bad"]:
         return whole
-    sample = whole._part(whole._records(), None, (inference, False))
-    note(f"value schema of {whole._topic}, from a sample of {seen['records']} records: {sample.value_schema}")
-    return sample
+    sample = plan.with_sample(inference).narrow(plan.ranges)
+    note(f"value schema of {plan.topic}, from a sample of {seen['records']} records: {sample.value_schema}")
+    return TopicSource(sample)

@@ -1,0 +1,167 @@
+"""One attempt to run a sink: resume from its checkpoint, and hand it the records with the checkpoint after them.
+
+A sink that stores both in one transaction gets each record exactly once. For other sinks, the runner stores the
+checkpoint in the position topic after each write.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from typing import Any
+
+from headwater._headwater import Consumer, Record
+from headwater._runtime.checkpoints import accept, resume
+from headwater._runtime.dead_letters import BadRecord
+from headwater._runtime.waits import sleep, waiting
+from headwater._types import Offsets
+from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError, Sink
+from headwater.connect._rows import RowSink
+from headwater.connect._runner.merge import Merge
+from headwater.connect._runner.topics import CLUSTER
+from headwater.connect._runner.transfer import BUFFER_BYTES_MAX, Output
+from headwater.connect._runner.worker import PipelineWorker
+from headwater.errors import DataLossError, OffsetError
+
+# A round that takes longer may have left the sink behind compaction.
+_SLOW_ROUND_SECONDS = 60
+
+
+def await_topic(worker: PipelineWorker, topic: str) -> bool:
+    """Waits until the topic of a sink exists. Returns False if the pipeline stops first."""
+    worker.status.topic = worker.redact(topic)
+    note = worker.redact(f"waiting for the topic `{topic}`, which does not exist")
+    while not worker.stopping.is_set():
+        if worker.cluster.has(topic):
+            worker.status.warnings = [warning for warning in worker.status.warnings if warning != note]
+            return True
+        # No warning in the first round, because a source of the same runner may be creating the topic.
+        if worker.rounds:
+            worker.warn(note)
+        worker.end_round(1.0)
+    return False
+
+
+def run_sink(sink: Sink, worker: PipelineWorker) -> None:
+    if not await_topic(worker, sink.topic):
+        return
+    # Keep fetches short: one that waits for a partition delays the partition that `Merge` asks for next.
+    consumer = worker.cluster.clients.consumer(
+        auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX, fetch_max_wait_ms=100
+    )
+    with consumer, closing(Output(worker)) as output, closing(sink):
+        delivery = _Delivery(sink, worker, consumer, output)
+        worker.progress(0)
+        while not worker.stopping.is_set():
+            try:
+                delivery.round()
+            except OffsetError as error:
+                # The consumer only knows that its offset is gone. `resume` finds out why.
+                if isinstance(error, DataLossError) or not delivery.resume():
+                    raise
+
+
+class _Delivery:
+    """Hands the records of all partitions to a sink."""
+
+    def __init__(self, sink: Sink, worker: PipelineWorker, consumer: Consumer, output: Output) -> None:
+        self._sink, self._worker, self._consumer, self._output = sink, worker, consumer, output
+        context = output.take_over()
+        if isinstance(sink, RowSink):
+            sink._create_decoder(consumer)
+        stored = sink.open(context)
+        self._sink_stores_position = stored is not None
+        position = context.position if stored is None else stored
+        self._origin: Mapping[str, str | None] = position.get("origin", {})
+        self._offsets: dict[str, int] = dict(position.get("offsets", {}))
+        with waiting(CLUSTER):
+            self._cluster_id = worker.cluster.admin.describe_cluster().cluster_id
+        if self._origin.get("topic", sink.topic) != sink.topic:
+            raise self._foreign("topic", sink.topic)
+        self.resume()
+
+    def _foreign(self, what: str, own: str | None) -> PipelineError:
+        return PipelineError(
+            f"the stored offsets belong to another {what}: `{self._origin[what]}`, not `{own}`",
+            hint=f"if another pipeline has the same name, rename this one; otherwise {START_AGAIN}",
+        )
+
+    def resume(self) -> bool:
+        """Moves the checkpoint into the topic as it is now, and reads from there. Returns whether it has changed."""
+        sink, worker = self._sink, self._worker
+        checkpoint = Offsets({int(at): offset for at, offset in self._offsets.items()}, self._origin.get("topic id"))
+        start = checkpoint if self._origin else sink.start
+        needs = "state" if getattr(sink, "mode", None) == "upsert" else "history"
+        with waiting(CLUSTER):
+            resumed, losses = resume(worker.cluster.clients, sink.topic, start, needs=needs)
+        is_elsewhere = self._origin.get("cluster", self._cluster_id) != self._cluster_id
+        if is_elsewhere and any(loss.kind == "recreated" for loss in losses):
+            raise self._foreign("cluster", self._cluster_id)
+        accept(losses, sink.on_data_loss, worker.warn, restart=START_AGAIN)
+        if has_changed := resumed.text != checkpoint.text:
+            # Stored at once: after a restart, "earliest" and "latest" would mean other offsets.
+            self._origin = {"cluster": self._cluster_id, "topic": sink.topic, "topic id": resumed.topic_id}
+            self._write([], {str(partition): offset for partition, offset in resumed.items()})
+        worker.status.offsets = self._offsets
+        # The empty assignment drops what the consumer has fetched.
+        self._consumer.assign([])
+        self._consumer.assign([(sink.topic, partition) for partition in resumed])
+        for partition, offset in resumed.items():
+            self._consumer.seek((sink.topic, partition), offset)
+        with waiting(CLUSTER):
+            self._merge = Merge(worker.cluster.admin, self._consumer)
+        return has_changed
+
+    def round(self) -> None:
+        """Delivers at least the records that exist now."""
+        began_at = time.monotonic()
+        with waiting(CLUSTER):
+            topic = self._worker.cluster.admin.describe_topic(self._sink.topic)
+        if self._origin["topic id"] not in (None, topic.topic_id) or len(topic.partitions) > len(self._offsets):
+            self.resume()
+        for records in self._merge.batches():
+            if (offsets := self._merge.offsets()) != self._offsets:
+                self._write(self._parse(records), offsets)
+        if time.monotonic() > began_at + _SLOW_ROUND_SECONDS:
+            self.resume()
+        self._sink.on_caught_up()
+        self._worker.end_round(0)
+
+    def _parse(self, records: Sequence[Record]) -> list[tuple[Record, Any]]:
+        parsed = []
+        for record in records:
+            try:
+                parsed.append((record, self._sink.parse(record)))
+            except BadRecordError as error:
+                self._reject(record, error)
+        return parsed
+
+    def _reject(self, record: Record, error: BadRecordError) -> None:
+        origin = record.topic, record.partition, record.offset
+        self._output.reject(BadRecord(*origin, record.key, record.value, record.headers, error.message), error.hint)
+
+    def _write(self, parsed: list[tuple[Record, Any]], offsets: dict[str, int]) -> None:
+        sleep(0)
+        # Dead letters are committed before the position moves past them.
+        self._output.commit()
+        position = {"origin": self._origin, "offsets": offsets}
+        try:
+            if parsed or self._sink_stores_position:
+                self._sink.write([item for _, item in parsed], position)
+        except BadRecordError as error:
+            if not parsed:
+                raise
+            half = (len(parsed) + 1) // 2
+            if len(parsed) == 1:
+                self._reject(parsed[0][0], error)
+            else:
+                middle = {str(record.partition): record.offset + 1 for record, _ in parsed[:half]}
+                self._write(parsed[:half], self._offsets | middle)
+            self._write(parsed[half:], offsets)
+            return
+        if not self._sink_stores_position:
+            self._output.send((), position)
+            self._output.commit()
+        self._worker.status.offsets = self._offsets = offsets
+        self._worker.progress(len(parsed))

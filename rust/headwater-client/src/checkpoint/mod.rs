@@ -1,0 +1,262 @@
+//! Decides where a reader continues, and what it has lost since its checkpoint.
+//!
+//! ```text
+//!                   log start                high watermark
+//!  ──── deleted ───────┼───────── held ────────────┼──── truncated ────
+//!   continues here ───►│   continues at its offset │◄─── continues here
+//! ```
+//!
+//! A recreated topic has another id, and other records at the same offsets. A copy also has another id, but it has the
+//! records of its [`Origin`]s. Scans, exports, sinks, jobs and Spark streams all call [`resume`]. They only store the
+//! checkpoint, and apply the user's [`OnDataLoss`].
+//!
+//! Deliberately absent: I/O and clocks. `headwater-arrow` looks up the [`TopicState`] in a cluster or a backup.
+
+mod loss;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_mirror::Origin;
+use headwater_record::Uuid;
+pub use loss::{Loss, LossKind, OnDataLoss};
+
+/// A missing offset of this size is more likely a time in milliseconds.
+const TIME_LIKE_MIN: i64 = 100_000_000_000;
+
+/// The position of a reader in a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// The id of the topic; zero if it is unknown.
+    pub topic_id: Uuid,
+    /// The next offset of each partition. A partition that is absent was added later, and starts at 0.
+    pub offsets: BTreeMap<i32, i64>,
+}
+
+/// What a topic holds now.
+#[derive(Clone, Debug, Default)]
+pub struct TopicState {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its id; zero if it is unknown.
+    pub id: Uuid,
+    /// The offsets from the log start to the high watermark, for each partition that the reader wants.
+    pub partitions: BTreeMap<i32, Range<i64>>,
+    /// The topics that it is a copy of. Only needed for a checkpoint with another id.
+    pub origins: Vec<Origin>,
+    /// Whether this is a backup, which may just be older than the checkpoint.
+    pub is_backup: bool,
+    /// What compaction has done after the checkpoint.
+    pub compaction: Compaction,
+}
+
+/// The traces of compaction. A broker does not say what it has removed, so only the age of a gap can tell.
+#[derive(Clone, Debug, Default)]
+pub struct Compaction {
+    /// The topic's `delete.retention.ms`.
+    pub tombstones_ms: i64,
+    /// The topic's `min.compaction.lag.ms`, unless it is 0 or the reader only needs the last version of each key.
+    pub versions_ms: Option<i64>,
+    /// By partition: the highest possible age of the first missing record after the checkpoint.
+    pub gap_ages_ms: BTreeMap<i32, i64>,
+}
+
+impl Compaction {
+    /// Returns how long the topic keeps what a reader at this offset needs; `None` if it needs nothing that expires.
+    pub fn kept_ms(&self, offset: i64) -> Option<i64> {
+        self.needed_tombstones_ms(offset).into_iter().chain(self.versions_ms).min()
+    }
+
+    /// A reader that starts at 0 cannot miss a deletion, because the deleted record is gone too.
+    fn needed_tombstones_ms(&self, offset: i64) -> Option<i64> {
+        (offset > 0).then_some(self.tombstones_ms)
+    }
+}
+
+/// The result of [`resume`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Resumed {
+    /// Where the reader continues in each partition of the topic, if it accepts the losses.
+    pub offsets: BTreeMap<i32, i64>,
+    /// What it has lost.
+    pub losses: Vec<Loss>,
+}
+
+/// The topic has not reached the checkpoint yet. Continuing at its end would repeat records, so this is no [`Loss`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{topic}-{partition}: the {} has not reached offset {offset}, up to which the topic was read", place.name())]
+pub struct NotReached {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: i32,
+    /// The offset in the checkpoint.
+    pub offset: i64,
+    /// What is behind.
+    pub place: Behind,
+}
+
+/// What can be behind a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Behind {
+    /// A mirror that is still copying.
+    Mirror,
+    /// A backup.
+    Backup,
+    /// A broker that does not know the partition.
+    Broker,
+}
+
+impl Behind {
+    fn name(self) -> &'static str {
+        match self {
+            Behind::Mirror => "mirror",
+            Behind::Backup => "backup",
+            Behind::Broker => "broker",
+        }
+    }
+
+    /// Returns what the user can do.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Behind::Mirror => "wait until it has caught up, or promote it",
+            Behind::Backup => "read the cluster, or a newer backup",
+            Behind::Broker => "if the topic still lacks this partition in a moment, add it again",
+        }
+    }
+}
+
+impl Checkpoint {
+    /// Returns whether it is known to belong to another topic than the one with this id.
+    pub fn is_of_other_topic(&self, topic_id: Uuid) -> bool {
+        !self.topic_id.is_zero() && !topic_id.is_zero() && self.topic_id != topic_id
+    }
+
+    /// Returns the next offset of a partition.
+    pub fn offset(&self, partition: i32) -> i64 {
+        self.offsets.get(&partition).copied().unwrap_or(0)
+    }
+}
+
+/// Returns where the reader with this checkpoint continues, and what it has lost.
+///
+/// # Errors
+/// [`NotReached`].
+pub fn resume(checkpoint: &Checkpoint, topic: &TopicState) -> Result<Resumed, NotReached> {
+    let is_foreign = checkpoint.is_of_other_topic(topic.id);
+    let origin = topic.origins.iter().find(|origin| is_foreign && origin.topic_id == checkpoint.topic_id);
+    if let Some(loss) = origin.is_none().then(|| recreation(checkpoint, topic)).flatten() {
+        let offsets = topic.partitions.iter().map(|(partition, held)| (*partition, held.start));
+        return Ok(Resumed { offsets: offsets.collect(), losses: vec![loss] });
+    }
+    let mut resumed = Resumed::default();
+    let mut partitions = checkpoint.offsets.clone();
+    partitions.extend(topic.partitions.keys().map(|partition| (*partition, checkpoint.offset(*partition))));
+    for (partition, offset) in partitions {
+        let mut cursor = Cursor { topic, partition, offset, losses: &mut resumed.losses };
+        origin.map(|origin| cursor.enter_copy(origin)).transpose()?;
+        match topic.partitions.get(&partition) {
+            Some(held) => {
+                cursor.check_compaction();
+                cursor.enter_log(held)?;
+                resumed.offsets.insert(partition, cursor.offset);
+            }
+            None if cursor.offset == 0 => {}
+            None => return Err(cursor.not_reached(Behind::Broker)),
+        }
+    }
+    Ok(resumed)
+}
+
+/// Returns the loss if the checkpoint belongs to another topic. Without ids, only an offset after the end shows that.
+fn recreation(checkpoint: &Checkpoint, topic: &TopicState) -> Option<Loss> {
+    let TopicState { name, id, .. } = topic;
+    let message = if checkpoint.is_of_other_topic(*id) {
+        format!("topic {name} was recreated or is in another cluster (id {id}, was {})", checkpoint.topic_id)
+    } else if checkpoint.topic_id.is_zero() || id.is_zero() {
+        let (partition, held) =
+            topic.partitions.iter().find(|(at, held)| checkpoint.offset(**at) > held.end)?;
+        let (offset, end) = (checkpoint.offset(*partition), held.end);
+        let cause = match offset {
+            ..TIME_LIKE_MIN => "the topic may have been recreated",
+            _ => "a time in milliseconds is written `@MILLISECONDS`",
+        };
+        format!("{name}-{partition}: there is no offset {offset}, the partition ends at {end} ({cause})")
+    } else {
+        return None;
+    };
+    Some(Loss::new(LossKind::Recreated, message))
+}
+
+/// The offset of one partition, on its way from the checkpoint into the topic.
+struct Cursor<'a> {
+    topic: &'a TopicState,
+    partition: i32,
+    offset: i64,
+    losses: &'a mut Vec<Loss>,
+}
+
+impl Cursor<'_> {
+    fn enter_copy(&mut self, origin: &Origin) -> Result<(), NotReached> {
+        let (partition, offset) = (self.partition, self.offset);
+        let end = origin.ends.get(&partition).copied().unwrap_or(0);
+        if offset > end {
+            if origin.is_growing {
+                return Err(self.not_reached(Behind::Mirror));
+            }
+            self.lose(LossKind::NotCopied, &(end..offset), "read in the source, but not copied");
+            self.offset = end;
+        }
+        let log_start = self.topic.partitions.get(&partition).map_or(0, |held| held.start);
+        for (_, gap) in origin.gaps.iter().filter(|(at, gap)| *at == partition && offset < gap.end) {
+            self.lose(LossKind::NotCopied, &(gap.start.max(offset)..gap.end), "not copied completely");
+            if gap.contains(&self.offset) {
+                // These offsets must not count as deleted too.
+                self.offset = log_start.clamp(self.offset, gap.end);
+            }
+        }
+        Ok(())
+    }
+
+    fn enter_log(&mut self, held: &Range<i64>) -> Result<(), NotReached> {
+        if self.offset < held.start {
+            self.losses.push(Loss::deleted(&self.topic.name, self.partition, self.offset..held.start));
+            self.offset = held.start;
+        } else if self.offset > held.end {
+            if self.topic.is_backup {
+                return Err(self.not_reached(Behind::Backup));
+            }
+            self.lose(LossKind::Truncated, &(held.end..self.offset), "lost when the log was truncated");
+            self.offset = held.end;
+        }
+        Ok(())
+    }
+
+    fn check_compaction(&mut self) {
+        let compaction = &self.topic.compaction;
+        let has_expired =
+            |kept_ms| compaction.gap_ages_ms.get(&self.partition).is_some_and(|age_ms| *age_ms > kept_ms);
+        let removed = if compaction.needed_tombstones_ms(self.offset).is_some_and(has_expired) {
+            "tombstones older than `delete.retention.ms` before they were read, so deleted keys can look current"
+        } else if compaction.versions_ms.is_some_and(has_expired) {
+            "earlier versions of keys, older than `min.compaction.lag.ms`, before they were read"
+        } else {
+            return;
+        };
+        let message =
+            format!("{}-{}: compaction may have removed {removed}", self.topic.name, self.partition);
+        self.losses.push(Loss::new(LossKind::Compacted, message));
+    }
+
+    fn lose(&mut self, kind: LossKind, offsets: &Range<i64>, fate: &str) {
+        self.losses.push(Loss::of_offsets(kind, &self.topic.name, self.partition, offsets, fate));
+    }
+
+    fn not_reached(&self, place: Behind) -> NotReached {
+        let place = if self.topic.is_backup { Behind::Backup } else { place };
+        NotReached { topic: self.topic.name.clone(), partition: self.partition, offset: self.offset, place }
+    }
+}

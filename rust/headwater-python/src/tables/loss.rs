@@ -1,0 +1,61 @@
+//! Data loss, for the readers that are written in Python.
+
+use std::ffi::CString;
+
+use headwater_arrow::accept;
+use pyo3::prelude::*;
+use pyo3::types::PyFrozenSet;
+
+use crate::errors::{IntoPyErr, choice};
+
+/// One loss of a reader.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct Loss(pub(crate) headwater_arrow::Loss);
+
+#[pymethods]
+impl Loss {
+    #[new]
+    fn new(py: Python<'_>, kind: &str, message: String) -> PyResult<Loss> {
+        Ok(Loss(headwater_arrow::Loss::new(choice(py, "kind", kind)?, message)))
+    }
+
+    #[getter]
+    fn kind(&self) -> &'static str {
+        self.0.kind.name()
+    }
+
+    #[getter]
+    fn message(&self) -> &str {
+        &self.0.message
+    }
+
+    #[getter]
+    fn deleted(&self) -> Option<(i32, i64, i64)> {
+        self.0.deleted.as_ref().map(|(partition, offsets)| (*partition, offsets.start, offsets.end))
+    }
+}
+
+/// Returns the warning about the losses, or raises if `on_data_loss` does not accept one.
+#[pyfunction]
+pub(crate) fn accept_losses(
+    py: Python<'_>,
+    losses: Vec<Py<Loss>>,
+    on_data_loss: &str,
+) -> PyResult<Option<String>> {
+    let losses = Vec::from_iter(losses.into_iter().map(|loss| loss.get().0.clone()));
+    accept(&losses, choice(py, "on_data_loss", on_data_loss)?).map_err(|error| error.into_py_err(py))
+}
+
+/// Issues a `DataLossWarning` for each sentence.
+pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
+    warnings.iter().try_for_each(|text| {
+        let category = py.import("headwater.errors")?.getattr("DataLossWarning")?;
+        PyErr::warn(py, &category, &CString::new(text.as_str())?, 1)
+    })
+}
+
+/// Sets `kinds` of a `DataLossError`.
+pub(crate) fn with_kinds(py: Python<'_>, error: PyErr, losses: &[headwater_arrow::Loss]) -> PyErr {
+    let kinds = PyFrozenSet::new(py, losses.iter().map(|loss| loss.kind.name()));
+    kinds.and_then(|kinds| error.value(py).setattr("kinds", kinds)).err().unwrap_or(error)
+}

@@ -1,0 +1,461 @@
+//! `Plan`: the records and the columns that a scan reads from a topic.
+//!
+//! A plan is immutable. It looks up its offsets and infers its columns once, when they are first needed, and the plans
+//! that are derived from it keep both. The stub documents the methods.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use headwater_arrow::source::Sources;
+use headwater_arrow::{
+    BatchLimits, BytesLayout, Coverage, Extent, FieldSource, Inferred, Needs, Part, PartitionExtent,
+    Projection, ScanBound, ScanPlan, TableOptions,
+};
+use pyo3::conversion::FromPyObjectOwned;
+use pyo3::prelude::*;
+use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
+
+use crate::broker::Broker;
+use crate::errors::{IntoPyErr, choice, invalid_argument, misuse};
+use crate::runtime::OwnerProcess;
+use crate::signals::python_interrupt;
+use crate::tables::export::TableReader;
+use crate::tables::loss::Loss;
+use crate::tables::scan::{ROWS, Stream};
+use crate::tables::snapshot::pinned;
+use crate::tables::sources::{self, ReadConfig};
+use crate::tables::values::{self, InferredSchema, TableArguments};
+use crate::tables::{capsule, selection};
+use crate::wait::without_gil;
+
+/// Maximum bytes of an Arrow batch of a scan, unless a single record is larger. Small enough for the batch to be in
+/// the CPU caches when it is read: with 64 MiB, Spark needed a third more CPU time for records of 1 KB.
+const BATCH_BYTES: usize = 8 << 20;
+/// Records of the topic that give a scan without records its columns.
+const SAMPLE_IF_EMPTY: usize = 10_000;
+
+/// The start and the end of a period, in ms.
+type Times = (Option<i64>, Option<i64>);
+/// The topic id, the accepted losses, and the number, first offset, end and `end_offset` of each partition.
+type PickledExtent = (String, String, Vec<(i32, i64, i64, i64)>);
+
+/// The records and the columns that a scan reads from a topic.
+#[pyclass(frozen, module = "headwater._headwater")]
+#[derive(Clone)]
+pub(crate) struct Plan {
+    #[pyo3(get)]
+    topic: String,
+    cluster: Arc<Py<PyAny>>,
+    /// The keyword arguments, from which another process can create the plan.
+    options: Arc<Py<PyDict>>,
+    records: ScanPlan,
+    table: TableOptions,
+    config: ReadConfig,
+    coverage: Coverage,
+    /// What earlier plans have inferred, if this one continues them.
+    earlier: Option<Arc<Inferred>>,
+    // These are set when they are first needed.
+    extent: OnceLock<Arc<Extent>>,
+    inferred: OnceLock<Arc<Inferred>>,
+    projection: OnceLock<Projection>,
+    owner: OwnerProcess,
+}
+
+/// The keyword arguments that are not read yet. `None` means the default.
+struct Options<'py>(Bound<'py, PyDict>);
+
+impl<'py> Options<'py> {
+    fn object(&self, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
+        Ok(Some(self.0.call_method1("pop", (name, self.0.py().None()))?).filter(|value| !value.is_none()))
+    }
+
+    fn typed<T: FromPyObjectOwned<'py>>(&self, name: &str, expected: &str) -> PyResult<Option<T>> {
+        let Some(value) = self.object(name)? else { return Ok(None) };
+        let invalid = |_| invalid_argument(value.py(), name, &format!("expects {expected}, got {value:?}"));
+        value.extract().map(Some).map_err(invalid)
+    }
+
+    fn text(&self, name: &str) -> PyResult<Option<String>> {
+        self.typed(name, "a str")
+    }
+
+    fn records(&self, topic: &str, config: &ReadConfig) -> PyResult<ScanPlan> {
+        let py = self.0.py();
+        let rows = self.typed("batch_size", "a positive number")?.unwrap_or(ROWS);
+        if rows == 0 || rows > ROWS {
+            return Err(misuse(py, &format!("batch_size expects a number from 1 to {ROWS}, got {rows}")));
+        }
+        let bound = |name| {
+            self.object(name)?.map_or(Ok(ScanBound::default()), |given| selection::bound(name, topic, &given))
+        };
+        Ok(ScanPlan {
+            start: bound("start")?,
+            end: bound("end")?,
+            partitions: self.typed("partitions", "a list of numbers")?,
+            on_data_loss: choice(
+                py,
+                "on_data_loss",
+                self.text("on_data_loss")?.as_deref().unwrap_or("fail"),
+            )?,
+            needs: self
+                .text("needs")?
+                .map(|needs| if needs == "state" { Needs::State } else { Needs::History }),
+            limits: BatchLimits { rows, bytes: BATCH_BYTES, decompressed: config.limit().0 },
+            interrupt: python_interrupt(),
+            ..ScanPlan::default()
+        })
+    }
+
+    fn table(&self, cluster: &Bound<'py, PyAny>, config: &ReadConfig) -> PyResult<TableOptions> {
+        let mut table = TableArguments {
+            columns: self.typed("columns", "a list of names")?,
+            value: (self.text("value_format")?.as_deref(), self.object("value_schema")?.as_ref()),
+            key: (self.text("key_format")?.as_deref(), self.object("key_schema")?.as_ref()),
+            envelope: self.text("envelope")?.as_deref(),
+            schema_registry: self.object("schema_registry")?.as_ref(),
+            bad_rows: self.text("bad_rows")?.as_deref(),
+            sample: self.typed("sample", "a number of records")?,
+        }
+        .read(cluster.py(), |given| sources::registry(given, cluster, config))?;
+        table.decoding.limit = config.limit();
+        Ok(table)
+    }
+}
+
+#[pymethods]
+impl Plan {
+    #[new]
+    #[pyo3(signature = (topic, cluster, **options))]
+    fn new<'py>(
+        topic: String,
+        cluster: &Bound<'py, PyAny>,
+        options: Option<Bound<'py, PyDict>>,
+    ) -> PyResult<Plan> {
+        let (py, cluster) = (cluster.py(), pinned(cluster)?);
+        let options = options.unwrap_or_else(|| PyDict::new(py));
+        let left = Options(options.copy()?);
+        let config = ReadConfig::read(
+            &cluster,
+            left.object("config")?.as_ref(),
+            left.text("isolation_level")?.as_deref(),
+        )?;
+        let (records, table) = (left.records(&topic, &config)?, left.table(&cluster, &config)?);
+        if let Some((name, _)) = left.0.iter().next() {
+            return Err(misuse(py, &format!("unknown option `{name}`")));
+        }
+        Ok(Plan {
+            topic,
+            cluster: Arc::new(cluster.unbind()),
+            options: Arc::new(options.unbind()),
+            records,
+            config,
+            coverage: table.coverage(),
+            earlier: None,
+            extent: OnceLock::new(),
+            inferred: OnceLock::new(),
+            projection: known_projection(py, &table)?,
+            table,
+            owner: OwnerProcess::current(),
+        })
+    }
+
+    #[getter]
+    fn cluster(&self, py: Python<'_>) -> Py<PyAny> {
+        self.cluster.clone_ref(py)
+    }
+
+    #[getter]
+    fn options<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let options = self.options.bind(py).copy()?;
+        for name in ["start", "end", "partitions", "needs"] {
+            options.call_method1("pop", (name, py.None()))?;
+        }
+        options.set_item("columns", self.table.columns.as_deref())?;
+        Ok(options)
+    }
+
+    #[getter]
+    fn offset_limits(&self, py: Python<'_>) -> PyResult<(Py<PyAny>, Py<PyAny>)> {
+        Ok((
+            selection::offset_limit(py, &self.records.start)?,
+            selection::offset_limit(py, &self.records.end)?,
+        ))
+    }
+
+    #[getter]
+    fn times(&self) -> Times {
+        (self.records.start.time_ms, self.records.end.time_ms)
+    }
+
+    #[getter]
+    fn ranges<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let ranges = PyDict::new(py);
+        for part in &self.extent(py)?.partitions {
+            ranges.set_item(part.partition, (part.range.start, part.range.end))?;
+        }
+        Ok(ranges)
+    }
+
+    #[getter]
+    fn start_offsets(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let extent = self.extent(py)?;
+        let offsets = extent.partitions.iter().map(|part| (part.partition, part.range.start));
+        selection::checkpoint(py, offsets.collect(), extent.topic_id)
+    }
+
+    #[getter]
+    fn end_offsets(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let extent = self.extent(py)?;
+        selection::checkpoint(py, extent.end_offsets(), extent.topic_id)
+    }
+
+    #[getter]
+    fn losses(&self, py: Python<'_>) -> PyResult<Vec<Loss>> {
+        Ok(self.extent(py)?.losses.iter().cloned().map(Loss).collect())
+    }
+
+    #[getter]
+    fn shortfalls(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        Ok(self.extent(py)?.shortfalls.clone())
+    }
+
+    #[getter]
+    fn has_columns(&self) -> bool {
+        self.projection.get().is_some()
+    }
+
+    #[getter]
+    fn columns(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        Ok(self.projection(py)?.names().map(str::to_owned).collect())
+    }
+
+    fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
+        capsule::schema(py, self.projection(py)?.schema())
+    }
+
+    #[getter]
+    fn value_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
+        Ok(match &self.table.fields {
+            None => None,
+            Some(FieldSource::Chosen(schema)) => Some(schema.clone().into()),
+            Some(FieldSource::Inferred(inferred)) => Some(inferred.clone().into()),
+            Some(FieldSource::Records { .. }) => Some(self.inferred(py)?.clone().into()),
+        })
+    }
+
+    #[getter]
+    fn key_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
+        if self.table.infers(Part::Key) {
+            return Ok(Some(Arc::new(self.inferred(py)?.of_keys()).into()));
+        }
+        Ok(self.table.decoding.key_type.clone().map(InferredSchema::from))
+    }
+
+    #[getter]
+    fn inference(&self, py: Python<'_>) -> PyResult<Option<String>> {
+        self.projection(py)?;
+        Ok(self.inferred.get().map(|inferred| inferred.to_json()))
+    }
+
+    fn after(&self, py: Python<'_>, inference: Option<&str>) -> PyResult<Plan> {
+        let earlier = Some(inference.map_or_else(|| Ok(Arc::default()), |text| parse_inference(py, text))?);
+        Ok(Plan {
+            earlier,
+            inferred: OnceLock::new(),
+            projection: known_projection(py, &self.table)?,
+            ..self.clone()
+        })
+    }
+
+    fn with_sample(&self, py: Python<'_>, inference: &str) -> PyResult<Plan> {
+        self.extent(py)?;
+        // If the user has not asked for a sample, it must not change a result.
+        let coverage = if self.table.sample().is_some() { Coverage::Sample } else { Coverage::StrictSample };
+        Plan { coverage, ..self.clone() }.with_inferred(py, Some(parse_inference(py, inference)?))
+    }
+
+    fn select(&self, py: Python<'_>, columns: Option<Vec<String>>) -> PyResult<Plan> {
+        self.extent(py)?;
+        if columns.as_ref().is_none_or(|columns| !columns.is_empty()) {
+            self.projection(py)?;
+        }
+        let table = TableOptions { columns, ..self.table.clone() };
+        Plan { table, ..self.clone() }.with_inferred(py, self.inferred.get().cloned())
+    }
+
+    #[pyo3(signature = (ranges, times=(None, None)))]
+    fn narrow(&self, py: Python<'_>, ranges: BTreeMap<i32, (i64, i64)>, times: Times) -> PyResult<Plan> {
+        self.projection(py)?;
+        let ranges = ranges.into_iter().map(|(partition, (start, end))| (partition, start..end));
+        let mut extent = self.extent(py)?.within(&ranges.collect());
+        let (start, end) = self.times();
+        if let Some(time_ms) = times.0.filter(|_| times.0 > start && !extent.partitions.is_empty()) {
+            let (_, mut sources) = self.open(py, BytesLayout::Binary)?;
+            let skipped =
+                without_gil(py, || extent.skip_before(time_ms, &mut sources, &*self.records.interrupt));
+            skipped.map_err(|error| error.into_py_err(py))?;
+        }
+        Ok(self.clone().with_extent(extent, (start.max(times.0), end.into_iter().chain(times.1).min())))
+    }
+
+    #[pyo3(signature = (*, with_records=false))]
+    fn batches(&self, py: Python<'_>, with_records: bool) -> PyResult<TableReader> {
+        let projection = self.projection(py)?;
+        Ok(self.begin(py, if with_records { projection.with_records() } else { projection.clone() })?.into())
+    }
+
+    fn stream<'py>(
+        &self,
+        py: Python<'py>,
+        requested_schema: Option<&Bound<'py, PyCapsule>>,
+        failures: Py<PyList>,
+    ) -> PyResult<Bound<'py, PyCapsule>> {
+        let projection = match capsule::requested(requested_schema)? {
+            Some(requested) => self.projection(py)?.with_requested(&requested),
+            None => self.projection(py)?.clone(),
+        };
+        capsule::stream(py, Stream { scan: self.begin(py, projection)?, failures })
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, Bound<'py, PyTuple>)> {
+        if self.cluster.bind(py).is_instance_of::<Broker>() {
+            let problem =
+                "a scan of a `Broker` cannot be pickled, because the broker belongs to this process";
+            return Err(misuse(py, &format!("{problem}; scan its address, `broker.bootstrap_servers`")));
+        }
+        let Extent { topic_id, on_data_loss, partitions, .. } = self.extent(py)?;
+        let ranges = partitions.iter().map(|at| (at.partition, at.range.start, at.range.end, at.end_offset));
+        let extent: PickledExtent = (topic_id.to_string(), on_data_loss.to_string(), ranges.collect());
+        let inference = self.inference(py)?.map(|text| (text, self.coverage == Coverage::All));
+        let state = (&self.topic, self.cluster(py), self.options(py)?, extent, self.times(), inference);
+        Ok((py.get_type::<Plan>().getattr("_restore")?, state.into_pyobject(py)?))
+    }
+
+    #[staticmethod]
+    fn _restore<'py>(
+        topic: String,
+        cluster: &Bound<'py, PyAny>,
+        options: Bound<'py, PyDict>,
+        extent: PickledExtent,
+        times: Times,
+        inference: Option<(String, bool)>,
+    ) -> PyResult<Plan> {
+        let (py, (topic_id, on_data_loss, ranges)) = (cluster.py(), extent);
+        let part = |(partition, start, end, end_offset)| PartitionExtent {
+            partition,
+            range: start..end,
+            end_offset,
+        };
+        let extent = Extent {
+            topic: topic.as_str().into(),
+            topic_id: topic_id.parse().map_err(|_| misuse(py, "the pickled scan is damaged"))?,
+            partitions: ranges.into_iter().map(part).collect(),
+            losses: Vec::new(),
+            shortfalls: Vec::new(),
+            on_data_loss: choice(py, "on_data_loss", &on_data_loss)?,
+        };
+        let plan = Plan::new(topic, cluster, Some(options))?.with_extent(extent, times);
+        match inference {
+            None => Ok(plan),
+            Some((text, true)) => plan.with_inferred(py, Some(parse_inference(py, &text)?)),
+            Some((text, false)) => plan.with_sample(py, &text),
+        }
+    }
+}
+
+impl Plan {
+    fn with_extent(self, extent: Extent, (start, end): Times) -> Plan {
+        let [start, end] = [start, end].map(|time_ms| ScanBound { time_ms, ..ScanBound::default() });
+        let partitions = Some(extent.partitions.iter().map(|part| part.partition).collect());
+        Plan {
+            records: ScanPlan { start, end, partitions, ..self.records },
+            extent: Arc::new(extent).into(),
+            ..self
+        }
+    }
+
+    fn with_inferred(self, py: Python<'_>, inferred: Option<Arc<Inferred>>) -> PyResult<Plan> {
+        let Some(inferred) = inferred else {
+            return Ok(Plan { projection: known_projection(py, &self.table)?, ..self });
+        };
+        let projection =
+            self.table.inferred(&inferred, self.coverage).map_err(|error| error.into_py_err(py))?;
+        Ok(Plan { inferred: inferred.into(), projection: projection.into(), ..self })
+    }
+
+    /// Opens the sources for one pass over the records, and returns the plan with their extent.
+    fn open(&self, py: Python<'_>, layout: BytesLayout) -> PyResult<(ScanPlan, Sources)> {
+        self.owner.check("Scan")?;
+        let mut sources =
+            sources::open(self.cluster.bind(py), &self.topic, layout, &self.config, &self.records.interrupt)?;
+        if self.extent.get().is_none() {
+            let extent = without_gil(py, || Extent::of(&self.records, &mut sources));
+            let extent = extent.map_err(|error| error.into_py_err(py))?;
+            self.extent.get_or_init(|| Arc::new(extent));
+        }
+        Ok((ScanPlan { extent: self.extent.get().cloned(), ..self.records.clone() }, sources))
+    }
+
+    fn extent(&self, py: Python<'_>) -> PyResult<&Extent> {
+        if self.extent.get().is_none() {
+            self.open(py, BytesLayout::Binary)?;
+        }
+        Ok(self.extent.get().expect("`open` sets the extent"))
+    }
+
+    fn begin(&self, py: Python<'_>, projection: Projection) -> PyResult<headwater_arrow::Scan> {
+        let (plan, sources) = self.open(py, projection.layout())?;
+        headwater_arrow::Scan::new(ScanPlan { projection, ..plan }, sources)
+            .map_err(|error| error.into_py_err(py))
+    }
+
+    fn inferred(&self, py: Python<'_>) -> PyResult<&Arc<Inferred>> {
+        if let Some(known) = self.inferred.get() {
+            return Ok(known);
+        }
+        let mut inferred = self.earlier.as_deref().cloned().unwrap_or_default();
+        let add = |inferred: &mut Inferred, plan: &ScanPlan, sources, sample| {
+            let added = without_gil(py, || inferred.add_scan(&self.table, plan, sources, sample));
+            added.map_err(|error| error.into_py_err(py))
+        };
+        let (plan, sources) = self.open(py, BytesLayout::Binary)?;
+        add(&mut inferred, &plan, sources, self.table.sample())?;
+        if let Some(whole) = plan.whole_topic().filter(|_| inferred.records == 0) {
+            add(&mut inferred, &whole, self.open(py, BytesLayout::Binary)?.1, Some(SAMPLE_IF_EMPTY))?;
+        }
+        values::warn(py, &self.table.decoding.warnings.take())?;
+        Ok(self.inferred.get_or_init(|| Arc::new(inferred)))
+    }
+
+    fn projection(&self, py: Python<'_>) -> PyResult<&Projection> {
+        self.owner.check("Scan")?;
+        if let Some(known) = self.projection.get() {
+            return Ok(known);
+        }
+        let (inferred, coverage) = (self.inferred(py)?, self.coverage);
+        let projection = self.table.inferred(inferred, coverage).map_err(|error| error.into_py_err(py))?;
+        if self.earlier.is_none() {
+            values::print_schema(py, &self.topic, inferred, coverage)?;
+        }
+        values::warn(py, &self.new_warnings(inferred))?;
+        Ok(self.projection.get_or_init(|| projection))
+    }
+
+    /// Returns the warnings of inference, without what the earlier scans have reported.
+    fn new_warnings(&self, inferred: &Inferred) -> Vec<String> {
+        let (mut earlier, mut own) = (self.earlier.as_deref().cloned().unwrap_or_default(), inferred.clone());
+        own.bad -= std::mem::take(&mut earlier.bad);
+        let reported = self.table.warnings(&earlier);
+        self.table.warnings(&own).into_iter().filter(|warning| !reported.contains(warning)).collect()
+    }
+}
+
+/// Returns the columns, unless they must be inferred.
+fn known_projection(py: Python<'_>, table: &TableOptions) -> PyResult<OnceLock<Projection>> {
+    Ok(table.known().map_err(|error| error.into_py_err(py))?.map(OnceLock::from).unwrap_or_default())
+}
+
+fn parse_inference(py: Python<'_>, text: &str) -> PyResult<Arc<Inferred>> {
+    let inferred = Inferred::from_json(text).map(Arc::new);
+    inferred.ok_or_else(|| misuse(py, "the stored schema is damaged, or of a newer version"))
+}

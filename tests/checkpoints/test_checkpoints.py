@@ -1,0 +1,125 @@
+"""All readers agree about where they continue and what they have lost. `support/checkpoints.py` has the situations."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import headwater
+import pytest
+from headwater import DataLossError, DataLossWarning
+from headwater._scan import formats, sampling
+from headwater._scan.source import TopicSource
+from headwater.lake._source import Feed
+from support.apache_kafka import Kafka
+from support.checkpoints import SITUATIONS, World, export, job, on_headwater, scan, sink, spark
+
+
+@pytest.mark.parametrize("situation", SITUATIONS)
+@pytest.mark.parametrize(
+    "readers", [[scan, export, sink, job], pytest.param([spark], marks=pytest.mark.external)], ids=["python", "spark"]
+)
+def test_on_headwater(situation: Any, readers: Any, tmp_path: Path) -> None:
+    with on_headwater(tmp_path, readers) as world:
+        situation(world)
+
+
+@pytest.fixture(scope="module")
+def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kafka]:
+    kafka = Kafka(tmp_path_factory.mktemp("kafka"), 1)
+    kafka.env["KAFKA_SETTINGS"] = "log.cleaner.backoff.ms=100\nlog.index.size.max.bytes=4096"
+    yield kafka
+    kafka.run("stop")
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("situation", SITUATIONS)
+def test_on_apache_kafka(situation: Any, kafka: Kafka, tmp_path: Path) -> None:
+    @contextmanager
+    def stopped(_: World) -> Iterator[Path]:
+        kafka.kill(1)
+        yield kafka.data
+        kafka.start()
+
+    topic = f"numbers{SITUATIONS.index(situation)}"
+    world = World(kafka.start(), topic, tmp_path, stopped, [scan, export, sink, job, spark])
+    with world.exits:
+        situation(world)
+
+
+@pytest.fixture
+def filled(broker: Any, topic: str) -> str:
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, [f'{{"n": {n}}}' for n in range(50)], partition=0)
+    return topic
+
+
+def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Deletes the first 33 records just before a step of a reader."""
+    original = getattr(owner, step)
+
+    def late(*arguments: Any, **options: Any) -> Any:
+        headwater.Admin(broker).delete_records({(topic, 0): 33})
+        return original(*arguments, **options)
+
+    monkeypatch.setattr(owner, step, late)
+
+
+@pytest.mark.filterwarnings("ignore::headwater.DataLossWarning")
+@pytest.mark.parametrize("step", [(formats, "peek"), (sampling, "_inferred"), (TopicSource, "batches")], ids=range(3))
+def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:
+    monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
+    expire_before(*step, target, filled, monkeypatch)
+    assert headwater.sql(f'SELECT n FROM "{filled}" LIMIT 10', target).fetchall() == [(n,) for n in range(33, 43)]
+
+
+def test_records_that_expire_during_a_scan_are_reported(target: Any, filled: str) -> None:
+    choices = [{"start": 0}, {}, {"start": 0, "on_data_loss": "deleted"}]
+    strict, *others = scans = [headwater.scan(filled, target, **options) for options in choices]
+    assert [each.count() for each in scans] == [50] * 3
+    headwater.Admin(target).delete_records({(filled, 0): 33})
+    message = f"{filled}-0: offsets 0 to 32 were deleted"
+    with pytest.raises(DataLossError, match=f'{message}.*\nhint: `on_data_loss="deleted"`'):
+        strict.count()
+    for each in others:
+        with pytest.warns(DataLossWarning, match=message):
+            assert each.count() == 17
+
+
+@pytest.mark.parametrize("step", ["resume", "read"])
+def test_a_first_export_takes_what_is_left(
+    broker: Any, filled: str, step: str, tmp_path: Path, monkeypatch: Any
+) -> None:
+    expire_before(Feed, step, broker, filled, monkeypatch)
+    with pytest.warns(DataLossWarning, match="offsets 0 to 32 were deleted"):
+        assert headwater.export(filled, broker, tmp_path).records == 17
+
+
+def test_a_page_that_runs_twice_is_told_to_overwrite(tmp_path: Path) -> None:
+    def page(**options: Any) -> int:
+        with headwater.Broker() as broker, headwater.Producer(broker) as producer:
+            producer.send("flights", "{}").result()
+            return headwater.export("flights", broker, tmp_path, **options).records
+
+    page()
+    with pytest.raises(DataLossError) as caught:
+        page()
+    message, hint = "".join(caught.value._render_traceback_()).splitlines()
+    assert message.startswith("DataLossError: topic flights was recreated")
+    assert hint.startswith("hint: `overwrite=True` replaces the table")
+    assert caught.value.kinds == {"recreated"}
+    assert not any("_transfer" in frame.filename for frame in traceback.extract_tb(caught.tb))
+    assert page(overwrite=True) == 1
+
+
+def test_a_scan_continues_in_an_embedded_copy_and_in_its_backup(broker: Any, filled: str, tmp_path: Path) -> None:
+    start = headwater.scan(filled, broker, end=48).end_offsets.text
+    with headwater.Broker() as copy:
+        headwater.clone(filled, copy, source=broker)
+        headwater.backup(tmp_path, copy)
+        assert [headwater.scan(filled, place, start=start).count() for place in (copy, tmp_path)] == [2, 2]
