@@ -124,6 +124,8 @@ def test_results_are_aggregated_again(batch_size: int, kind: str, emit: str) -> 
             sizes[(len(rows) % 2, *bounds)].append(len(rows))
     result = again.agg(total=streams.sum("n"), least=streams.min("n"), sizes=streams.count_distinct("n"))
     assert current(result) == Counter((*group, sum(ns), min(ns), len(set(ns))) for group, ns in sizes.items())
+    subtracted = again.agg(total=streams.sum("n"), rows=streams.count())
+    assert current(subtracted) == Counter((*group, sum(ns), len(ns)) for group, ns in sizes.items())
 
 
 @any_batches

@@ -103,6 +103,7 @@ class Job(Runnable[Instance, Progress]):
         time: str | pl.Expr | None = None,
         start: Position = "earliest",
         future: Duration | None = "1h",
+        changes: Literal["inserts", "all"] | None = None,
         **decoding: Any,
     ) -> Stream:
         """Reads the committed records of a topic as events. Tombstones are counted and skipped.
@@ -120,24 +121,34 @@ class Job(Runnable[Instance, Progress]):
                 offsets, and ignores this argument until `reset`.
             future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its
                 timestamp, because it would make other records late. None allows any time.
+            changes: which database changes are events; required with `envelope="debezium"`. "inserts" includes the
+                rows of a snapshot. With "all", `__op string` in the schema tells them apart. No event takes back an
+                earlier one, so use `table` for results that follow the database.
             decoding: `value_format` (default: "json"), `key_format`, `envelope` and `schema_registry`, as in `scan`.
-                With `envelope="debezium"`, the stream has the new rows, or all changes if the schema has `__op string`.
         """
         key = column_names(key)
         fields, decoding = self._fields(topic, schema, key, decoding)
-        if topic == self._settings.dead_letters:
-            raise MisuseError(f"the job would read its own dead letters from `{topic}`", hint="use another topic")
+        _check_changes(topic, changes, decoding.get("envelope"))
         future_ms = None if future is None else milliseconds("future", future)
         source = Source(
-            f"stream {topic}", topic, fields, decoding, key=key, time=time, future_ms=future_ms, start=start
+            f"stream {topic}",
+            topic,
+            fields,
+            decoding,
+            key=key,
+            time=time,
+            future_ms=future_ms,
+            start=start,
+            only_inserts=changes == "inserts",
         )
         return Stream(self, source)
 
     def table(self, topic: str, schema: Any, *, key: str | Sequence[str], **decoding: Any) -> Table:
-        """Reads a compacted topic as the latest value of each key, for `Stream.join_table`. A tombstone deletes a key.
+        """Reads a compacted topic as the latest value of each key. A tombstone deletes a key.
 
-        Each instance holds the whole table, so its partitions need not match the stream's. Arguments as in `stream`.
-        With `envelope="debezium"`, the table follows the inserts, updates and deletions of a database table.
+        You can filter, project and aggregate the table, or look up its rows with `Stream.join_table`. With
+        `envelope="debezium"`, it follows the inserts, updates and deletions of a database table. Arguments as in
+        `stream`.
 
         Args:
             key: the column for the record's key, or a list with all fields of a composite key.
@@ -215,7 +226,7 @@ class Job(Runnable[Instance, Progress]):
             raise MisuseError("cannot combine streams of different jobs")
         if node.name and any(node.name == other.name for other in self._nodes):
             raise MisuseError(
-                f"the job already reads `{node.label}`", hint="use that stream again, or make a new `Job`"
+                f"the job already reads `{node.label}`", hint="use that stream or table again, or make a new `Job`"
             )
         self._nodes.append(node)
 
@@ -228,6 +239,10 @@ class Job(Runnable[Instance, Progress]):
         """Returns the types of the fields, and the arguments with which the client decodes them."""
         if unknown := decoding.keys() - {"value_format", "key_format", "envelope", "schema_registry"}:
             raise MisuseError(f"unknown argument `{min(unknown)}`")
+        if topic == self._settings.dead_letters:
+            raise MisuseError(f"the job would read its own dead letters from `{topic}`", hint="use another topic")
+        if decoding.get("envelope") == "auto":
+            raise MisuseError("a job needs a fixed envelope", hint='pass `envelope="debezium"` for database changes')
         if schema is None:
             raise MisuseError("a job needs a fixed schema", hint="`headwater.infer_schema` finds that of a topic")
         if isinstance(schema, InferredSchema) and len(schema.record_types) > 1 and "__type" not in schema.names:
@@ -249,3 +264,17 @@ class Job(Runnable[Instance, Progress]):
             columns = f"{parsed}, {OPERATION} string"
             options["value_schema"] = (schema[0], columns) if isinstance(schema, tuple) else columns
         return fields, options
+
+
+def _check_changes(topic: str, changes: str | None, envelope: str | None) -> None:
+    """Makes the user choose, because either default would give wrong totals for a table whose rows change."""
+    if changes not in (None, "inserts", "all"):
+        raise MisuseError(f"`changes` expects `inserts` or `all`, got {changes!r}")
+    if changes and envelope != "debezium":
+        raise MisuseError('`changes` needs `envelope="debezium"`')
+    if envelope == "debezium" and not changes:
+        raise MisuseError(
+            f"`{topic}` has the changes of a table, but a stream cannot take back a row that is updated or deleted",
+            hint="use `job.table(..., key=PRIMARY_KEY)` for results that follow the table; to read changes as events, "
+            'pass `changes="inserts"` or `changes="all"`',
+        )

@@ -15,15 +15,16 @@ from headwater.errors import MisuseError
 from headwater.streams import _testing
 from headwater.streams._errors import log
 from headwater.streams._mistakes import warn_of_key_without_rank, warn_of_key_without_window, warn_of_second_output
-from headwater.streams._operators.aggregates import Aggregate, condition_column
+from headwater.streams._operators.aggregates import Aggregate, condition_column, is_subtractable
 from headwater.streams._operators.deduplication import Deduplication
-from headwater.streams._operators.groups import Aggregation, Grouping, Reaggregation, Sessions
+from headwater.streams._operators.groups import Aggregation, Grouping, Reaggregation, Sessions, Subtraction
 from headwater.streams._operators.inputs import Repartition, TableSource
 from headwater.streams._operators.joins import TableJoin, UnlimitedJoin, WindowJoin
 from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.rows import HIDDEN, column_names, require_columns, require_sortable
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.summaries import Aggregates, Top
+from headwater.streams._operators.tables import ChangeRepartition, ChangeSource, TableRows
 from headwater.streams._operators.transforms import (
     BatchFunction,
     Sink,
@@ -44,7 +45,9 @@ _Columns = str | pl.Expr | Sequence[str | pl.Expr]
 
 
 class Stream:
-    """Rows with typed columns, from `Job.stream`. Methods return a new stream, and a stream can be used several times.
+    """Rows with typed columns, from `Job.stream` or a `Table`.
+
+    Methods return a new stream, and a stream can be used several times.
 
     Expressions must work row by row. Durations are seconds, a `timedelta`, or text like `500ms` or `1h30m`. Invalid
     arguments raise a `MisuseError` or an error of Polars at once, not when the job runs.
@@ -310,16 +313,29 @@ class Stream:
     ) -> Stream:
         """Adds the columns of the table's current row. The table is read to its end before each batch.
 
+        Each instance holds the whole table, so its partitions need not match the stream's.
+
         Args:
             on: the columns of this stream that hold the table's key, in its order; default: those with the same names.
             how: "left" also keeps the rows that the table has no row for.
             suffix: added to the names of columns of the table that this stream has too.
         """
         if not isinstance(table, Table):
-            raise MisuseError("`join_table` expects the result of `job.table`", hint="use `join` for a stream")
+            raise MisuseError(
+                "`join_table` expects the result of `job.table`",
+                hint="filter and select after the join, or use `join` for a stream",
+            )
+        if self._is_from_table:
+            raise MisuseError(
+                f"cannot join two tables, because a change of `{table._node.topic}` would not correct earlier results",
+                hint="write both to a database and join them there, or map fixed values with `replace_strict`",
+            )
         columns = column_names(on) or table._node.key
         require_columns(self.schema, columns)
-        return Stream(self._job, TableJoin(self._node, table._node, columns, how, suffix))
+        node = TableJoin(self._node, table._node, columns, how, suffix)
+        if table._job is self._job and table._node not in self._job._nodes:
+            self._job._add(table._node)
+        return Stream(self._job, node)
 
     def to(
         self,
@@ -396,11 +412,16 @@ class Stream:
 
         Args:
             data: the rows of the input topic in their order, or a DataFrame for each topic. The column `timestamp`
-                stands for the record's timestamp.
+                stands for the record's timestamp, `__tombstone` marks tombstones, and `__op` is the operation of a
+                database change.
             close_windows: also return the results of the windows that are open at the end.
             current: omit the updates that were replaced or deleted, which leaves the rows of an upserted table.
         """
         return _testing.run(self._node, self._job._settings, data, close_windows=close_windows, current=current)
+
+    @property
+    def _is_from_table(self) -> bool:
+        return any(isinstance(node, TableRows) for node in self._node.lineage())
 
     def _transform(self, label: str, function: BatchFunction, computed: Sequence[str] | None = None) -> Stream:
         """Adds a function that either keeps all rows and changes the `computed` columns, or may drop rows."""
@@ -428,6 +449,8 @@ class Stream:
                     raise MisuseError(f"the filter of `{name}` must be true or false, got `{each.condition}`")
                 conditions[condition_column(name)] = each.condition
         summary = Aggregates(aggregates, self.schema, has_fixed_groups=kind is Aggregation)
+        if kind is Reaggregation and all(is_subtractable(each, self.schema) for each in aggregates.values()):
+            kind = Subtraction
         parent = self.with_columns(**conditions) if conditions else self
         return Stream(self._job, kind(self._job._next_name("agg"), parent._node, summary, window))
 
@@ -468,6 +491,13 @@ class Stream:
         return Sessions if isinstance(window, SessionWindow) else Aggregation
 
     def _require_events(self, method: str) -> None:
+        if self._is_from_table:
+            raise MisuseError(
+                f"`{method}` needs events, but the rows of a table can change at any time",
+                hint='to group them by time, use `with_columns(day=pl.col("time").dt.date())` and `key_by("day")`'
+                if method in ("window", "session")
+                else "read the topic with `job.stream`, or look up its rows with `join_table`",
+            )
         if self._node.updaters:
             raise MisuseError(
                 f"`{method}` cannot follow an aggregation that emits updates, because it would take each for a new "
@@ -543,11 +573,42 @@ class Windows:
 
 
 class Table:
-    """The latest value of each key of a topic, from `Job.table`."""
+    """The latest value of each key of a topic, from `Job.table`.
+
+    Its transformations return streams of updates, whose results follow the table: a new version of a row replaces the
+    old one, also in another group, and a deletion removes it. No change is late.
+    """
 
     def __init__(self, job: Job, node: TableSource) -> None:
-        self._settings, self._node = job._settings, node
-        job._add(node)
+        self._job, self._settings, self._node = job, job._settings, node
+        self._updates: Stream | None = None
+
+    def filter(self, *conditions: pl.Expr) -> Stream:
+        """Keeps each row for as long as all conditions are true."""
+        return self.to_stream().filter(*conditions)
+
+    def select(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
+        """Keeps or computes these columns, as in Polars. Rows keep their identity even without the key columns."""
+        return self.to_stream().select(*columns, **named)
+
+    def with_columns(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
+        """Adds or replaces columns, as in Polars."""
+        return self.to_stream().with_columns(*columns, **named)
+
+    def key_by(self, *columns: str) -> Stream:
+        """Groups the rows for `agg` or `top`, like `GROUP BY`. A group that loses its last row gets a tombstone."""
+        return self.to_stream().key_by(*columns)
+
+    def to_stream(self) -> Stream:
+        """Returns the rows as updates, for the other methods of `Stream`, such as `explode` and `to`."""
+        if self._updates is None:
+            job, source = self._job, ChangeSource(self._node)
+            name = job._next_name("repartition")
+            moved = ChangeRepartition(name, f"{job.name}-{name}", source, source.key)
+            job._add(source)
+            job._add(moved)
+            self._updates = Stream(job, TableRows(job._next_name("table-rows"), moved, source))
+        return self._updates
 
     def state(self) -> pl.DataFrame:
         """Reads the topic, and returns its current rows in the order of their keys."""

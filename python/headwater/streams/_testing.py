@@ -65,7 +65,7 @@ def run(
 def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> pl.DataFrame:
     rows = pl.DataFrame(frames[source.topic])
     needs_timestamp = source in plan.peers and not source.time_name
-    require_columns(rows.schema, [*source.schema, *(["timestamp"] if needs_timestamp else [])])
+    require_columns(rows.schema, [*source.key, *source.fields, *(["timestamp"] if needs_timestamp else [])])
     has_timestamp = "timestamp" in rows and not (source.time_name and "timestamp" in source.schema)
     if source.has_changes and OPERATION not in rows:
         rows = rows.with_columns(pl.lit("c").alias(OPERATION))
@@ -76,5 +76,5 @@ def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> 
         pl.lit(0, pl.Int32).alias("@@partition"),
         pl.int_range(pl.len()).alias("@@offset"),
         pl.lit(None, pl.String).alias(REASON),
-        pl.lit(False).alias(TOMBSTONE),
+        (pl.col("__tombstone").fill_null(False) if "__tombstone" in rows else pl.lit(False)).alias(TOMBSTONE),
     )

@@ -42,6 +42,13 @@ class Recipe:
     prepare: tuple[pl.Expr, ...] = ()
 
 
+def is_subtractable(aggregate: Aggregate, schema: pl.Schema) -> bool:
+    """Returns whether the negated partial result of a row takes that row back exactly."""
+    return aggregate.function == "count" or (
+        aggregate.function == "sum" and not schema[str(aggregate.column)].is_float()
+    )
+
+
 def condition_column(name: str) -> str:
     """Names the column with the condition of an aggregate. A transformation computes it, because it may fail."""
     return f"__filter of {name}"

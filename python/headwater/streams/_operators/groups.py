@@ -1,6 +1,7 @@
 """The operators behind `agg` and `top`. They form groups by key and window, and keep a summary of each.
 
-`Aggregation` has fixed groups that only gain rows, `Sessions` merges groups, and `Reaggregation` also removes rows.
+`Aggregation` has fixed groups that only gain rows, and `Sessions` merges groups. `Subtraction` and `Reaggregation` also
+remove rows.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from headwater.streams._operators.store import BUCKET, ID, UNTIL, Store, with_ne
 from headwater.streams._operators.summaries import Summary
 from headwater.streams._operators.windows import BOUNDS, COPIES_MAX, WINDOW_END, WINDOW_START, Window
 
-_ALL, _ROW, _SESSION = "@@all", "@@row", "@@session"
+_ALL, _ROW, _SESSION, _SIZE = "@@all", "@@row", "@@session", "@@size"
 
 # The merged partial results of the groups that a step has changed: before it, and after it.
 _Change = tuple[pl.DataFrame, pl.DataFrame]
@@ -205,10 +206,53 @@ class Sessions(Grouping):
         return rows.with_columns(pl.format("{}#{}", BUCKET, WINDOW_START).alias(ID))
 
 
+class Subtraction(Grouping):
+    """Counts and exact sums of updates. The time for a batch does not depend on the size of its groups.
+
+    The first store has the totals and the number of rows of each group. The second has what each row has added.
+    """
+
+    def _store_schemas(self) -> dict[str, pl.Schema]:
+        rows = self._stored(self._no_rows)
+        return {self.name: self._totals(self._signed(rows, 1)).schema, f"{self.name}-rows": rows.schema}
+
+    def _apply(self, step: Step, rows: pl.DataFrame) -> _Change | None:
+        replaced = step.replaced_in(self.parents[0])[RESULT]
+        if rows.is_empty() and replaced.is_empty():
+            return None
+        totals, added = (step.stores[name] for name in self.stores)
+        old = added.find(replaced).filter(pl.col(BUCKET).is_in(replaced.implode()))
+        new = self._stored(self._assign(rows, step.output))
+        # A merged stream can also have events, which nothing takes back.
+        added.replace(old, new.drop_nulls(BUCKET))
+        terms = pl.concat([self._signed(old, -1), self._signed(new, 1)])
+        before = totals.find(terms[ID]).join(terms, on=ID, how="semi")
+        after = self._totals(pl.concat([terms, before[terms.columns].cast(terms.schema)]))
+        totals.replace(before, after)
+        return before, after
+
+    def _stored(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return with_new_ids(self._partials(rows, pl.col(RESULT).alias(BUCKET), self._until))
+
+    def _signed(self, stored: pl.DataFrame, sign: int) -> pl.DataFrame:
+        """Returns what rows add to their groups, or take from them, with the id of the group."""
+        # The lowest 64-bit integer has no negation of the same width.
+        values = stored.drop(*self._groups, BUCKET, ID, UNTIL).cast({pl.Int64: pl.Int128})
+        group = identity(stored.schema, self._groups).alias(ID)
+        terms = stored.select(*self._groups, group, pl.lit(sign, pl.Int64).alias(_SIZE))
+        return terms.hstack(values.select(pl.all() * sign).cast(values.schema))
+
+    def _totals(self, terms: pl.DataFrame) -> pl.DataFrame:
+        """Adds up the terms of each group that still has rows."""
+        terms = terms.with_columns(pl.col(_SIZE).sum().over(ID)).filter(pl.col(_SIZE) > 0)
+        merged = self._summary.merge(terms, [*self._groups, ID, _SIZE])
+        return merged.cast(self._no_groups.schema).with_columns(self._until)
+
+
 class Reaggregation(Grouping):
     """Summarizes updates. Keeps the partial result of each current row, and merges those of a changed key again.
 
-    Subtracting the old row would be faster, but cannot undo a maximum or a rank, and lets sums of floats drift.
+    `Subtraction` is faster, but cannot undo a maximum or a rank, and lets sums of floats drift.
     """
 
     def _store_schemas(self) -> dict[str, pl.Schema]:

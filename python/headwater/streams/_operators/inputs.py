@@ -33,6 +33,9 @@ from headwater.streams._operators.updates import destinations, exchange_destinat
 
 TOMBSTONE = "@@tombstone"
 OPERATION = "__op"
+# The column that says what a record does to its table, and its values.
+ACTION = "__action on table"
+UPSERT, DELETE, TRUNCATE = "upsert", "delete", "truncate"
 _EVENT_TIME, _IS_REMOVAL = "@@event time", "@@is removal"
 _CHUNK_BYTES_MAX = 512 << 10
 _YEARS_1_TO_9999_MS = -62_135_596_800_000, 253_402_300_799_999
@@ -95,6 +98,7 @@ class Source(Node):
         time: str | pl.Expr | None = None,
         future_ms: int | None = None,
         start: Any = "earliest",
+        only_inserts: bool = False,
     ) -> None:
         schema = pl.Schema({**{name: pl.String() for name in key if name not in fields}, **fields})
         super().__init__(topic, [], schema, key)
@@ -104,7 +108,7 @@ class Source(Node):
         if time is not None:
             self.time, self.time_name = _event_time(schema, time)
         self.name, self.topic, self.fields, self.decoding = name, topic, fields, decoding
-        self.start, self._future_ms = start, future_ms
+        self.start, self._future_ms, self._only_inserts = start, future_ms, only_inserts
         self.has_changes = decoding.get("envelope") == "debezium"
         # A job always decodes the operation of a change, but only shows it if the schema has it.
         self.decoded_columns = [*fields, OPERATION] if self.has_changes and OPERATION not in fields else [*fields]
@@ -153,16 +157,16 @@ class Source(Node):
     def _events(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Drops tombstones, and the database changes that this stream does not include."""
         records = records.filter(~records[TOMBSTONE])
-        if not self.has_changes or (OPERATION in self.fields and not self.key):
-            return records
-        if OPERATION in self.fields:
-            skipped, warning = ["t"], "skips truncate events, because they have no key"
-        else:
+        if self._only_inserts:
             skipped = ["u", "d", "t"]
             warning = (
-                "has only new rows, and misses a changed row if compaction has removed its insert; for updates and "
-                "deletions, add `__op string` to its schema"
+                "has only new rows, and misses a changed row if compaction has removed its insert; for results that "
+                "follow updates and deletions, use `job.table`"
             )
+        elif self.has_changes and self.key:
+            skipped, warning = ["t"], "skips truncate events, because they have no key"
+        else:
+            return records
         events = records.filter(~self.is_operation(*skipped))
         if len(events) < len(records):
             output.warnings.add(f"the stream of `{self.topic}` {warning}")
@@ -205,7 +209,10 @@ class Source(Node):
 
 
 class TableSource(Source):
-    """The latest value of each key. The topic is its own changelog."""
+    """The latest value of each key, and the rules by which records change it.
+
+    As a node, it is the whole table for lookups, and the topic is its own changelog. See `tables.py` for its updates.
+    """
 
     _KEY_ADVICE = "the `key` of a table must list all fields of the record's key"
     # Otherwise rows with different keys would replace each other.
@@ -220,21 +227,38 @@ class TableSource(Source):
 
     def apply(self, records: pl.DataFrame, store: Store, output: Output, partition_count: int) -> None:
         """Updates the rows in `store`."""
-        if len(truncates := records.filter(self.is_operation("t"))):
-            records = records.filter(~self.is_operation("t"))
-            if partition_count == 1:
-                store.clear()
-                records = records.filter(pl.col("@@offset") > truncates["@@offset"][-1])
-            else:
-                reason = "its partitions do not tell which rows are older"
-                output.warnings.add(f"the table `{self.topic}` keeps its rows after a truncate event, because {reason}")
-        is_deleted = pl.col(TOMBSTONE) | self.is_operation("d")
-        changes = self._valid(self._with_keys(records), output).with_columns(
-            identity(self.schema, self.key).alias(ID), pl.when(~is_deleted).then(END).alias(UNTIL)
-        )[store.schema.names()]
+        latest, is_truncated = self.latest(self.changes(records, output), store, output, partition_count)
+        if is_truncated:
+            store.clear()
+        store.replay(latest)
+
+    def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
+        """Returns the valid records, with their key columns and `ACTION`. A truncation needs no key."""
+        is_truncation, is_deletion = self.is_operation("t"), pl.col(TOMBSTONE) | self.is_operation("d")
+        action = pl.when(is_truncation).then(pl.lit(TRUNCATE)).when(is_deletion).then(pl.lit(DELETE))
+        columns = action.otherwise(pl.lit(UPSERT)).alias(ACTION), pl.when(~is_truncation).then(REASON)
+        return self._valid(self._with_keys(records).with_columns(columns), output)
+
+    def latest(
+        self, changes: pl.DataFrame, store: Store, output: Output, partition_count: int
+    ) -> tuple[pl.DataFrame, bool]:
+        """Returns the last change of each key, and whether a truncation precedes them. A deletion has no `UNTIL`."""
+        if len(truncations := changes.filter(pl.col(ACTION) == TRUNCATE)):
+            _, partition, offset = truncations.select(ORIGIN).row(-1)
+            if partition_count > 1:
+                raise MisuseError(
+                    f"topic `{self.topic}`, partition {partition}, offset {offset}: cannot apply a truncate event, "
+                    "because several partitions do not tell which rows came before it",
+                    hint="write a new snapshot to a topic with one partition, and use that as the table",
+                )
+            changes = changes.filter(pl.col("@@offset") > offset)
+        until = pl.when(pl.col(ACTION) == UPSERT).then(END).alias(UNTIL)
+        changes = changes.with_columns(identity(self.schema, self.key).alias(ID), until)
         if partition_count > 1:
             self._require_one_partition_per_key(changes, store)
-        store.replay(self._with_unchanged_values(changes, store, output) if self.has_changes else changes)
+        if self.has_changes:
+            changes = changes.with_columns(self._with_unchanged_values(changes[store.schema.names()], store, output))
+        return changes.filter(pl.col(ID).is_last_distinct()), len(truncations) > 0
 
     def _with_unchanged_values(self, changes: pl.DataFrame, store: Store, output: Output) -> pl.DataFrame:
         """Replaces the placeholders of large values with the previous value of their key."""
@@ -293,9 +317,12 @@ class Repartition(Node):
             return {}
         rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if self.schema[name].is_float())
         key = pl.col(KEY) if self.is_windowed else record_key(self.schema, self.key)
-        rows = rows.with_columns(key, partitions_of(rows, self.key, count).alias("@@to"))
-        parts = rows.partition_by("@@to", as_dict=True, include_key=False)
-        return {partition: list(_encoded(part)) for (partition,), part in parts.items()}
+        parts = self._split(rows.with_columns(key), count)
+        return {partition: list(_encoded(part)) for partition, part in parts.items()}
+
+    def _split(self, rows: pl.DataFrame, count: int) -> dict[int, pl.DataFrame]:
+        rows = rows.with_columns(partitions_of(rows, self.key, count).alias("@@to"))
+        return {at: part for (at,), part in rows.partition_by("@@to", as_dict=True, include_key=False).items()}
 
     def rows(self, step: Step, chunks: pl.Series) -> pl.DataFrame:
         """Decodes chunks. Announces their removals, and omits the rows that these have already replaced."""

@@ -97,6 +97,7 @@ class Store:
         """Removes the stored rows `old`, and adds `new`, which may have some of their ids."""
         if len(old):
             self._expired.append(self.take(old).join(new, on=ID, how="anti"))
+            self._release()
         self.add(new)
 
     def expire(self, watermark: int) -> pl.DataFrame:

@@ -14,6 +14,7 @@ from headwater.streams._operators.inputs import Repartition, Source, TableSource
 from headwater.streams._operators.node import Node, Output, Step
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, START, TIME, describe_columns
 from headwater.streams._operators.store import Store
+from headwater.streams._operators.tables import ChangeSource
 from headwater.streams._operators.transforms import Sink
 
 _FORMAT = "4"
@@ -166,6 +167,8 @@ class Task:
         return step
 
     def _read(self, source: Source, records: pl.DataFrame, output: Output) -> pl.DataFrame:
+        if isinstance(source, ChangeSource):
+            return source.changes(records, output)
         offset = self.checkpoint.clock_offsets.get(source.name)
         rows = source.rows(records, output, self.clock(source), offset, is_timed=source in self.plan.timed)
         if len(rows):

@@ -13,13 +13,14 @@ from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import TypedDict
 
-from headwater._headwater import Admin
+from headwater._headwater import Admin, Loss
 from headwater._runtime.checkpoints import resume
 from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
+from headwater.streams._operators.tables import ChangeSource
 from headwater.streams._operators.task import Plan
-from headwater.streams._runner.topics import Settings, describe_read
+from headwater.streams._runner.topics import Settings, describe_read, has_expired_records
 
 
 class Start(TypedDict):
@@ -54,7 +55,7 @@ def claim_name(admin: Admin, settings: Settings, plan: Plan) -> dict[str, Start]
             if stored.route == ours.route and all(node.topic in stored.starts for node in plan.sources):
                 return stored.starts
             ours = replace(ours, version=stored.version + 1, starts=stored.starts)
-        new = {node.topic: _resolve(settings, node) for node in plan.sources if node.topic not in ours.starts}
+        new = {node.topic: _resolve(admin, settings, node) for node in plan.sources if node.topic not in ours.starts}
         with settings.clients.producer() as producer:
             value = json.dumps(asdict(replace(ours, starts=ours.starts | new)))
             producer.send(settings.definition, value, partition=0).result()
@@ -78,8 +79,12 @@ def _check(settings: Settings, plan: Plan, stored: _Definition, ours: _Definitio
             log.warning(message, settings.name, node.topic)
 
 
-def _resolve(settings: Settings, source: Source) -> Start:
+def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
     first, losses = resume(settings.clients, source.topic, source.start)
+    # A stream starts at the earliest record that is left, but the results of a table need all its rows.
+    if isinstance(source, ChangeSource) and has_expired_records(admin, source.topic):
+        cause = "retention has deleted records of its topic, which needs `cleanup.policy=compact`"
+        losses.append(Loss("deleted", f"the table `{source.topic}` may lack rows, because {cause}"))
     settings.accept(losses)
     offsets = {str(partition): offset for partition, offset in first.items()}
     return Start(argument=str(source.start), topic_id=first.topic_id or "", offsets=offsets)

@@ -16,16 +16,18 @@ from headwater._runtime.checkpoints import origins_of, resume
 from headwater._runtime.topics import read_to_end
 from headwater._runtime.waits import Obstacle
 from headwater._types import Offsets
-from headwater.errors import AuthorizationError, HeadwaterError
+from headwater.errors import HeadwaterError
 from headwater.streams._errors import log
 from headwater.streams._mistakes import Sample
 from headwater.streams._operators.inputs import TOMBSTONE, Repartition, Source, TableSource
 from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, KEY, TIME
 from headwater.streams._operators.store import Store
+from headwater.streams._operators.tables import ChangeSource
 from headwater.streams._operators.task import Plan, Task
 from headwater.streams._runner.definition import Start
-from headwater.streams._runner.topics import Settings, describe_read, offsets
+from headwater.streams._runner.envelope import EnvelopeCheck
+from headwater.streams._runner.topics import Settings, describe_read, has_expired_records
 
 _LOOKUP_SECONDS = 10
 _TYPE = "__type"
@@ -40,6 +42,7 @@ class Reader:
         self.node, self._settings = node, settings
         self.consumer = settings.consumer(auto_offset_reset=on_gap)
         self._paused: set[int] = set()
+        self._envelope = EnvelopeCheck(settings, node) if is_sampled and isinstance(node, Source) else None
         # The columns to ask the client for, besides the value, and their names in the job.
         self._columns = {"key": KEY, "partition": "@@partition", "offset": "@@offset", "timestamp": TIME}
         if isinstance(node, Source):
@@ -61,9 +64,9 @@ class Reader:
         for partition, task in own.items():
             topic_id, offset = self._position(task, start)
             by_id[topic_id][partition] = offset
+        needs = {Source: "history", ChangeSource: "state"}.get(type(self.node))
         for topic_id, stored in by_id.items():
             checkpoint = None if topic_id is None else Offsets(stored, topic_id or None)
-            needs = "history" if isinstance(self.node, Source) else None
             resumed, losses = resume(self._settings.clients, topic, checkpoint, partitions=list(stored), needs=needs)
             if topic_id and topic_id != resumed.topic_id:
                 losses += self._split_transactions(admin, own[min(stored)].plan, topic_id)
@@ -126,6 +129,8 @@ class Reader:
         records = pl.DataFrame(batch).rename(self._columns)
         if isinstance(node, Source):
             records = self._named(records, node)
+        if self._envelope:
+            self._envelope.add(records)
         if self._sample:
             self._sample.add(records)
         return {partition: part for (partition,), part in records.partition_by("@@partition", as_dict=True).items()}
@@ -152,11 +157,9 @@ class TableReader(Reader):
         super().__init__(settings, table, on_gap="earliest")
         self.store = Store(table.store_schema)
         self.consumer.assign((table.topic, partition) for partition in range(self._count))
-        if any(offsets(admin, table.topic, range(self._count), "earliest").values()):
-            with suppress(AuthorizationError):
-                if admin.describe_config(table.topic)["cleanup.policy"].value == "delete":
-                    message = "job %s: the table %s may lack rows, because its topic is not compacted and lost records"
-                    log.warning(message, settings.name, table.topic)
+        if has_expired_records(admin, table.topic):
+            message = "job %s: the table %s may lack rows, because retention has deleted records of its topic"
+            log.warning(message, settings.name, table.topic)
 
     def current(self, admin: Admin) -> TableReader:
         """Returns this reader, or a new one if the topic was recreated or has grown."""

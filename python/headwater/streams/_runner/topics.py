@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any, Literal
@@ -15,7 +15,7 @@ from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import Waits
 from headwater._types import Target
-from headwater.errors import BrokerError, MisuseError
+from headwater.errors import AuthorizationError, BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.node import Node
@@ -102,6 +102,14 @@ def offsets(admin: Admin, topic: str, partitions: Sequence[int], at: Any = "late
     """Returns an end of each partition. The latest offset lies after the records of open transactions."""
     found = admin.list_offsets([(topic, partition) for partition in partitions], at=at)
     return {each.partition: offset or 0 for each, offset in found.items()}
+
+
+def has_expired_records(admin: Admin, topic: str) -> bool:
+    """Returns whether a topic has lost its first records, other than by compaction."""
+    if any(offsets(admin, topic, range(len(admin.describe_topic(topic).partitions)), "earliest").values()):
+        with suppress(AuthorizationError):
+            return admin.describe_config(topic)["cleanup.policy"].value != "compact"
+    return False
 
 
 def describe_read(admin: Admin, topic: str, ends: Mapping[int, int]) -> str:

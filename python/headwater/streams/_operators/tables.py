@@ -1,0 +1,69 @@
+"""Turns the records of a table into updates, like a `KTable` of Kafka Streams.
+
+    ChangeSource ─► ChangeRepartition ─► TableRows ─► the operators for updates (`updates.py`)
+
+Each row is a result that its key identifies. The old row comes from the state, never from the event's `before`, which
+is often missing, and after compaction can be a version that the job has not seen.
+
+The repartition brings all changes of a key to one task. Without it, a key that is in two partitions, as in a topic that
+has grown, would count twice unnoticed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import polars as pl
+
+from headwater.streams._operators.inputs import ACTION, TRUNCATE, Repartition, Source, TableSource
+from headwater.streams._operators.node import Node, Output, Step
+from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, HIDDEN, RESULT, TIME, empty
+from headwater.streams._operators.store import ID, UNTIL
+
+
+class ChangeSource(Source):
+    """Reads a table's topic partition by partition, with stored offsets. Its rows have an `ACTION`, and no time."""
+
+    def __init__(self, table: TableSource) -> None:
+        # A job has one position in each topic, so this name must collide with that of a stream.
+        super().__init__(f"stream {table.topic}", table.topic, table.fields, table.decoding, key=table.key)
+        self.table, self.definition = table, f"table with the key {table.key}"
+        self.schema = pl.Schema({**table.schema, ACTION: pl.String()})
+        self.empty = empty(self.schema)
+
+    def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
+        """Returns the valid changes of one partition."""
+        output.counts["records"] += len(records)
+        absent = (pl.lit(None, HIDDEN[name]).alias(name) for name in (TIME, CLOCK, CLOCK_OFFSET, RESULT))
+        return self.table.changes(records, output).with_columns(absent)[self.empty.columns]
+
+
+class ChangeRepartition(Repartition):
+    """Sends each change to the task of its key, and a truncation to all tasks."""
+
+    def _split(self, rows: pl.DataFrame, count: int) -> dict[int, pl.DataFrame]:
+        is_truncation = rows[ACTION] == TRUNCATE
+        if not is_truncation.any():
+            return super()._split(rows, count)
+        parts, truncations = super()._split(rows.filter(~is_truncation), count), rows.filter(is_truncation)
+        return {at: pl.concat([parts.get(at, self.empty), truncations]).sort("@@offset") for at in range(count)}
+
+
+class TableRows(Node):
+    """Keeps the current rows of one task. Emits the last version of each row that a batch changes."""
+
+    def __init__(self, name: str, parent: ChangeRepartition, source: ChangeSource) -> None:
+        super().__init__("table", [parent], source.table.schema, source.key)
+        self.name, self.stores, self._source = name, {name: source.table.store_schema}, source
+        self.updaters, self.has_deletions, self.result_key = [self], True, self.key
+
+    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        if batches[0].is_empty():
+            return self.empty
+        store, count = step.stores[self.name], step.partition_counts[self._source]
+        latest, is_truncated = self._source.table.latest(batches[0], store, step.output, count)
+        old = store.rows() if is_truncated else store.find(latest[ID]).join(latest, on=ID, how="semi")
+        new, result = latest.drop_nulls(UNTIL), (self.name + pl.col(ID)).alias(RESULT)
+        store.replace(old, new)
+        step.replaced[self] = old.select(result, *self.key)
+        return new.with_columns(result)[self.empty.columns]

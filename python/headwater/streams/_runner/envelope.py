@@ -1,0 +1,51 @@
+"""Stops a job that reads database changes without their envelope, where it would find none of its fields."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import polars as pl
+
+from headwater.errors import HeadwaterError, MisuseError
+from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
+from headwater.streams._runner.topics import Settings
+
+# A schema with one of these fields reads the envelope itself.
+_ENVELOPE_FIELDS = {"before", "after", "payload"}
+# More than one, because compaction may remove a record before it is read again.
+_RECORDS_READ = 100
+_READ_SECONDS = 30
+
+
+class EnvelopeCheck:
+    """If the first value of a source has none of its fields, asks the decoder whether it is a change event."""
+
+    def __init__(self, settings: Settings, source: Source) -> None:
+        self._settings, self._source = settings, source
+        self._is_done = source.has_changes or not _ENVELOPE_FIELDS.isdisjoint(source.fields)
+
+    def add(self, records: pl.DataFrame) -> None:
+        """Checks decoded records."""
+        if self._is_done or (values := records.filter(~records[TOMBSTONE])).is_empty():
+            return
+        self._is_done = True
+        if not any(values[name][:1].count() for name in self._source.fields) and self._are_changes(values):
+            raise MisuseError(
+                f"`{self._source.topic}` has the changes of a database table, whose columns are inside an envelope",
+                hint='read it with `job.table(..., envelope="debezium")`',
+                arguments={"envelope": "debezium"},
+            )
+
+    def _are_changes(self, values: pl.DataFrame) -> bool:
+        partition, offset = values.select("@@partition", "@@offset").row(0)
+        topic, decoding = self._source.topic, self._source.decoding
+        options = {**decoding, "envelope": "debezium", "value_schema": f"{OPERATION} string"}
+        if isinstance(schema := decoding["value_schema"], tuple):
+            options["value_schema"] = schema[0], options["value_schema"]
+        # The decoder can reject these options for other records. `Sample` still warns of their null fields.
+        with suppress(HeadwaterError), self._settings.consumer() as consumer:
+            consumer.assign([(topic, partition)])
+            consumer.seek((topic, partition), offset)
+            events = consumer.poll_arrow(timeout=_READ_SECONDS, max_records=_RECORDS_READ, **options)
+            return pl.DataFrame(events)[OPERATION].is_in(list("rcudt")).any()
+        return False
