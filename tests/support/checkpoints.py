@@ -215,13 +215,17 @@ def compacted(world: World) -> None:
 
 def truncated(world: World) -> None:
     _begin(world, 10)
+    # Only this partition goes back, because a job has its checkpoint in the same cluster.
     with world.stopped(world) as data:
         shutil.copytree(log := next(data.rglob(f"{world.topic}-0")), world.folder / "snapshot")
+        flushed = {file: file.read_bytes() for file in log.parent.glob("re*-offset-checkpoint")}
     world.write([10, 11])
     world.expect(range(12))
     with world.stopped(world):
         shutil.rmtree(log)
         shutil.copytree(world.folder / "snapshot", log)
+        for file, content in flushed.items():
+            file.write_bytes(content)
     world.expect(range(12), "truncated", f"{world.topic}-0: offsets 10 to 11 were lost")
     world.write([12])
     world.expect(range(13))

@@ -2,7 +2,7 @@
 
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
-use headwater_arrow::{DecodeError, ScanError};
+use headwater_arrow::{DecodeError, ScanError, SourceError};
 use headwater_client::checkpoint::Behind;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
@@ -70,6 +70,8 @@ fn message(error: &ScanError) -> String {
 impl IntoPyErr for ScanError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self {
+            // The client names the partition itself.
+            ScanError::Source { source: SourceError::Client(error), .. } => error.into_py_err(py),
             ScanError::Source { topic, partition, source } => {
                 in_context(py, source.into_py_err(py), &format!("{topic}-{partition}"), "")
             }
