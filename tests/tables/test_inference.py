@@ -155,30 +155,27 @@ def test_an_export_never_changes_another(broker: headwater.Broker, topic: str, t
     export_day(broker, topic, tmp_path / layout.format(1), 1)
     before = {file: file.read_bytes() for file in tmp_path.rglob("*.parquet")}
     fill(broker, topic, [{"amount": 1, "coupon": "A"}], day=2)
-    with pytest.warns(RuntimeWarning, match=f"other columns than .*{layout.format(1)}"):
-        export_day(broker, topic, tmp_path / layout.format(2), 2)
+    export_day(broker, topic, tmp_path / layout.format(2), 2)
     fill(broker, topic, [{"amount": 19.99}], day=3)
     for overwrite in (False, True):
-        with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*\nhint: `partition_by`"):
-            export_day(broker, topic, tmp_path / layout.format(3), 3, overwrite=overwrite)
+        export_day(broker, topic, tmp_path / layout.format(3), 3, overwrite=overwrite)
     assert {file: file.read_bytes() for file in before} == before
 
 
-def test_differences_that_remain_are_reported(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+def test_a_directory_that_hides_a_column_is_reported(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     fill(broker, topic, [{"amount": 20, "Day": "Monday"}])
     with pytest.warns(RuntimeWarning, match="a directory `Day=…` hides the column `Day`"):
         export_day(broker, topic, tmp_path / "hidden" / "day=1", 1)
-    export_day(broker, topic, tmp_path / "run=1", 1)
-    with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*run=1"):
-        export_day(broker, topic, tmp_path / "run=2", 1, value_schema="amount double, Day string")
 
-    # Another topic with the same name changes no export of the first one.
+
+def test_a_topic_of_the_same_name_changes_no_export(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    fill(broker, topic, [{"amount": 20, "Day": "Monday"}])
+    export_day(broker, topic, tmp_path / "run=1", 1)
     before = {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")}
     with headwater.Broker(listen=None) as other:
         headwater.Admin(other).create_topic(topic, config={"retention.ms": -1})
         fill(other, topic, [{"amount": 0.5, "Day": "Friday"}])
-        with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*run=1"):
-            export_day(other, topic, tmp_path / "run=3", 1)
+        export_day(other, topic, tmp_path / "run=2", 1)
     assert {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")} == before
 
 

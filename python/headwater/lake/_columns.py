@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from posixpath import basename
-
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
-from headwater.lake._table import State, listed, warn
+from headwater.lake._table import State, warn
 
 
 def _changes(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
@@ -59,25 +56,7 @@ def check_partitioning(state: State) -> None:
         )
 
 
-def warn_about_neighbours(location: str, state: State, neighbours: Mapping[str, State]) -> None:
-    """Warns if a reader that combines this export with those next to it would get wrong or missing values."""
-    other_types, other_columns = [], []
-    for name, other in neighbours.items():
-        changes = _changes(other.columns, state.columns)
-        other_types += [f"`{'.'.join(path)}` is {new} here, but {old} in `{name}`" for path, old, new in changes]
-        # Exports with unrelated names and chosen columns differ on purpose.
-        is_related = "=" in basename(location) or (state.inference and other.inference)
-        if is_related and other.columns.types().keys() != state.columns.types().keys():
-            other_columns.append(f"`{name}`")
-    hint = (
-        "`partition_by` keeps daily folders in one export with the same columns. To read separate exports together, "
-        "use `union_by_name` in DuckDB"
-    )
-    if other_types:
-        problem = f"{listed(other_types)}, so a reader that combines these exports may round values or fail"
-        warn(problem, hint=hint, arguments={"partition_by": None})
-    elif other_columns:
-        warn(f"this export has other columns than {listed(other_columns)}", hint=hint, arguments={"partition_by": None})
+def warn_about_hidden_columns(location: str, state: State) -> None:
     for name in state.columns.names:
         if name != "topic" and f"/{name.lower()}=" in location.lower():
             problem = f"a directory `{name}=…` hides the column `{name}` from readers with hive partitioning"

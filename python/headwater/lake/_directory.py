@@ -28,13 +28,12 @@ from typing import IO, Any
 
 from headwater._durable import sync
 from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
-from headwater.errors import HeadwaterError, MisuseError, StorageError
-from headwater.lake._store import FORMAT_FILE, OWN_FOLDER, LocalStore, Store, remove_unfinished, scratch_directory
+from headwater.errors import MisuseError, StorageError
+from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, scratch_directory
 from headwater.lake._table import ConflictError, DataFile, NewFile, State, Table, warn
 
 MANIFEST = "table.parquet"
 OWN_FILE = re.compile(r"[^/]+=[^/]+/part-\d+-[0-9a-f]{12}\.parquet")
-NEIGHBOURS_MAX = 100
 STAGED = f"{OWN_FOLDER}/staged"
 
 
@@ -113,21 +112,6 @@ class ParquetDirectory(Table):
             if self.state
             else self.unsupported("an export with another partitioning has started to create it")
         )
-
-    def neighbours(self) -> dict[str, State]:
-        """Returns the topic's other local exports next to this one. For `year=1/day=1`, also those of other years."""
-        if not isinstance(self._store, LocalStore) or self.state is None:
-            return {}
-        top, pattern, found = self._store.root, "[!.]*", {}
-        while "=" in top.name and "=" in top.parent.name:
-            top, pattern = top.parent, f"*=*/{pattern}"
-        for marker in sorted(top.parent.glob(f"{pattern}/{FORMAT_FILE}"))[-NEIGHBOURS_MAX:]:
-            other = ParquetDirectory(LocalStore(marker.parents[1]))
-            with suppress(OSError, HeadwaterError):
-                other.refresh()
-            if other.name != self.name and other.state and other.state.topic == self.state.topic:
-                found[other.name] = other.state
-        return found
 
     def recover(self) -> None:
         if self.state is None:

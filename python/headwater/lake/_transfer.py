@@ -14,7 +14,7 @@ from headwater._headwater import Plan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.errors import MisuseError
-from headwater.lake._columns import check_new_text, check_partitioning, retyped, warn_about_neighbours
+from headwater.lake._columns import check_new_text, check_partitioning, retyped, warn_about_hidden_columns
 from headwater.lake._directory import ParquetDirectory, replacing
 from headwater.lake._files import committing
 from headwater.lake._formats import Location, open_table
@@ -79,7 +79,6 @@ class Transfer:
                 with replacing(table) as new:
                     self._fill(new, is_following)
                 table.refresh()
-                self._check_neighbours(table)
             else:
                 settings.overwrite = False
                 self._fill(table, is_following)
@@ -176,12 +175,8 @@ class Transfer:
             uncommitted=0,
         )
         self._on_commit()
-        if changed and table is self._table:
-            self._check_neighbours(table)
-
-    def _check_neighbours(self, table: Table) -> None:
-        if isinstance(table, ParquetDirectory) and table.state:
-            warn_about_neighbours(table.name, table.state, table.neighbours())
+        if changed and isinstance(self._table, ParquetDirectory):
+            warn_about_hidden_columns(self._table.name, state)
 
     def _good_rows(self, records: Plan) -> Iterator[TableRows]:
         topic, reader = self._feed.topic, None
