@@ -19,7 +19,7 @@ from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, 
 from headwater._query.scan import Scan, check_topic_name, converted, recognized_scan, scan
 from headwater._runtime.clients import Clients
 from headwater._types import PartitionOffsets, Records, ScanTarget, Settings, Target, TopicDescription
-from headwater.errors import MissingLibraryError, MisuseError
+from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
 
 if TYPE_CHECKING:
     import pandas
@@ -186,7 +186,17 @@ class Topic:
         return f"Topic({self.name!r}, {self.target!r})"
 
     def _repr_html_(self) -> str:
-        return _html.topic(self)
+        try:
+            partitions = self.partitions
+        except (HeadwaterError, RuntimeError) as error:
+            return _html.table(_html.heading("Topic", self.name), [], [], str(error))
+        count = sum(partition.length for partition in partitions)
+        title = _html.heading(
+            "Topic", self.name, f"{_html.counted(len(partitions), 'partition')}, {_html.counted(count, 'record')}"
+        )
+        rows = [(*partition, partition.length) for partition in partitions]
+        note = "counted by offsets; after transactions or compaction, count() has the exact number"
+        return _html.table(title, ["partition", "start", "end", "records"], rows, note)
 
 
 class Topics(Mapping[str, Topic]):
@@ -244,7 +254,20 @@ class Topics(Mapping[str, Topic]):
         return repr(list(self._names))
 
     def _repr_html_(self) -> str:
-        return _html.topics(self)
+        return self._html_table(_html.heading("", _html.counted(len(self), "topic")))
+
+    def _html_table(self, title: str, note: str = "") -> str:
+        # Each row needs a request, so the rows that the table leaves out stay empty.
+        rows = [_summary(topic) if number < _html.SHOWN_ROWS else () for number, topic in enumerate(self.values())]
+        return _html.table(title, ["topic", "partitions", "records"], rows, note)
+
+
+def _summary(topic: Topic) -> Sequence[object]:
+    try:
+        partitions = topic.partitions
+    except HeadwaterError as error:
+        return topic.name, _html.dim("?"), _html.dim(str(error))
+    return topic.name, len(partitions), sum(partition.length for partition in partitions)
 
 
 def _exact_frame(table: pyarrow.Table) -> pandas.DataFrame:

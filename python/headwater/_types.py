@@ -1,4 +1,4 @@
-"""Named tuples and lists used as arguments and results. `headwater._html` renders them in notebooks."""
+"""Named tuples and lists used as arguments and results."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from datetime import date
 from os import PathLike
 from typing import Any, NamedTuple, TypeAlias
 
+from headwater import _html
 from headwater._headwater import Broker, Record, Snapshot
 
 __all__ = [
@@ -147,9 +148,13 @@ class TopicDescription(NamedTuple):
     partitions: list[PartitionDescription]
 
     def _repr_html_(self) -> str:
-        from headwater import _html
-
-        return _html.topic_description(self)
+        kind = "Internal topic" if self.internal else "Topic"
+        rows = [
+            (p.partition, _html.or_dash(p.leader), p.leader_epoch, _html.joined(p.replicas), _html.joined(p.isr))
+            for p in self.partitions
+        ]
+        title = _html.heading(kind, self.name, _html.counted(len(self.partitions), "partition"))
+        return _html.table(title, ["partition", "leader", "epoch", "replicas", "in sync"], rows, f"id {self.topic_id}")
 
 
 class PartitionOffsets(NamedTuple):
@@ -195,9 +200,16 @@ class Settings(dict[str, ConfigValue]):
     __slots__ = ()
 
     def _repr_html_(self) -> str:
-        from headwater import _html
+        ordered = sorted(self.items(), key=lambda item: (item[1].source == "DEFAULT_CONFIG", item[0]))
 
-        return _html.settings(self)
+        def row(name: str, setting: ConfigValue) -> Sequence[object]:
+            value = _html.dim("hidden") if setting.sensitive else _html.or_dash(setting.value)
+            return name, value, setting.source.lower().replace("_", " "), setting.documentation or ""
+
+        rows = [row(name, setting) for name, setting in ordered]
+        return _html.table(
+            _html.heading("", _html.counted(len(rows), "setting")), ["setting", "value", "from", "meaning"], rows
+        )
 
 
 class ClusterDescription(NamedTuple):
@@ -208,9 +220,9 @@ class ClusterDescription(NamedTuple):
     nodes: list[Node]
 
     def _repr_html_(self) -> str:
-        from headwater import _html
-
-        return _html.cluster(self)
+        rows = [(node.id, f"{node.host}:{node.port}", _html.or_dash(node.rack)) for node in self.nodes]
+        rest = f"{_html.counted(len(rows), 'broker')}, controller {self.controller_id}"
+        return _html.table(_html.heading("Cluster", self.cluster_id, rest), ["broker", "address", "rack"], rows)
 
 
 class GroupListing(NamedTuple):
@@ -222,9 +234,7 @@ class GroupListing(NamedTuple):
     group_type: str
 
     def _repr_html_(self) -> str:
-        from headwater import _html
-
-        return _html.groups([self])
+        return Groups([self])._repr_html_()
 
 
 class Groups(list[GroupListing]):
@@ -233,9 +243,8 @@ class Groups(list[GroupListing]):
     __slots__ = ()
 
     def _repr_html_(self) -> str:
-        from headwater import _html
-
-        return _html.groups(self)
+        rows = [(group.group, group.state, group.group_type or "classic") for group in self]
+        return _html.table(_html.heading("", _html.counted(len(rows), "group")), ["group", "state", "type"], rows)
 
 
 class MemberDescription(NamedTuple):
@@ -257,9 +266,15 @@ class MemberDescription(NamedTuple):
     target_assignment: list[TopicPartition] | None = None
 
     def _repr_html_(self) -> str:
-        from headwater import _html
+        return _html.table(_html.heading("Member", self.member_id), _MEMBER_COLUMNS, [_member_row(self)])
 
-        return _html.member(self)
+
+_MEMBER_COLUMNS = ["member", "client", "host", "partitions"]
+
+
+def _member_row(member: MemberDescription) -> Sequence[object]:
+    name = member.member_id if member.instance_id is None else f"{member.member_id} ({member.instance_id})"
+    return name, member.client_id, member.host, _html.joined(f"{p.topic}-{p.partition}" for p in member.assignment)
 
 
 class GroupDescription(NamedTuple):
@@ -280,9 +295,11 @@ class GroupDescription(NamedTuple):
     epoch: int | None = None
 
     def _repr_html_(self) -> str:
-        from headwater import _html
-
-        return _html.group(self)
+        members = _html.counted(len(self.members), "member")
+        title = _html.heading("Group", self.group, f"{self.group_type}, {self.state}, {members}")
+        return _html.table(
+            title, _MEMBER_COLUMNS, map(_member_row, self.members), f"assignor {self.protocol}" if self.protocol else ""
+        )
 
 
 class PartitionLag(NamedTuple):
@@ -323,9 +340,22 @@ class GroupLag(list[PartitionLag]):
         return f"GroupLag({self.group!r}, {self.state!r}, total={self.total}, exact={self.exact}, {list(self)!r})"
 
     def _repr_html_(self) -> str:
-        from headwater import _html
-
-        return _html.lag(self)
+        rows = [
+            (
+                row.topic,
+                row.partition,
+                _html.or_dash(row.committed),
+                _html.or_dash(row.end),
+                _html.or_dash(row.lag),
+                _html.dim("-") if row.committed is None or row.end is None else _html.progress(row.committed, row.end),
+                _html.or_dash(row.member),
+            )
+            for row in self
+        ]
+        head = ["topic", "partition", "committed", "end", "lag", "read", "member"]
+        note = "" if rows else "the group has no committed offsets and no assigned partitions"
+        behind = f"{'' if self.exact else 'at least '}{self.total:,} behind"
+        return _html.table(_html.heading("Group", self.group, f"{self.state}, {behind}"), head, rows, note)
 
 
 class Acl(NamedTuple):
@@ -393,6 +423,30 @@ class Records(list["Record"]):
     __slots__ = ()
 
     def _repr_html_(self) -> str:
-        from headwater import _html
+        topics = {record.topic for record in self}
+        has_headers = any(record.headers for record in self[: _html.SHOWN_ROWS])
+        head = [*(["topic"] if len(topics) > 1 else []), "partition", "offset", "timestamp", "key", "value"]
+        head += ["headers"] if has_headers else []
 
-        return _html.records(self)
+        def row(record: Record) -> list[object]:
+            cells: list[object] = [record.topic] if len(topics) > 1 else []
+            cells += [
+                record.partition,
+                record.offset,
+                _html.moment(record.timestamp),
+                _html.data(record.key),
+                _html.data(record.value),
+            ]
+            if has_headers:
+                cells.append(
+                    _html.Markup(
+                        ", ".join(f"{_html.escape(name)}: {_html.data(value)}" for name, value in record.headers)
+                    )
+                )
+            return cells
+
+        shown = [row(record) for record in self[: _html.SHOWN_ROWS]]
+        cut = len(self) > _html.SHOWN_ROWS
+        note = f"showing the first {_html.SHOWN_ROWS}" if cut else ""
+        subtitle = f"of topic {next(iter(topics))}" if len(topics) == 1 else ""
+        return _html.table(_html.heading("", _html.counted(len(self), "record"), subtitle), head, shown, note)

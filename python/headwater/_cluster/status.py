@@ -110,7 +110,7 @@ class ClusterStatus(NamedTuple):
         return "\n".join([*lines, self.warning] if self.warning else lines)
 
     def _repr_html_(self) -> str:
-        return _html.cluster_status(self)
+        return _picture(self)
 
 
 def _known(offset: int | None) -> str:
@@ -183,3 +183,81 @@ def _high_watermarks(
                 found = admin.find_offsets(dict.fromkeys(led, "latest"), timeout=_WATERMARK_SECONDS_MAX)
                 watermarks |= {partition: end.offset for partition, end in found.items() if end}
     return watermarks
+
+
+# The picture in notebooks
+
+# These colors are readable on light and dark pages. Each state is also shown as text.
+_GREEN, _BLUE, _AMBER, _RED, _GRAY = "46,160,67", "56,139,253", "219,143,0", "229,72,77", "128,128,128"
+_STATES = {
+    "running": ("●", _GREEN),
+    "starting": ("◌", _GRAY),
+    "paused": ("‖", _AMBER),
+    "isolated": ("⊘", _AMBER),
+    "down": ("✕", _RED),
+}
+_BAR_EM = 9
+
+
+def _picture(status: ClusterStatus) -> str:
+    """Draws a column per node and a row per partition, with the log of each replica as a bar."""
+    rows = [
+        (
+            _html.Markup(
+                f"<b>{_html.escape(p.topic)}-{p.partition}</b>" + ("<br>no leader" if p.leader is None else "")
+            ),
+            _html.Markup(f"ISR {_html.joined(p.isr) or 'empty'}<br>high watermark {_offset(p.high_watermark)}"),
+            *(_replica_cell(p, node) for node in status.nodes),
+        )
+        for p in status.partitions
+    ]
+    legend = (
+        f"{_bar(1, _BLUE)} committed &nbsp; {_bar(1, _AMBER)} not committed &nbsp; {_bar(1, _GRAY)} unknown "
+        "&nbsp; end: the offset after the last record on the disk of that node"
+    )
+    nodes = [_node_badge(node) for node in status.nodes]
+    title = _html.heading(
+        "Cluster of", _html.counted(len(nodes), "node"), status.warning or ("" if rows else "no topics yet")
+    )
+    if not rows:
+        return f'<div style="color:inherit"><div>{title}</div>{" ".join(nodes)}</div>'
+    return _html.table(title, ["partition", "", *nodes], rows) + f'<div style="font-size:80%;opacity:.8">{legend}</div>'
+
+
+def _node_badge(node: NodeStatus) -> str:
+    symbol, color = _STATES[node.state]
+    style = f"border:2px solid rgb({color});background:rgba({color},.15);border-radius:.5em;padding:.3em .7em"
+    return _html.Markup(
+        f'<div style="display:inline-block;{style}" title="log: {_html.escape(node.log_file)}">'
+        f"node {node.id} {symbol} {node.state}<br>{_html.dim(node.address)}</div>"
+    )
+
+
+def _replica_cell(partition: PartitionStatus, node: NodeStatus) -> str:
+    role = partition.role(node.id)
+    if role is None:
+        return _html.dim("no replica")
+    end = partition.end_offsets[node.id] or 0
+    em_per_record = _BAR_EM / max(1, *(other or 0 for other in partition.end_offsets.values()))
+    # A replica that is out of sync can have other records than the leader at the same offsets.
+    if partition.high_watermark is None or role == "out of sync":
+        bars = _bar(end * em_per_record, _GRAY)
+    else:
+        committed = min(end, partition.high_watermark)
+        bars = _bar(committed * em_per_record, _BLUE) + _bar((end - committed) * em_per_record, _AMBER)
+    label = "<b>★ leader</b>" if role == "leader" else role
+    return _html.Markup(
+        f'<div style="white-space:nowrap;opacity:{1 if node.state == "running" else 0.65}">'
+        f"{label}, end {_offset(partition.end_offsets[node.id])}"
+        f'<div style="width:{_BAR_EM}em;line-height:0;height:.8em;background:rgba({_GRAY},.15)">{bars}</div></div>'
+    )
+
+
+def _bar(em: float, color: str) -> str:
+    if not em:
+        return ""
+    return f'<span style="display:inline-block;width:{em:.2f}em;height:.8em;background:rgb({color})"></span>'
+
+
+def _offset(offset: int | None) -> str:
+    return "?" if offset is None else f"{offset:,}"

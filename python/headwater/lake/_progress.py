@@ -50,4 +50,7 @@ class Progress(NamedTuple):
         return self.records + self.uncommitted, self.records + (self.lag or 0)
 
     def _repr_html_(self) -> str:
-        return _html.export_progress(self)
+        title = _html.heading("Exported", _html.counted(self.records, "record"))
+        note = f"wrote {_html.size(self.bytes_written)} in {_html.counted(self.files, 'file')}"
+        note += f", and {_html.counted(self.dead_letters, 'dead letter')}" if self.dead_letters else ""
+        return _html.table(title, ["partition", "end offset"], sorted(self.end_offsets.items()), note)
