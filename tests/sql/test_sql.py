@@ -26,9 +26,10 @@ import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import CorruptRecordError, MisuseError, QueryError, Topic
-from headwater._query import cli
 from headwater._scan import formats, sampling
 from headwater._scan.source import TopicSource
+from headwater._sql import cli
+from headwater._sql.session import Session
 from support.apache_kafka import Kafka
 
 pytestmark = pytest.mark.strict_warnings
@@ -272,6 +273,48 @@ def test_names(broker: Any, tmp_path: Path) -> None:
     }.items():
         with pytest.raises((QueryError, MisuseError), match=hint):
             rows(query, broker)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE TABLE t AS SELECT n AS unused FROM used unused; FROM t",
+        "CREATE TABLE t (unused int); INSERT INTO t (unused) SELECT n FROM used; FROM t",
+        "CREATE TABLE t AS SELECT 0 unused; UPDATE t SET unused = n FROM used; FROM t",
+        "CREATE TABLE t (unused int); MERGE INTO t USING used ON false WHEN NOT MATCHED THEN INSERT VALUES (n); FROM t",
+        "COPY (SELECT n AS unused FROM used) TO 'FILE'; FROM 'FILE'",
+        "COPY used (n) TO 'FILE'; FROM 'FILE' unused",
+        "CREATE MACRO m(unused) AS TABLE FROM query_table(unused); SELECT n FROM m('used')",
+        "CREATE MACRO m() AS (SELECT n FROM current_state('used') unused); SELECT m()",
+        "PREPARE p AS SELECT n FROM used unused WHERE n = $1; EXECUTE p(7)",
+        "SET VARIABLE unused = (SELECT n FROM main.used); SELECT getvariable('unused')",
+        "FROM query('SELECT n AS unused FROM ' || 'used')",
+        "PIVOT (SELECT n, 1 AS unused FROM used) ON unused USING sum(n)",
+        "SET threads = 7; SHOW used; PRAGMA table_info('used'); SELECT current_setting('threads')",
+        "EXPLAIN ANALYZE FROM used unused; SELECT 7",
+        "SELECT max::int AS unused FROM (SUMMARIZE used) WHERE column_name = 'n'",
+        "SELECT 7 AS unused FROM pragma_table_info('used') WHERE name = 'n'",
+        "SELECT n FROM used, (SHOW TABLES) WHERE name = 'unused'",
+        "SELECT n FROM used, information_schema.tables WHERE table_name = 'unused'",
+    ],
+)
+def test_only_the_topics_of_a_statement_are_read(broker: Any, tmp_path: Path, capsys: Any, script: str) -> None:
+    for name in {"used", "unused"} - {*broker.topics}:
+        send(broker, name, [{"n": 7}])
+    assert rows(script.replace("FILE", f"{tmp_path}/rows.csv"), broker) == [(7,)]
+    notes = capsys.readouterr().err
+    assert "used" in notes
+    assert "unused" not in notes
+
+
+@pytest.mark.parametrize(("define", "use"), [("CREATE VIEW v AS", "FROM v"), ("PREPARE p AS", "EXECUTE p")])
+def test_a_later_statement_sees_newer_records(broker: Any, topic: str, define: str, use: str) -> None:
+    session = Session(broker, {}, [], {"config": None})
+    send(broker, topic, [{"n": 1}])
+    session.run(f'{define} SELECT sum(n) FROM "{topic}"')
+    for expected in (1, 1.5):
+        assert session.run(use).fetchall() == [(expected,)]
+        send(broker, topic, [{"n": 0.5}])
 
 
 @pytest.mark.parametrize("call", [headwater.scan, headwater.infer_schema, headwater.sql])

@@ -82,6 +82,6 @@ pub(crate) struct Sql {
 
 impl Sql {
     pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("headwater sql", "headwater._query.cli", self)
+        PythonCommand::new("headwater sql", "headwater._sql.cli", self)
     }
 }

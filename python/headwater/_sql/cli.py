@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from headwater._command import target_to_read, with_flags
-from headwater._query.session import RESULT, Session, split_script, statements
 from headwater._scan.sampling import note
 from headwater._scan.source import RECORD_COLUMNS
+from headwater._sql.session import RESULT, Session, split_script, statements
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
@@ -94,9 +94,9 @@ def _set_topic_option(session: Session, given: str, value: str) -> None:
             f"`--topic-option` expects TOPIC:OPTION=VALUE, got `{given}`",
             hint=f"the options are {', '.join(TOPIC_OPTIONS).replace('_', '-')} and raw=true",
         )
-    if topic not in session.topics():
+    if topic not in session.catalog.topics():
         raise MisuseError(f"`--topic-option` names the topic `{topic}`, which does not exist")
-    session.topic_options.setdefault(topic, {}).update({"value_format": None} if is_raw else {name: value})
+    session.catalog.topic_options.setdefault(topic, {}).update({"value_format": None} if is_raw else {name: value})
 
 
 def _write(session: Session, result: Any, format: str, to: str | None = None) -> None:
@@ -143,7 +143,7 @@ def _prompt(session: Session, format: str) -> None:
         importlib.import_module("readline")
     # Unlike Ctrl-C, this must end the program.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    count = len(session.topics())
+    count = len(session.catalog.topics())
     print(f"End each statement with `;`. `SHOW TABLES;` lists the topics ({count}). Ctrl-D exits.", file=sys.stderr)
     unfinished = ""
     while True:

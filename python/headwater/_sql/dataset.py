@@ -7,6 +7,7 @@ offsets or times, and whether the expression works without given columns.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
@@ -16,9 +17,10 @@ import pyarrow.dataset as ds
 from pyarrow import acero
 from pyarrow.fs import LocalFileSystem
 
-from headwater._query.interruption import Interruption
 from headwater._scan.pushdown import ALL, Where, where_of
 from headwater._scan.source import Source
+from headwater._sql.interruption import Interruption
+from headwater._sql.tables import Table
 
 MICROSECONDS = pa.timestamp("us", "UTC")
 
@@ -31,44 +33,51 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         failure: why a read has failed. DuckDB only passes on its text.
     """
 
-    def __init__(self, scan: Source, interruption: Interruption, *, is_sample: bool) -> None:
-        self.scan, self.is_sample, self._schema = scan, is_sample, pa.schema(scan)
-        self._interruption = interruption
+    def __init__(self, table: Table, interruption: Interruption) -> None:
+        self.table, self._interruption = table, interruption
         self.selections: list[Where] = []
         self.failure: BaseException | None = None
 
     @property
     def schema(self) -> pa.Schema:
-        return self._schema
+        """Opens the topic. DuckDB asks for this only if the statement uses it."""
+        with self._keeping_failure():
+            self._interruption.watch()
+            return pa.schema(self.table.source)
+
+    @contextmanager
+    def _keeping_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except (Exception, KeyboardInterrupt) as error:
+            self.failure = error
+            raise
 
     def scanner(self, columns: list[str] | None = None, filter: ds.Expression | None = None) -> Any:
-        schema = self._schema if columns is None else pa.schema(map(self._schema.field, columns))
+        schema = self.schema if columns is None else pa.schema(map(self.schema.field, columns))
         return SimpleNamespace(
             to_reader=lambda: pa.RecordBatchReader.from_batches(schema, self._batches(schema.names, filter))
         )
 
     def _batches(self, columns: list[str], condition: ds.Expression | None) -> Iterator[pa.RecordBatch]:
-        try:
-            needed, where = columns, ALL
+        with self._keeping_failure():
+            source, needed, where = self.table.source, columns, ALL
             if condition is not None:
-                compared = _compared(condition, [], list(self._schema))
+                compared = _compared(condition, [], list(self.schema))
                 needed = [*columns, *(field.name for field in compared)]
                 # DuckDB's times have microseconds, and pyarrow skips nothing if it has to cast the column.
                 fields = [field.with_type(MICROSECONDS) if field.name == "timestamp" else field for field in compared]
-                where = where_of(partial(_may_match, condition, pa.schema(fields)), self._schema.names, self.scan.pin())
+                where = where_of(partial(_may_match, condition, pa.schema(fields)), source.columns, source.pin())
             self.selections.append(where)
-            if self.is_sample and set(fields_of_values := self.scan.value_fields).isdisjoint(needed):
+            if self.table.is_sample and set(fields_of_values := source.value_fields).isdisjoint(needed):
                 # Only decoding finds a field that the sample lacks, whose name DuckDB may have bound to something else.
                 needed = [*needed, *fields_of_values[:1]]
-            part = self.scan.narrow(list(dict.fromkeys(needed)), where)
+            part = source.narrow(list(dict.fromkeys(needed)), where)
             for rows in map(pa.record_batch, self._read(part)):
                 if condition is None:
                     yield rows.select(columns)
                 else:
                     yield from _filtered(pa.table(rows), condition).select(columns).to_batches()
-        except (Exception, KeyboardInterrupt) as error:
-            self.failure = error
-            raise
 
     def _read(self, part: Source) -> Iterator[Any]:
         self._interruption.watch()
