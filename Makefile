@@ -163,6 +163,7 @@ lint: tools ## check format, lints, generated code, licenses, types and document
 	@$(STEP) "rustfmt" $(RUSTFMT) --check
 	@$(STEP) "ruff format" ruff format --check .
 	@$(STEP) "ruff" ruff check .
+	@$(STEP) "python layers" env PYTHONPATH=python scripts/quietly lint-imports --no-cache
 	@$(STEP) "xtask tidy" cargo xtask tidy
 	@$(STEP) "xtask layers" cargo xtask layers
 	@$(STEP) "xtask features" cargo xtask features

@@ -18,7 +18,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
-from headwater import _headwater
+from headwater._headwater import deliver_at_exit, deliver_on_sigterm
 
 
 class _Closeable(Protocol):
@@ -34,7 +34,7 @@ def watch() -> None:
     if not hasattr(os._exit, "delivers_records"):
         _wrap_os_exit()
     if getattr(_child_process(), "daemon", False):
-        _headwater.deliver_on_sigterm()
+        deliver_on_sigterm()
 
 
 def _child_process() -> Any:
@@ -61,7 +61,7 @@ def _wrap_os_exit() -> None:
 
 
 def _deliver() -> None:
-    _headwater.deliver_at_exit()
+    deliver_at_exit()
     for closeable in list(close_at_exit):
         closeable.close()
     with contextlib.suppress(AttributeError, OSError, ValueError):

@@ -5,7 +5,7 @@ import threading
 from abc import ABC, abstractmethod
 from typing import Any, TypeAlias
 
-from headwater import _headwater
+from headwater._headwater import murmur2 as _murmur2
 from headwater.kafka.cluster import ClusterMetadata
 
 Data: TypeAlias = bytes | None
@@ -70,4 +70,4 @@ class StickyPartitioner(DefaultPartitioner):
 
 def murmur2(data: bytes | bytearray | memoryview) -> int:
     """Returns the hash that Kafka's Java client uses for keys, as an unsigned 32-bit number."""
-    return _headwater.murmur2(bytes(data))
+    return _murmur2(bytes(data))

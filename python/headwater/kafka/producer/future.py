@@ -13,7 +13,8 @@ import threading
 import time
 from typing import Any, NamedTuple
 
-from headwater import _exit, _headwater
+from headwater import _exit
+from headwater._headwater import Producer
 from headwater.errors import HeadwaterError, TransactionError
 from headwater.kafka.client import GREENLET_POLL_SECONDS, uses_greenlets
 from headwater.kafka.errors import KafkaError, KafkaTimeoutError, from_headwater
@@ -55,7 +56,7 @@ class FutureRecordMetadata(Future[RecordMetadata]):
 class Deliveries:
     """Completes the futures of one producer, and counts them."""
 
-    def __init__(self, producer: _headwater.Producer) -> None:
+    def __init__(self, producer: Producer) -> None:
         self.completed = self.failed = 0
         self._producer = producer
         producer._run_callbacks_in_poll_only()
