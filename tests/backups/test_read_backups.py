@@ -202,7 +202,7 @@ def test_a_gap_is_an_error_unless_it_is_accepted(saved: Saved, tmp_path: Path) -
         assert saved.read() == [0, 1, 3, 5, 7]
     saved.save(on_data_loss="warn")
     assert saved.read(start=3) == [6, 7]
-    message = f"{saved.topic}-0: offsets 1 to 2 were deleted before they were backed up"
+    message = f"{saved.topic}-0: offsets 1 to 2 were deleted before the backup"
     for count, expected in [
         (lambda **options: len(saved.read(**options)), 6),
         (lambda **options: len(saved.read(start=f"@{TIME_MS + 2}", **options)), 4),

@@ -112,7 +112,7 @@ impl Download {
     ) -> Result<Self, DownloadError> {
         let (known, mut sources) = (table.known()?, open()?);
         // A download cannot warn after it has begun, so it skips no deleted records by default.
-        let extent = Extent { on_data_loss: plan.on_data_loss, ..Extent::of(&plan, &mut sources)? };
+        let extent = Extent { skips_deleted: false, ..Extent::of(&plan, &mut sources)? };
         let mut warnings = extent.warnings();
         plan.extent = Some(Arc::new(extent));
         plan.projection = match known {

@@ -37,8 +37,8 @@ pub struct Extent {
     pub losses: Vec<Loss>,
     /// Why the extent ends earlier than the bounds ask for, as sentences for the user.
     pub shortfalls: Vec<String>,
-    /// The losses that are accepted while these offsets are read.
-    pub on_data_loss: OnDataLoss,
+    /// Whether records that are deleted during the scan only cause a warning, whatever the plan accepts.
+    pub skips_deleted: bool,
 }
 
 /// The offsets of a scan in one partition.
@@ -102,12 +102,9 @@ impl Extent {
         }
         accept(&planner.losses, plan.on_data_loss)?;
         // A moment later, a scan without a particular start would not have had the deleted records either.
-        let on_data_loss = match plan.start == ScanBound::default() || plan.start == ScanBound::EARLIEST {
-            true => plan.on_data_loss.and(LossKind::Deleted),
-            false => plan.on_data_loss,
-        };
+        let skips_deleted = plan.start == ScanBound::default() || plan.start == ScanBound::EARLIEST;
         let (shortfalls, Planner { topic, losses, .. }) = (planner.shortfalls(), planner);
-        Ok(Extent { topic: topic.name, topic_id: topic.id, partitions, losses, shortfalls, on_data_loss })
+        Ok(Extent { topic: topic.name, topic_id: topic.id, partitions, losses, shortfalls, skips_deleted })
     }
 
     /// Returns how the extent differs from what the bounds ask for, as sentences for the user.

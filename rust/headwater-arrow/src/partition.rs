@@ -95,7 +95,10 @@ impl PartitionScan {
 
     /// Continues at `next`, if the plan accepts the loss.
     fn skip(&mut self, loss: Loss, next: i64) -> Result<(), ScanError> {
-        accept(&[loss], self.plan.on_data_loss)?.into_iter().for_each(|warning| self.warnings.add(warning));
+        let is_expected =
+            loss.deleted.is_some() && self.plan.extent.as_ref().is_some_and(|extent| extent.skips_deleted);
+        let on_data_loss = if is_expected { OnDataLoss::WARN } else { self.plan.on_data_loss };
+        accept(&[loss], on_data_loss)?.into_iter().for_each(|warning| self.warnings.add(warning));
         self.next = next;
         Ok(())
     }

@@ -32,7 +32,7 @@ impl Scan {
             None => Arc::new(Extent::of(&plan, &mut sources)?),
         };
         let indexes = extent.indexes_in(&sources)?;
-        let plan = ScanPlan { on_data_loss: extent.on_data_loss, ..plan };
+        let plan = ScanPlan { extent: Some(extent.clone()), ..plan };
         let mut sources = Vec::from_iter(sources.into_iter().map(Some));
         let (mut partitions, losses) = (VecDeque::new(), Warnings::default());
         for (part, source) in

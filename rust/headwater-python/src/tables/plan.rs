@@ -36,8 +36,8 @@ const SAMPLE_IF_EMPTY: usize = 10_000;
 
 /// The start and the end of a period, in ms.
 type Times = (Option<i64>, Option<i64>);
-/// The topic id, the accepted losses, and the number, first offset, end and `end_offset` of each partition.
-type PickledExtent = (String, String, Vec<(i32, i64, i64, i64)>);
+/// The topic id, `skips_deleted`, and the number, first offset, end and `end_offset` of each partition.
+type PickledExtent = (String, bool, Vec<(i32, i64, i64, i64)>);
 
 /// The records and the columns that a scan reads from a topic.
 #[pyclass(frozen, module = "headwater._headwater")]
@@ -323,9 +323,9 @@ impl Plan {
                 "a scan of a `Broker` cannot be pickled, because the broker belongs to this process";
             return Err(misuse(py, &format!("{problem}; scan its address, `broker.bootstrap_servers`")));
         }
-        let Extent { topic_id, on_data_loss, partitions, .. } = self.extent(py)?;
+        let Extent { topic_id, skips_deleted, partitions, .. } = self.extent(py)?;
         let ranges = partitions.iter().map(|at| (at.partition, at.range.start, at.range.end, at.end_offset));
-        let extent: PickledExtent = (topic_id.to_string(), on_data_loss.to_string(), ranges.collect());
+        let extent: PickledExtent = (topic_id.to_string(), *skips_deleted, ranges.collect());
         let inference = self.inference(py)?.map(|text| (text, self.coverage == Coverage::All));
         let state = (&self.topic, self.cluster(py), self.options(py)?, extent, self.times(), inference);
         Ok((py.get_type::<Plan>().getattr("_restore")?, state.into_pyobject(py)?))
@@ -340,7 +340,7 @@ impl Plan {
         times: Times,
         inference: Option<(String, bool)>,
     ) -> PyResult<Plan> {
-        let (py, (topic_id, on_data_loss, ranges)) = (cluster.py(), extent);
+        let (py, (topic_id, skips_deleted, ranges)) = (cluster.py(), extent);
         let part = |(partition, start, end, end_offset)| PartitionExtent {
             partition,
             range: start..end,
@@ -352,7 +352,7 @@ impl Plan {
             partitions: ranges.into_iter().map(part).collect(),
             losses: Vec::new(),
             shortfalls: Vec::new(),
-            on_data_loss: choice(py, "on_data_loss", &on_data_loss)?,
+            skips_deleted,
         };
         let plan = Plan::new(topic, cluster, Some(options))?.with_extent(extent, times);
         match inference {
