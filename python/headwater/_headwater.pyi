@@ -1258,11 +1258,25 @@ class RowDecoder:
     """Decodes records for `headwater.connect.RowSink`. The consumer only provides the registry of its cluster."""
 
     def __new__(
-        cls, consumer: Consumer, value_format: str, key_format: str, envelope: str | None, schema_registry: Any
+        cls,
+        consumer: Consumer,
+        topic: str,
+        value_format: str,
+        key_format: str,
+        envelope: str | None,
+        schema_registry: Any,
     ) -> Self: ...
-    def value(self, record: Record) -> _DecodedRow | str | None:
+    @property
+    def lineages(self) -> dict[str, str]:
+        """Which fields of the keys and the values fill which columns, for `resume`."""
+    def resume(self, lineages: dict[str, str], columns: list[str], *, ignores_case: bool) -> None:
+        """Makes renamed fields keep their columns in an existing table. Call it before the first record."""
+    @staticmethod
+    def has_schema_id(record: Record) -> bool:
+        """Returns whether the value names a schema of a registry."""
+    def value(self, record: Record, warn: Callable[[str], None]) -> _DecodedRow | str | None:
         """The attributes of a `Row` after `record`, or the reason why the value is bad, or None if it is null."""
-    def key(self, record: Record) -> _DecodedRow | str | None:
+    def key(self, record: Record, warn: Callable[[str], None]) -> _DecodedRow | str | None:
         """The same for the key."""
 
 def murmur2(data: bytes) -> int:

@@ -12,7 +12,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from headwater.connect import SqlSink
 from support import debezium
 from support.debezium import avro
-from support.pipelines import Pipeline
+from support.pipelines import Pipeline, SqliteFile
 from support.protos import message_class
 
 
@@ -125,6 +125,7 @@ def test_renamed_avro_fields_keep_their_columns(pipeline, broker, sql, has_table
         sql("create table t (id int primary key, a int); insert into t values (1, 1)")
     else:
         pipeline.send((frame("key", id=[]) + b"\2", frame("value", id=[], a=[]) + b"\2\2"))
+        pipeline.run(sink)
     key = frame("key", code=["id"])
     pipeline.send((key + b"\4", frame("value", code=["id"], b=["a"]) + b"\4\4"))
     assert pipeline.run(sink).warnings == []
@@ -142,7 +143,25 @@ def test_old_avro_records_get_the_defaults_of_the_newest_version(pipeline, broke
     third = frame({"name": "c", "aliases": ["b"], "default": 9}, {"name": "n", "type": ["int", "null"], "default": 7})
     pipeline.send((None, first + b"\2"), (None, second + b"\4"), (None, third + b"\6\2"), (None, first + b"\x08"))
     assert pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t")).warnings == []
-    assert sql("select * from t order by a") == [(1, 7), (2, 7), (3, None), (4, 7)]
+    assert sql("select * from t order by c") == [(1, 7), (2, 7), (3, None), (4, 7)]
+
+
+def test_nested_fields_are_those_of_a_scan_and_keep_their_names(pipeline, broker, tmp_path):
+    def frame(*fields):
+        price = {"type": "record", "name": "Price", "fields": fields}
+        schema = {"type": "record", "name": "Order", "fields": [{"name": "price", "type": price}]}
+        return framed(broker, f"{pipeline.name}-value", json.dumps(schema), "AVRO")
+
+    lite, currency = SqliteFile(tmp_path / "lite"), {"name": "currency", "type": "string", "default": "EUR"}
+    sink = SqlSink(url=lite.url, topic=pipeline.name, table="t")
+    pipeline.send((None, frame({"name": "amt", "type": "int"}) + b"\x0a"))
+    frame({"name": "amount", "type": "int", "aliases": ["amt"]}, currency)
+    pipeline.run(sink)
+    prices = pa.table(headwater.scan(pipeline.name, broker, value_format="avro"))["price"].to_pylist()
+    assert prices == [{"amount": 5, "currency": "EUR"}]
+    pipeline.send((None, frame({"name": "total", "type": "int", "aliases": ["amount"]}, currency) + b"\x0a\6EUR"))
+    pipeline.run(sink)
+    assert [json.loads(price) for (price,) in lite("select price from t")] == prices * 2
 
 
 def test_protobuf_numbers_keep_their_columns(pipeline, broker, sql, caplog):

@@ -106,7 +106,7 @@ def test_numbers_keep_their_digits(pipeline, pg):
 def test_a_paused_runner_cannot_repeat_a_batch(pipeline, sql):
     pipeline.send((None, {"n": 1}))
     with closing(SqlSink(url=sql.url, topic=pipeline.name, table="t")) as paused:
-        paused.open(Context(pipeline.name, {}, print))
+        pipeline.open(paused)
         pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
         with pytest.raises(headwater.TransactionError):
             paused.write([Row(pipeline.records()[0], {"n": 1}, {})], {"offsets": {"0": 1}})

@@ -250,6 +250,16 @@ def test_constraints_on_the_key_or_on_a_serial_id_hold(pipeline, sql):
     assert sql("select id, email from t order by id") == expected
 
 
+def test_a_serial_id_that_the_records_fill_cannot_hold(pipeline, sql):
+    serial = "integer" if isinstance(sql, SqliteFile) else "serial"
+    sql(f"create table t (ID {serial} primary key, email text unique)")
+    headwater.Admin(pipeline.target).create_topic(pipeline.name, partitions=3)
+    pipeline.send((None, {"id": 1, "email": "a@example.com"}))
+    with pytest.raises(PipelineError, match=r"(primary key \(ID\)|t_pkey)` of `t` cannot hold"):
+        pipeline.run(sink_of(pipeline, sql, key=["email"]))
+    assert sql("select * from t") == []
+
+
 @pytest.mark.parametrize(("mode", "hint"), [("upsert", "not unique"), ("append", "upsert")])
 def test_a_change_that_conflicts_with_another_row_is_never_a_dead_letter(pipeline, sql, mode, hint):
     sql("create table t (id int primary key, n int not null unique); insert into t values (1, 1), (2, 2)")
@@ -401,12 +411,12 @@ def test_the_order_check_keeps_a_sample_of_old_keys(pipeline, lite, monkeypatch)
         def write(ids, partition):
             sink.write([connect.Row(records[partition], {"id": id}, {}) for id in ids], {"offsets": {"0": 0, "1": 0}})
 
-        sink.open(context := connect.Context(pipeline.name, {}, print))
+        pipeline.open(sink)
         for first in range(0, 1000, 25):
             write(range(first, first + 25), 0)
         sink.close()
         assert sum(len(json.loads(keys)) for (keys,) in lite("select keys from headwater_keys")) < 30
-        sink.open(context)
+        pipeline.open(sink)
         with pytest.raises(PipelineError, match="also in partition"):
             write(range(500), 1)
 

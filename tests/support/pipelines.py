@@ -35,6 +35,12 @@ class Pipeline:
     def start(self, connector: connect.Connector) -> connect.Runner:
         return connect.Runner({self.name: connector}, self.target).start()
 
+    def open(self, sink):
+        """Opens a sink as a runner does, so that a test can call its `write`."""
+        with headwater.Consumer(self.target) as consumer:
+            sink._create_decoder(consumer, print)
+        sink.open(connect.Context(self.name, {}, print))
+
     def check(self, connector: connect.Connector) -> str | None:
         return connect.check({self.name: connector}, self.target)[self.name]
 

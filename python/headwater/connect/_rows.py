@@ -1,9 +1,9 @@
-"""Sinks that get decoded rows. The decoders are those of `scan`, but each record keeps its own fields and types."""
+"""Sinks that get decoded rows. Fields have the same names and defaults as in a scan, but are Python values."""
 
 from __future__ import annotations
 
 from abc import ABC
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -26,6 +26,7 @@ class Row:
             fields. Other records have None.
         unchanged: the fields that are None only because the event leaves out their large, unchanged values.
         record_type: the full name of the record type, as in the column `__type` of a scan.
+        unopened_envelope: "connect" or "debezium" if the sink has no `envelope`, but the fields look like one.
     """
 
     record: Record
@@ -34,13 +35,19 @@ class Row:
     op: str | None = None
     unchanged: tuple[str, ...] = ()
     record_type: str | None = None
-    # For Avro and Protobuf, a JSON list with the name, the key and the aliases of each field. See `_sql/renames.py`.
-    _identities: str | None = field(default=None, repr=False)
+    unopened_envelope: str | None = None
+
+    @property
+    def is_tombstone(self) -> bool:
+        """Whether the record deletes its key, and has no fields."""
+        return self.op == "d" and not self.fields
 
 
 @dataclass(kw_only=True)
 class RowSink(Sink, ABC):
     """A sink whose `write` gets a `Row` for each record. A record that cannot be decoded is a bad record.
+
+    As in a scan, a renamed Avro or Protobuf field has the name that was the newest when the run first read its schema.
 
     Attributes:
         value_format: as in `headwater.scan`. "auto" uses the schema that a record names or contains, and else JSON.
@@ -55,25 +62,33 @@ class RowSink(Sink, ABC):
     envelope: Literal["connect", "debezium"] | None = None
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
 
-    def _create_decoder(self, consumer: Consumer) -> None:
-        self._decoder = RowDecoder(consumer, self.value_format, self.key_format, self.envelope, self.schema_registry)
+    def _create_decoder(self, consumer: Consumer, warn: Callable[[str], None]) -> None:
+        """The runner calls this before `open`."""
+        self._warn = warn
+        self._decoder = RowDecoder(
+            consumer, self.topic, self.value_format, self.key_format, self.envelope, self.schema_registry
+        )
 
     def parse(self, record: Record) -> Any:
         """Returns the `Row` of a record, or raises `BadRecordError`."""
-        decoded = self._decoder.value(record)
+        decoded = self._decoder.value(record, self._warn)
+        if decoded is None:
+            return Row(record, fields={}, types={}, op="d")
         if isinstance(decoded, str):
-            # This replaces the advice to set `dead_letters`, which would divert the whole topic.
-            hint = (
-                'set `value_format = "auto"`'
-                if self.value_format == "json" and (record.value or b"")[:1] == b"\0"
-                else None
-            )
-            raise BadRecordError(f"cannot read the value: {decoded}", hint=hint)
-        return Row(record, *decoded) if decoded else Row(record, {}, {}, "d")
+            raise BadRecordError(f"cannot read the value: {decoded}", hint=self._format_hint(record))
+        return Row(record, *decoded)
 
     def parse_key(self, record: Record) -> Row:
         """Decodes the key, or raises `BadRecordError`. A single value, such as a text, is one field named ""."""
-        decoded = self._decoder.key(record)
+        decoded = self._decoder.key(record, self._warn)
+        if decoded is None:
+            return Row(record, fields={}, types={})
         if isinstance(decoded, str):
             raise BadRecordError(f"cannot read the key: {decoded}")
-        return Row(record, *decoded) if decoded else Row(record, {}, {})
+        return Row(record, *decoded)
+
+    def _format_hint(self, record: Record) -> str | None:
+        """Replaces the usual advice to set `dead_letters` if that would divert the whole topic."""
+        if self.value_format == "json" and self._decoder.has_schema_id(record):
+            return 'set `value_format = "auto"`'
+        return None

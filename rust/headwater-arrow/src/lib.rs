@@ -60,6 +60,6 @@ pub use table::{FieldSource, TableOptions};
 pub use times::{parse_duration, parse_time};
 pub use typed::{
     BadRows, Cell, Coverage, DdlError, DecodeLimit, DecodedRow, Decoding, Definition, Encoding, Envelope,
-    FieldFilter, Format, InferError, Inferred, Part, RowDecoder, Schemas, SqlTypes, TextDecoder, TextEncoder,
+    FieldFilter, Format, InferError, Inferred, Part, RowDecoder, RowError, ExistingColumns, has_schema_id, Schemas, SqlTypes, TextDecoder, TextEncoder,
     ValueSchema, ValueSchemaError, Warnings,
 };

@@ -69,7 +69,7 @@ class _Delivery:
         self._sink, self._worker, self._consumer, self._output = sink, worker, consumer, output
         context = output.take_over()
         if isinstance(sink, RowSink):
-            sink._create_decoder(consumer)
+            sink._create_decoder(consumer, context.warn)
         stored = sink.open(context)
         self._sink_stores_position = stored is not None
         position = context.position if stored is None else stored

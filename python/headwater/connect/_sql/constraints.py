@@ -7,7 +7,7 @@ because they can wait for each other, as when two rows swap a unique value.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
 from headwater.errors import ConfigError
@@ -25,12 +25,20 @@ def check_foreign_keys(database: Database, table: str, *, changes_rows: bool) ->
         )
 
 
-def check_unique(database: Database, table: str, key: Sequence[str], partition_count: int) -> None:
-    """Rejects the unique constraints whose values can move between rows in different partitions."""
-    if partition_count == 1:
+def check_unique(
+    database: Database, table: str, key: Sequence[str], written: Iterable[str], partition_count: int
+) -> None:
+    """Rejects the unique constraints whose values can move between the rows of upserts from different partitions.
+
+    `written` has the columns that the records are known to fill. Values that the table generates itself never move.
+    """
+    if not key or partition_count == 1:
         return
-    for name, columns in database.unique_constraints(table):
-        if not set(map(database.fold, key)) <= set(map(database.fold, columns)):
+    for name, columns, has_generator in database.unique_constraints(table):
+        folded = set(map(database.fold, columns))
+        has_key = folded.issuperset(map(database.fold, key))
+        is_generated = has_generator and folded.isdisjoint(map(database.fold, written))
+        if not (has_key or is_generated):
             raise ConfigError(
                 f"the constraint `{name}` of `{table}` cannot hold, because the topic has {partition_count} partitions,"
                 " so a row can get a value before another row has given it up",

@@ -137,6 +137,8 @@ class Database(ABC):
     overriding = ""
     # Follows `insert` or `update`, so that a conflict fails even if the table would ignore it.
     or_abort = ""
+    # Whether the names of columns are the same if they differ only in the case of ASCII letters.
+    ignores_case = False
 
     def close(self) -> None:
         self.connection.close()
@@ -166,10 +168,10 @@ class Database(ABC):
         """Returns the columns of the primary key."""
 
     @abstractmethod
-    def unique_constraints(self, table: str) -> list[tuple[str, list[str]]]:
+    def unique_constraints(self, table: str) -> list[tuple[str, list[str], bool]]:
         """Returns the name and the plain columns of each unique or exclusion constraint that this transaction checks.
 
-        Leaves out those whose columns the table fills with a function, such as a serial id or a random UUID.
+        The third item says whether all these columns have computed defaults, such as a serial id or a random UUID.
         """
 
     def foreign_keys(self, table: str, *, with_incoming: bool) -> list[tuple[str, str]]:
@@ -209,7 +211,7 @@ class Database(ABC):
 
     def fold(self, name: str) -> str:
         """Returns the same text for all names of the same column."""
-        return name
+        return name.encode().lower().decode() if self.ignores_case else name
 
     def open_transactions(self) -> set[tuple[int, str]]:
         """Returns process and id of the transactions that may commit rows out of order."""
@@ -218,6 +220,7 @@ class Database(ABC):
 
 class Sqlite(Database):
     or_abort = "or abort"
+    ignores_case = True
 
     def __init__(self, path: Path, create: bool) -> None:
         if not (needed := path.parent if create else path).exists():
@@ -259,13 +262,17 @@ class Sqlite(Database):
             name for (name,) in self.execute(f"select name from pragma_table_info({MARK}) where pk order by pk", table)
         ]
 
-    def unique_constraints(self, table: str) -> list[tuple[str, list[str]]]:
+    def unique_constraints(self, table: str) -> list[tuple[str, list[str], bool]]:
         sql = f"""select case origin when 'c' then i.name else 'unique (' || group_concat(c.name, ', ') || ')' end,
-            json_group_array(coalesce(c.name, ''))
+            json_group_array(coalesce(c.name, '')), min(instr(coalesce(dflt_value, ''), '('))
             from pragma_index_list({MARK}) i join pragma_index_info(i.name) k
             left join pragma_table_xinfo({MARK}) c on c.cid = k.cid
-            where i."unique" group by i.name having max(not instr(coalesce(dflt_value, ''), '('))"""
-        return [(name, json.loads(columns)) for name, columns in self.execute(sql, table, table)]
+            where i."unique" group by i.name
+            union all -- An `integer primary key` is the rowid, which has no index.
+            select 'primary key (' || name || ')', json_array(name), true from pragma_table_info({MARK})
+            where pk and not exists (select 1 from pragma_index_list({MARK}) where origin = 'pk')"""
+        found = self.execute(sql, table, table, table, table)
+        return [(name, json.loads(columns), bool(has_generator)) for name, columns, has_generator in found]
 
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         flags = [name for name, kind in self.columns(table).items() if kind.lower() in ("bool", "boolean")]
@@ -310,9 +317,6 @@ class Sqlite(Database):
     def column_type(self, kind: str) -> str:
         kinds = {"bigint": "bigint", "boolean": "boolean", "numeric": "numeric", "float8": "real", "bytea": "blob"}
         return kinds.get(kind, "text")
-
-    def fold(self, name: str) -> str:
-        return name.encode().lower().decode()
 
 
 def _for_sqlite(value: Any, is_text: bool) -> Any:
@@ -394,14 +398,14 @@ class Postgres(Database):
     def primary_key(self, table: str) -> list[str]:
         return self.index_columns(table, "indisprimary")
 
-    def unique_constraints(self, table: str) -> list[tuple[str, list[str]]]:
-        sql = f"""{_WITH_TREE} select indexrelid::regclass::text, array_agg(coalesce(attname::text, ''))
+    def unique_constraints(self, table: str) -> list[tuple[str, list[str], bool]]:
+        sql = f"""{_WITH_TREE} select indexrelid::regclass::text, array_agg(coalesce(attname::text, '')),
+            bool_and((attidentity <> '' or pg_get_expr(adbin, adrelid) ~ '[a-z0-9][(]') is true)
             from pg_index cross join unnest(indkey) with ordinality as k(number, place)
             left join pg_attribute on attrelid = indrelid and attnum = number
             left join pg_attrdef on adrelid = indrelid and adnum = number and attgenerated = ''
             where indrelid in (table tree) and (indisunique or indisexclusion) and place <= indnkeyatts
             and (indimmediate or current_setting('session_replication_role') <> 'replica') group by indexrelid
-            having bool_or((attidentity <> '' or pg_get_expr(adbin, adrelid) ~ '[a-z0-9][(]') is not true)
             order by indexrelid"""
         return list(self.execute(sql, quote_table(table)))
 

@@ -1,12 +1,13 @@
 """Writes rows to a table, and the pipeline's state to `headwater_positions` in the same transaction.
 
-The state is only replaced if it is still the one that this runner read, so two runners never write the same batch.
+`parse` turns each record into a row with its key columns. `write` checks the order of the keys (`key_order.py`) and the
+constraints (`constraints.py`), changes the table (`table.py`), and commits the position (`state.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
@@ -14,18 +15,16 @@ from headwater._headwater import Record
 from headwater._runtime.dead_letters import place
 from headwater._runtime.waits import waiting
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError
-from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
-from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, marks, quote, quote_table
+from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, quote, quote_table
 from headwater.connect._sql.key_order import KeyOrder
-from headwater.connect._sql.renames import Renames
+from headwater.connect._sql.state import State, StateStore, beside
 from headwater.connect._sql.table import Changes, Key, Table, latest
-from headwater.errors import ConfigError, TransactionError
+from headwater.errors import ConfigError
 
 _KEYS = "headwater_keys"
-_POSITION_COLUMNS = "pipeline text primary key, state text"
 _NULL_KEY_HINT = (
     "a primary key cannot be null, so set `dead_letters` to skip such records; if a job writes them, use `fill_null` or"
     " `filter` before its `key_by`"
@@ -72,33 +71,40 @@ class SqlSink(DatabaseConnector, RowSink):
         with closing(self._connect()) as database:
             # Closing the connection rolls this back.
             database.begin()
-            database.create(self._beside(POSITIONS), _POSITION_COLUMNS)
-            self._read_state(database, context.name)
+            store = StateStore(database, context.name, self.table)
+            store.create_table()
+            state = store.load(allows_other_table=bool(self.replaces))
             key = self._table_key(database)
-            self._prepare(database, key, partition_count, context)
-            if columns := database.columns(self.table):
-                if self.mode == "upsert" and not key:
-                    raise ConfigError(f"`{self.table}` has no primary key, which upserts need")
-                names, table = quote(*(key or columns)), quote_table(self.table)
-                conflict = f"on conflict ({names}) do nothing" if self.mode == "upsert" else ""
-                nothing = f"select {names} from {table} where false"
-                database.execute(f"insert into {table} ({names}) {database.overriding} {nothing} {conflict}")
+            self._prepare_transaction(database, context)
+            check_unique(database, self.table, key, state.columns, partition_count)
+            self._check_insert(database, key)
+
+    def _check_insert(self, database: Database, key: list[str]) -> None:
+        """Inserts no rows into an existing table, so that the database checks the permissions and the key."""
+        if not (columns := database.columns(self.table)):
+            return
+        if self.mode == "upsert" and not key:
+            raise ConfigError(f"`{self.table}` has no primary key, which upserts need")
+        names, table = quote(*(key or columns)), quote_table(self.table)
+        conflict = f"on conflict ({names}) do nothing" if self.mode == "upsert" else ""
+        nothing = f"select {names} from {table} where false"
+        database.execute(f"insert into {table} ({names}) {database.overriding} {nothing} {conflict}")
 
     def reset(self, context: Context) -> None:
         if self._is_new_file():
             return
         with closing(self._connect()) as database:
             database.begin()
-            tables = [table for table in map(self._beside, (POSITIONS, _KEYS)) if database.columns(table)]
-            if self._beside(POSITIONS) in tables and (state := self._read_state(database, context.name)):
-                owner = loads(state)["position"].get("origin", {}).get("cluster")
-                if context.admin and owner not in (None, self.replaces, context.admin.describe_cluster().cluster_id):
-                    raise PipelineError(
-                        f"the position in `{POSITIONS}` belongs to a pipeline of another cluster, `{owner}`",
-                        hint=f'rename this pipeline. If the other one is gone, reset with `replaces="{owner}"`',
-                    )
-            for table in tables:
-                database.execute(f"delete from {quote_table(table)} where pipeline = {MARK}", context.name)
+            state = StateStore(database, context.name, self.table).load(allows_other_table=bool(self.replaces))
+            owner = state.position.get("origin", {}).get("cluster")
+            if owner and context.admin and owner not in (self.replaces, context.admin.describe_cluster().cluster_id):
+                raise PipelineError(
+                    f"the position in `{POSITIONS}` belongs to a pipeline of another cluster, `{owner}`",
+                    hint=f'rename this pipeline. If the other one is gone, reset with `replaces="{owner}"`',
+                )
+            for table in (beside(self.table, POSITIONS), beside(self.table, _KEYS)):
+                if database.columns(table):
+                    database.execute(f"delete from {quote_table(table)} where pipeline = {MARK}", context.name)
             database.execute("commit")
 
     def _table_key(self, database: Database) -> list[str]:
@@ -111,101 +117,78 @@ class SqlSink(DatabaseConnector, RowSink):
                 return len(context.admin.describe_topic(self.topic).partitions)
         return 1
 
-    def _prepare(self, database: Database, key: list[str], partition_count: int, context: Context) -> None:
-        """Applies `replica` to the current transaction, and rejects constraints that valid changes could violate."""
+    def _prepare_transaction(self, database: Database, context: Context) -> None:
+        """Applies `replica` to the current transaction, and rejects the foreign keys that it would still check."""
         if self.replica:
             act_as_replica(database, self.table, context.warn)
         check_foreign_keys(database, self.table, changes_rows=self.mode == "upsert")
-        if key:
-            check_unique(database, self.table, key, partition_count)
-
-    def _beside(self, name: str) -> str:
-        """Returns the name of a table in the same schema as the target."""
-        schema, dot, _ = self.table.rpartition(".")
-        return f"{schema}{dot}{name}"
-
-    def _read_state(self, database: Database, name: str) -> str:
-        """Returns the stored state, or "" if there is none. Rejects the state of another table."""
-        sql = f"select state from {quote_table(self._beside(POSITIONS))} where pipeline = {MARK}"
-        text = "".join(state for (state,) in database.execute(sql, name))
-        if text and (state := loads(text))["position"] and state["table"] != self.table and not self.replaces:
-            raise PipelineError(
-                f"the position of `{name}` in `{POSITIONS}` belongs to another table, `{state['table']}`",
-                hint="give this pipeline another name",
-            )
-        return text
 
     def open(self, context: Context) -> Mapping[str, Any]:
         database = self._database = self._connect(create=True)
         self._context = context
-        self._key, partition_count = self._table_key(database), self._partition_count(context)
+        self._store = StateStore(database, context.name, self.table)
+        # If an upsert has neither `key` nor a table, this stays empty until the first record's key provides it.
+        self._key = self._table_key(database)
+        partition_count = self._partition_count(context)
+
         database.begin()
-        database.create(self._beside(POSITIONS), _POSITION_COLUMNS)
-        self._prepare(database, self._key, partition_count, context)
-        sql = f"insert into {quote_table(self._beside(POSITIONS))} values ({marks(2)}) on conflict do nothing"
-        database.execute(sql, context.name, dumps({"columns": [], "created": [], "position": {}}))
-        self._state = self._read_state(database, context.name)
+        self._store.create_table()
+        self._store.create_row()
+        state = self._store.load(allows_other_table=bool(self.replaces))
+        self._prepare_transaction(database, context)
+        check_unique(database, self.table, self._key, state.columns, partition_count)
         database.execute("commit")
-        with self._transaction() as (state, table):
-            self._order = KeyOrder(database, self._beside(_KEYS), context.name)
-            self._renames = Renames(state.get("fields", {}), table.had_column, context.warn)
-            if context.has_run and not state["position"] and self.mode == "append" and table.has_rows():
-                raise PipelineError(
-                    f"`{POSITIONS}` has lost the position of this pipeline, so `{self.table}` would get its rows twice",
-                    hint=f"empty the table, or accept that: {START_AGAIN}",
-                )
-            if state.get("has_rows") and not table.has_rows():
-                context.warn(f"`{self.table}` was emptied, and gets only new records unless you reset the pipeline")
-        return dict(state["position"])
+
+        with self._store.transaction():
+            self._check_rows_match(state)
+            self._order = KeyOrder(database, beside(self.table, _KEYS), context.name)
+            columns = [*self._key, *database.columns(self.table)]
+        self._decoder.resume(state.lineages, columns, ignores_case=database.ignores_case)
+        return state.position
+
+    def _check_rows_match(self, state: State) -> None:
+        """Notices if someone has deleted the position but not the rows, or the reverse."""
+        table = self._table(state)
+        if self._context.has_run and not state.position and self.mode == "append" and table.has_rows():
+            raise PipelineError(
+                f"`{POSITIONS}` has lost the position of this pipeline, so `{self.table}` would get its rows twice",
+                hint=f"empty the table, or accept that: {START_AGAIN}",
+            )
+        if state.has_rows and not table.has_rows():
+            self._warn(f"`{self.table}` was emptied, and gets only new records unless you reset the pipeline")
+
+    def _table(self, state: State) -> Table:
+        return Table(self._database, self.table, self._key, state, self._warn)
 
     def close(self) -> None:
         if database := vars(self).pop("_database", None):
             database.close()
 
-    @contextmanager
-    def _transaction(self) -> Iterator[tuple[dict[str, Any], Table]]:
-        """Commits what the block does to the state and to the table."""
-        self._database.begin()
-        # This locks out other runners before the table is touched.
-        self._replace_state(self._state)
-        state = loads(self._state)
-        table = Table(self._database, self.table, self._key, state, self._context.warn)
-        yield state, table
-        self._replace_state(text := dumps(state | {"table": self.table}))
-        self._database.execute("commit")
-        self._state = text
-
-    def _replace_state(self, state: str) -> None:
-        positions = quote_table(self._beside(POSITIONS))
-        sql = f"update {positions} set state = {MARK} where pipeline = {MARK} and state = {MARK}"
-        if self._database.execute(sql, state, self._context.name, self._state).rowcount != 1:
-            raise TransactionError("another runner has changed the position in the database")
-
     def parse(self, record: Record) -> Row | None:
-        row = self._renames.apply(super().parse(record), "value")
-        warn = self._context.warn
+        row: Row = super().parse(record)
+        if reason := self._reason_to_skip(row):
+            self._warn(reason)
+            return None
+        if name := row.unopened_envelope:
+            self._warn(f'records that seem to have an envelope were stored as they are; `envelope = "{name}"` opens it')
         if row.op is None:
             restore_binary(row)
-            if self.envelope is None and (envelope := _resembled_envelope(row.fields)):
-                warn(
-                    f'records that seem to have an envelope were stored as they are; `envelope = "{envelope}"` opens it'
-                )
-        elif row.op == "t" and (self.on_truncate == "warn" or (not self.on_truncate and self.mode == "upsert")):
-            warn(f'a truncate event was skipped, so `{self.table}` keeps its rows; `on_truncate = "delete"` applies it')
-            return None
         elif row.fields and not row.types:
-            warn("change events without schemas: decimals and times are stored as they are encoded")
+            self._warn("change events without schemas: decimals and times are stored as they are encoded")
         if self.mode == "upsert":
             return row if row.op == "t" else self._with_key(row)
-        if row.op == "d" and not row.fields:
-            warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
-            return None
         if row.op:
             row.fields["__op"] = row.op
         return row
 
-    def parse_key(self, record: Record) -> Row:
-        return self._renames.apply(super().parse_key(record), "key")
+    def _reason_to_skip(self, row: Row) -> str | None:
+        if row.op == "t" and (self.on_truncate == "warn" or (not self.on_truncate and self.mode == "upsert")):
+            return (
+                f'a truncate event was skipped, so `{self.table}` keeps its rows; `on_truncate = "delete"` applies it'
+            )
+        if self.mode == "append" and row.is_tombstone:
+            return 'tombstones are skipped; `mode = "upsert"` deletes their rows'
+        return None
 
     def _with_key(self, row: Row) -> Row:
         """Takes the key columns that the value lacks from the record's key."""
@@ -225,25 +208,15 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def write(self, records: Sequence[Row | None], position: Mapping[str, Any]) -> None:
         rows, partition_count = [row for row in records if row], len(position["offsets"])
-        truncates = [index for index, row in enumerate(rows) if row.op == "t" and self.mode == "upsert"]
-        if truncates and partition_count > 1:
-            raise PipelineError(
-                f"{place(rows[truncates[0]].record)}: cannot apply a truncate event, because several partitions do not"
-                " tell which rows came before it",
-                hint='rebuild the table from a new snapshot, or keep its rows with `on_truncate = "warn"`',
-            )
-        keyed = [(self._key_of(row), row) for row in rows[max(truncates, default=-1) + 1 :]]
+        truncate = self._last_truncate(rows, partition_count)
+        remaining = rows if truncate is None else rows[truncate + 1 :]
+        keyed = [(self._key_of(row), row) for row in remaining]
         if self._key:
             self._check_keys(keyed, partition_count)
         try:
-            with self._transaction() as (state, table):
-                # The topic can gain partitions, and the table constraints, while the pipeline runs.
-                self._prepare(self._database, self._key, partition_count, self._context)
-                state["position"], state["fields"] = position, self._renames.state
-                if truncates:
-                    table.clear()
-                self._apply(keyed, state, table)
-                state["has_rows"] = table.has_rows()
+            with self._store.transaction() as state:
+                self._change_table(latest(keyed), state, partition_count, clears=truncate is not None)
+                state.position, state.lineages = position, self._decoder.lineages
                 self._order.store()
         except Exception as error:
             if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
@@ -252,8 +225,32 @@ class SqlSink(DatabaseConnector, RowSink):
             raise self._rejection(error, rows) from None
         self._order.remember()
         if self._order.is_full:
-            with self._transaction():
+            with self._store.transaction():
                 self._order.shrink()
+
+    def _last_truncate(self, rows: list[Row], partition_count: int) -> int | None:
+        """Returns the index of the last event that deletes all rows."""
+        truncates = [index for index, row in enumerate(rows) if row.op == "t" and self.mode == "upsert"]
+        if truncates and partition_count > 1:
+            raise PipelineError(
+                f"{place(rows[truncates[0]].record)}: cannot apply a truncate event, because several partitions do not"
+                " tell which rows came before it",
+                hint='rebuild the table from a new snapshot, or keep its rows with `on_truncate = "warn"`',
+            )
+        return max(truncates, default=None)
+
+    def _change_table(self, changes: Changes, state: State, partition_count: int, *, clears: bool) -> None:
+        """Writes the changes. Checks the constraints again, because the table and the topic can change at any time."""
+        table = self._table(state)
+        self._prepare_transaction(self._database, self._context)
+        if clears:
+            table.clear()
+        rows = self._with_record_types(changes, state).values()
+        table.extend(rows)
+        check_unique(self._database, self.table, self._key, table.types, partition_count)
+        table.check_values(rows)
+        table.apply(rows)
+        state.columns, state.created, state.has_rows = list(table.types), table.created, table.has_rows()
 
     def _rejection(self, error: Exception, rows: list[Row]) -> PipelineError:
         """Returns the error for rows that the database has rejected. A `BadRecordError` makes the runner split them."""
@@ -280,51 +277,37 @@ class SqlSink(DatabaseConnector, RowSink):
             fields = set(self.parse_key(keyed[-1][1].record).fields if keyed else ())
             if fields > set(self._key):
                 others = "`, `".join(sorted(fields - set(self._key)))
-                self._context.warn(f"the table's key lacks `{others}`, so records with different keys share a row")
+                self._warn(f"the table's key lacks `{others}`, so records with different keys share a row")
         if partition_count == 1:
             return
         if doubt := self._order.check(((key, row.record) for key, row in keyed), partition_count):
             if self.on_unknown_order == "fail":
                 hint = 'continue with `on_unknown_order = "warn"`, and then send the current version of each row again'
                 raise PipelineError(doubt, hint=hint)
-            self._context.warn("the order of some keys in several partitions is unknown, so rows may have older values")
+            self._warn("the order of some keys in several partitions is unknown, so rows may have older values")
         if self._order.has_moves:
-            self._context.warn("some keys are in several partitions, so their records were applied in timestamp order")
+            self._warn("some keys are in several partitions, so their records were applied in timestamp order")
 
     def _has_read_all(self) -> bool:
-        admin, offsets = self._context.admin, loads(self._state)["position"].get("offsets", {})
+        admin, offsets = self._context.admin, self._store.state.position.get("offsets", {})
         assert admin is not None
         with waiting(f"the offsets of `{self.topic}`"):
             partitions = admin.describe_topic(self.topic).partitions
             ends = admin.list_offsets([(self.topic, each.partition) for each in partitions])
         return all(offsets.get(str(at.partition), 0) == end for at, end in ends.items())
 
-    def _with_record_types(self, changes: Changes, state: dict[str, Any]) -> Changes:
+    def _with_record_types(self, changes: Changes, state: State) -> Changes:
         """Adds the field `__type` once the topic has shown more than one record type."""
-        known = state.get("record_types", [])
+        known = state.record_types
         names = {row.record_type for row in changes.values() if row.record_type and not row.op}
-        state["record_types"] = sorted(names.union(known))[:2]
-        if len(state["record_types"]) < 2:
+        state.record_types = sorted(names.union(known))[:2]
+        if len(state.record_types) < 2:
             return changes
         if len(known) == 1:
-            self._context.warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
+            self._warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
-
-    def _apply(self, keyed: list[tuple[Key, Row]], state: dict[str, Any], table: Table) -> None:
-        changes = self._with_record_types(latest(keyed), state)
-        table.extend(changes.values())
-        table.check_values(changes.values())
-        state["columns"], state["created"] = list(table.types), table.created
-        table.apply(changes.values())
 
     def on_caught_up(self) -> None:
         if self._order.known and self._has_read_all():
-            with self._transaction():
+            with self._store.transaction():
                 self._order.forget()
-
-
-def _resembled_envelope(fields: Mapping[str, Any]) -> str | None:
-    """Guesses the envelope from the names of fields, for a warning. The guess never changes what is stored."""
-    if "payload" in fields and isinstance(fields.get("schema"), dict):
-        return (isinstance(fields["payload"], dict) and _resembled_envelope(fields["payload"])) or "connect"
-    return "debezium" if "op" in fields and "after" in fields and isinstance(fields.get("source"), dict) else None

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from decimal import Decimal
-from typing import Any
 
 from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError
 from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
+from headwater.connect._sql.state import State
 
 # The values of a row's key as text. When rows are appended, the partition and offset of the record.
 Key = tuple[str, ...]
@@ -57,20 +57,16 @@ class Table:
     """
 
     def __init__(
-        self, database: Database, name: str, key: list[str], state: Mapping[str, Any], warn: Callable[[str], None]
+        self, database: Database, name: str, key: list[str], state: State, warn: Callable[[str], None]
     ) -> None:
         self._database, self._name, self._key, self._warn = database, quote_table(name), key, warn
         self._existing = {database.fold(column): kind for column, kind in database.columns(name).items()}
-        if state["columns"] and not self._existing:
+        if state.columns and not self._existing:
             raise PipelineError(f"the table `{name}` was dropped after the pipeline wrote to it", hint=START_AGAIN)
-        kinds = {column: self._existing.get(database.fold(column)) for column in (*key, *state["columns"])}
+        kinds = {column: self._existing.get(database.fold(column)) for column in (*key, *state.columns)}
         self.types = {column: kind for column, kind in kinds.items() if kind is not None}
-        self.created = [column for column in state["created"] if column in self.types]
+        self.created = [column for column in state.created if column in self.types]
         self._generated = set(map(database.fold, database.generated_columns(name)))
-
-    def had_column(self, name: str) -> bool:
-        """Returns whether the column existed at the start of the transaction."""
-        return self._database.fold(name) in self._existing
 
     def has_rows(self) -> bool:
         exists = self._existing or self.types

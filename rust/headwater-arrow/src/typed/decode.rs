@@ -170,14 +170,9 @@ impl ValueDecoder {
             (Content::Datum { datum: Datum::Null, .. }, _) | (_, None) => columns.null(),
             (Content::Datum { mut datum, .. }, Some(writer)) => {
                 let (index, _) = self.resolver.resolve(writer).map_err(Undecodable::Registry)?;
-                let resolved = self.resolver.get(index);
-                // Chosen fields can still be read by name from a schema that is too large for inference.
-                if resolved.fields.is_none() && (self.typed.guard.is_some() || writer.fields.is_some()) {
-                    return Err("its schema has too many fields".into());
-                }
-                resolved.conversion.apply(&mut datum, value.len(), self.typed.decoding.limit)?;
+                self.resolver.conversion(index)?.apply(&mut datum, value.len(), self.typed.decoding.limit)?;
                 let Datum::Record(names, fields) = &datum else { return Err("not a record".into()) };
-                for (name, reason) in &resolved.misfits {
+                for (name, reason) in &self.resolver.get(index).misfits {
                     if names.iter().zip(fields).any(|(own, field)| !field.is_null() && own == name) {
                         state.problems.add(name, reason.clone());
                     }

@@ -46,7 +46,7 @@ pub(crate) use ddl::map_of;
 pub(crate) use decode::{Decoded, Undecodable, ValueDecoder};
 pub use filter::FieldFilter;
 pub use formats::{
-    Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, Format, Part, RowDecoder, Schemas, SqlTypes,
+    Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, Format, Part, RowDecoder, RowError, ExistingColumns, has_schema_id, Schemas, SqlTypes,
     TextDecoder, TextEncoder,
 };
 pub use infer::{Coverage, InferError, Inferred};

@@ -123,7 +123,7 @@ pub(crate) fn table(schema: &str, envelope: Option<Envelope>) -> Option<TableOpt
 
 /// Decodes a value of less than [`LIMIT`] for a sink, for the console and for a table, which must get one valid row.
 pub(crate) fn decode(table: &TableOptions, value: &[u8]) {
-    drop(RowDecoder::new(&table.decoding, Part::Value).decode(value, None));
+    drop(RowDecoder::new(&table.decoding, "t", Part::Value).decode(value, None));
 
     let (bytes, mut buffer) = (batch(b"", value, &[]), DecompressBuffer::new());
     let view = BatchView::new(&bytes).expect("a batch");

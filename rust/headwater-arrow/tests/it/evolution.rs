@@ -1,45 +1,38 @@
-//! Backward compatible versions of a registered schema become one table.
+//! Backward compatible versions of a registered schema become one table, and a sink gets the same rows.
 
-use headwater_arrow::{Format, Schemas};
-use headwater_registry::Registry;
+use headwater_arrow::{Cell, Part, RowDecoder, TableOptions};
 use headwater_schema::Direction::Backward;
 use headwater_schema::Format::{Avro, Json, Protobuf};
 use headwater_schema::Schema;
 use serde_json::{Value, json};
 
+use crate::rows::assert_same;
+use crate::subject::{decoding, framed, record};
 use crate::tables::{ALL_RECORDS, Table, chosen, options, scan};
 
 /// Reads one record of each version: with the inferred schema, and then with the text of that schema.
 fn read(format: headwater_schema::Format, versions: &[(String, &[u8])]) -> [Table; 2] {
-    let (mut stored, mut values, mut previous) = (Vec::new(), Vec::new(), None);
+    let (mut values, mut previous) = (Vec::new(), None);
     for (id, (text, value)) in (1u8..).zip(versions) {
         let schema = Schema::parse(format, text, &[]).unwrap();
         schema.validate().unwrap();
         if let Some(previous) = &previous {
             assert_eq!(schema.problems(previous, Backward, false), []);
         }
-        let key = json!({"keytype": "SCHEMA", "subject": "t-value", "version": id});
-        let version = json!({"subject": "t-value", "version": id, "id": id, "schemaType": format, "schema": schema.text()});
-        stored.push((key.to_string(), Some(version.to_string())));
-        let message_index: &[u8] = if format == Protobuf { &[0] } else { &[] };
-        values.push(Some([&[0, 0, 0, 0, id][..], message_index, *value].concat()));
+        values.push(Some(framed(format, id, value)));
         previous = Some(schema);
     }
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let read = |fields| {
-        let (mut options, registry) = (options(fields, None), Registry::from_records(stored.clone()));
-        options.decoding.value.format = Format::Auto;
-        options.decoding.registry = Some(Schemas::new(registry, runtime.handle().clone()));
-        scan(&values, &options).unwrap()
-    };
+    let decoding = || decoding(format, &Vec::from_iter(versions.iter().map(|(text, _)| text)));
+    let read =
+        |fields| scan(&values, &TableOptions { decoding: decoding(), ..options(fields, None) }).unwrap();
     let inferred = read(ALL_RECORDS);
     assert_eq!(inferred.warnings, "");
+    let mut sink = RowDecoder::new(&decoding(), "t", Part::Value);
+    for (value, row) in values.iter().flatten().zip(&inferred.rows) {
+        assert_same(&Cell::Object(sink.decode(value, None).unwrap().fields), row);
+    }
     let again = read(chosen(&inferred.schema));
     [inferred, again]
-}
-
-fn record(name: &str, fields: Value) -> Value {
-    json!({"type": "record", "name": name, "fields": fields})
 }
 
 fn old_record() -> Value {

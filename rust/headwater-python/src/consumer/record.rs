@@ -145,10 +145,6 @@ impl Record {
         }
     }
 
-    pub(super) fn topic_name(&self) -> &Arc<str> {
-        &self.batch.source.topic
-    }
-
     pub(super) fn last_header(&self, name: &str) -> Option<&[u8]> {
         let mut headers = self.headers.iter().flatten();
         self.batch

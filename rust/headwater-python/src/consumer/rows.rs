@@ -1,8 +1,11 @@
 //! `RowDecoder`, which decodes the records that a sink has polled.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headwater_arrow::{Cell, DecodeError, Part, ScanError, SqlTypes};
+use headwater_arrow::{
+    Cell, DecodeError, Envelope, ExistingColumns, Part, RowError, ScanError, SqlTypes, Warnings,
+};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyArithmeticError;
 use pyo3::prelude::*;
@@ -11,7 +14,7 @@ use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyTuple, PyType};
 
 use crate::consumer::Consumer;
 use crate::consumer::record::Record;
-use crate::errors::IntoPyErr;
+use crate::errors::{IntoPyErr, misuse};
 use crate::tables::values::TableArguments;
 use crate::wait::without_gil;
 
@@ -25,8 +28,9 @@ pub(crate) struct RowDecoder {
 struct PartDecoder {
     part: Part,
     inner: headwater_arrow::RowDecoder,
-    /// The types and identities of the last row, converted once for all rows that share them.
-    types: Option<(SqlTypes, Py<PyDict>, Py<PyAny>)>,
+    warnings: Warnings,
+    /// The types of the last row, converted once for all rows that share them.
+    types: Option<(SqlTypes, Py<PyDict>)>,
 }
 
 #[pymethods]
@@ -34,6 +38,7 @@ impl RowDecoder {
     #[new]
     fn new(
         consumer: &Bound<'_, Consumer>,
+        topic: &str,
         value_format: &str,
         key_format: &str,
         envelope: Option<&str>,
@@ -47,32 +52,75 @@ impl RowDecoder {
         table.decoding.limit = consumer.limit();
         let decoder = |part| PartDecoder {
             part,
-            inner: headwater_arrow::RowDecoder::new(&table.decoding, part),
+            inner: headwater_arrow::RowDecoder::new(&table.decoding, topic, part),
+            warnings: table.decoding.warnings.clone(),
             types: None,
         };
         Ok(Self { keys: decoder(Part::Key), values: decoder(Part::Value) })
     }
 
-    fn key(&mut self, record: &Bound<'_, Record>) -> PyResult<Py<PyAny>> {
-        self.keys.decode(record.py(), record.get())
+    #[getter]
+    fn lineages(&self) -> BTreeMap<&'static str, String> {
+        [&self.keys, &self.values].map(|decoder| (decoder.part.name(), decoder.inner.lineage())).into()
     }
 
-    fn value(&mut self, record: &Bound<'_, Record>) -> PyResult<Py<PyAny>> {
-        self.values.decode(record.py(), record.get())
+    #[pyo3(signature = (lineages, columns, *, ignores_case))]
+    fn resume(
+        &mut self,
+        py: Python<'_>,
+        lineages: BTreeMap<String, String>,
+        columns: Vec<String>,
+        ignores_case: bool,
+    ) -> PyResult<()> {
+        for PartDecoder { part, inner, .. } in [&mut self.keys, &mut self.values] {
+            inner
+                .resume(
+                    lineages.get(part.name()).map(String::as_str),
+                    ExistingColumns::new(&columns, ignores_case),
+                )
+                .map_err(|_| {
+                    misuse(py, "the stored names of the columns are damaged, or of a newer version")
+                })?;
+        }
+        Ok(())
+    }
+
+    #[staticmethod]
+    fn has_schema_id(record: &Bound<'_, Record>) -> PyResult<bool> {
+        let (value, header) =
+            (record.get().bytes(record.py(), Part::Value)?, record.get().last_header(Part::Value.header()));
+        Ok(value.is_some_and(|value| headwater_arrow::has_schema_id(value, header)))
+    }
+
+    fn key(&mut self, record: &Bound<'_, Record>, warn: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
+        self.keys.decode(record.py(), record.get(), warn)
+    }
+
+    fn value(&mut self, record: &Bound<'_, Record>, warn: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
+        self.values.decode(record.py(), record.get(), warn)
     }
 }
 
 impl PartDecoder {
-    fn decode(&mut self, py: Python<'_>, record: &Record) -> PyResult<Py<PyAny>> {
+    fn decode(&mut self, py: Python<'_>, record: &Record, warn: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
         let Some(bytes) = record.bytes(py, self.part)? else { return Ok(py.None()) };
         let header = record.last_header(self.part.header());
-        if self.inner.needs_schema(bytes, header) {
-            without_gil(py, || self.inner.look_up(record.topic_name(), bytes, header))
-                .map_err(|reason| ScanError::from(DecodeError::Registry(reason)).into_py_err(py))?;
-        }
-        let row = match self.inner.decode(bytes, header) {
-            Ok(row) => row,
-            Err(reason) => return reason.into_py_any(py),
+        let mut decoded = self.inner.try_decode(bytes, header);
+        let row = loop {
+            match decoded {
+                Ok(row) => break row,
+                Err(RowError::Bad(reason)) => return reason.into_py_any(py),
+                Err(RowError::Registry(reason)) => {
+                    return Err(ScanError::from(DecodeError::Registry(reason)).into_py_err(py));
+                }
+                Err(RowError::WouldBlock) => {
+                    decoded = without_gil(py, || self.inner.decode(bytes, header));
+                    // Only a new schema causes warnings.
+                    for warning in self.warnings.take() {
+                        warn.call1((warning,))?;
+                    }
+                }
+            }
         };
         let fields = match object(py, Cell::Object(row.fields)) {
             Err(error) if error.is_instance_of::<PyArithmeticError>(py) => {
@@ -80,15 +128,13 @@ impl PartDecoder {
             }
             fields => fields?,
         };
-        let (types, identities) = match self.types.take() {
-            Some((last, types, identities)) if Arc::ptr_eq(&last, &row.types) => (types, identities),
-            _ => (
-                row.types.iter().cloned().into_py_dict(py)?.unbind(),
-                row.identities.as_deref().into_py_any(py)?,
-            ),
+        let types = match self.types.take() {
+            Some((last, types)) if Arc::ptr_eq(&last, &row.types) => types,
+            _ => row.types.iter().cloned().into_py_dict(py)?.unbind(),
         };
-        self.types = Some((row.types, types.clone_ref(py), identities.clone_ref(py)));
-        (fields, types, row.operation, PyTuple::new(py, row.unchanged)?, row.record_type, identities)
+        self.types = Some((row.types, types.clone_ref(py)));
+        let envelope = row.unopened_envelope.map(Envelope::name);
+        (fields, types, row.operation, PyTuple::new(py, row.unchanged)?, row.record_type, envelope)
             .into_py_any(py)
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn model(schema: &avro::Schema) -> Model {
     };
     let type_names =
         roots.iter().flat_map(|root| [&root.key].into_iter().chain(&root.aliases)).cloned().collect();
-    Model { root, records, row: None, type_names, has_database_times: types.has_database_times }
+    Model { root, records, type_names, has_database_times: types.has_database_times }
 }
 
 struct Types<'a> {

@@ -8,6 +8,7 @@ use arrow_schema::TimeUnit;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, Datelike, Utc};
+use serde::{Deserialize, Serialize};
 
 use super::logical::Logical;
 use super::model::{Kind, Model, Progress, Type};
@@ -29,7 +30,8 @@ const SECOND_NANOS: i128 = 1_000_000_000;
 const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
 
 /// A value of a row.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Cell {
     /// Null.
     #[default]
@@ -39,7 +41,7 @@ pub enum Cell {
     /// A whole number.
     Integer(i64),
     /// A floating-point number.
-    Double(f64),
+    Double(#[serde(with = "bits")] f64),
     /// The text of a declared decimal, or of a JSON number that the other types would round.
     Decimal(String),
     /// Text, which includes dates and times.
@@ -50,6 +52,19 @@ pub enum Cell {
     List(Vec<Cell>),
     /// A record or a map.
     Object(Vec<(String, Cell)>),
+}
+
+/// Stores a double exactly, also NaN and the infinities, which JSON lacks.
+mod bits {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(value.to_bits())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+        u64::deserialize(deserializer).map(f64::from_bits)
+    }
 }
 
 impl Cell {
@@ -69,29 +84,16 @@ impl Cell {
         Ok(json.end().map(|()| cell)?)
     }
 
-    pub(super) fn of_datum(
-        model: &Model,
-        ty: &Type,
-        datum: &Datum<'_>,
-        progress: &mut Progress,
-    ) -> Result<Cell, String> {
-        let (unknown, ty) =
-            (&Type::default(), if let Kind::Optional(_, inner) = &ty.kind { inner } else { ty });
+    /// Builds the cell of a value that has been through [`apply_database_types`].
+    pub(super) fn of_datum(datum: &Datum<'_>, progress: &mut Progress) -> Result<Cell, String> {
         Ok(match datum {
             Datum::Null => Cell::Null,
             Datum::Boolean(value) => Cell::Boolean(*value),
-            Datum::Integer(count) if ty.logical == Some(Logical::Sql("interval")) => {
-                Cell::Text(format!("{count} microseconds"))
-            }
             Datum::Integer(value) => Cell::Integer(*value),
             // Through its text, so that 0.1 does not become 0.10000000149.
             Datum::Float(value) => Cell::Double(value.to_string().parse().unwrap_or(f64::from(*value))),
             Datum::Double(value) => Cell::Double(*value),
             Datum::Decimal(digits) => Cell::Decimal(digits.clone()),
-            Datum::Text(text) if let Some(Logical::Timestamp(_, utc)) = ty.logical => {
-                let time = string_to_datetime(&Utc, text).map_err(|error| error.to_string())?;
-                moment(Logical::Timestamp(TimeUnit::Microsecond, utc), time.timestamp_micros())?
-            }
             Datum::Text(text) => Cell::Text(text.to_string()),
             Datum::Bytes(bytes) => Cell::Bytes(bytes.to_vec()),
             Datum::Date(days) => moment(Logical::Date, (*days).into())?,
@@ -99,45 +101,80 @@ impl Cell {
             &Datum::Timestamp { count, unit, utc, .. } => moment(Logical::Timestamp(unit, utc), count)?,
             Datum::Json(text) => Cell::of_json(text.as_bytes(), progress)?,
             Datum::List(items) => {
-                let item = if let Kind::List(item) = &ty.kind { item } else { unknown };
-                Cell::List(
-                    items
-                        .iter()
-                        .map(|datum| Cell::of_datum(model, item, datum, progress))
-                        .collect::<Result<_, _>>()?,
-                )
+                Cell::List(items.iter().map(|item| Cell::of_datum(item, progress)).collect::<Result<_, _>>()?)
             }
-            Datum::Map(entries) => {
-                let ty = if let Kind::Map(pair) = &ty.kind { &pair[1] } else { unknown };
-                object(model, progress, entries.iter().map(|(key, datum)| (&**key, ty, datum)))?
-            }
-            Datum::Record(names, fields) => {
-                let types = model
-                    .record(ty)
-                    .into_iter()
-                    .flat_map(|record| &record.types)
-                    .chain(std::iter::repeat(unknown));
-                object(
-                    model,
-                    progress,
-                    names.iter().zip(types).zip(fields).map(|((name, ty), datum)| (&**name, ty, datum)),
-                )?
-            }
-            Datum::Invalid(_) => stored(model, ty, &datum.to_json(), progress)
-                .ok_or(progress.exceeded.or(datum.invalid()).unwrap_or_default())?,
+            Datum::Map(entries) => object(entries.iter().map(|(key, datum)| (&**key, datum)), progress)?,
+            Datum::Record(names, fields) => object(names.iter().map(String::as_str).zip(fields), progress)?,
+            Datum::Invalid(invalid) => return Err(invalid.reason.clone()),
         })
+    }
+
+    /// Returns a value for which [`Cell::of_datum`] builds this cell.
+    pub(super) fn into_datum(self) -> Datum<'static> {
+        match self {
+            Cell::Null => Datum::Null,
+            Cell::Boolean(value) => Datum::Boolean(value),
+            Cell::Integer(value) => Datum::Integer(value),
+            Cell::Double(value) => Datum::Double(value),
+            Cell::Decimal(digits) => Datum::Decimal(digits),
+            Cell::Text(text) => Datum::Text(text.into()),
+            Cell::Bytes(bytes) => Datum::Bytes(bytes.into()),
+            Cell::List(items) => Datum::List(items.into_iter().map(Cell::into_datum).collect()),
+            Cell::Object(fields) => {
+                Datum::Map(fields.into_iter().map(|(name, cell)| (name.into(), cell.into_datum())).collect())
+            }
+        }
     }
 }
 
-fn object<'a>(
+/// Replaces the values whose cells depend on their type. This comes before a conversion, which changes the structure.
+pub(super) fn apply_database_types(
     model: &Model,
+    ty: &Type,
+    datum: &mut Datum<'_>,
     progress: &mut Progress,
-    fields: impl Iterator<Item = (&'a str, &'a Type, &'a Datum<'a>)>,
+) -> Result<(), String> {
+    let ty = ty.required();
+    let cell = match (&mut *datum, &ty.kind, ty.logical) {
+        (Datum::Integer(count), _, Some(Logical::Sql("interval"))) => {
+            Cell::Text(format!("{count} microseconds"))
+        }
+        (Datum::Text(text), _, Some(Logical::Timestamp(_, utc))) => {
+            let time = string_to_datetime(&Utc, text).map_err(|error| error.to_string())?;
+            moment(Logical::Timestamp(TimeUnit::Microsecond, utc), time.timestamp_micros())?
+        }
+        (Datum::Invalid(invalid), ..) => {
+            stored(model, ty, &invalid.json, progress).ok_or(progress.exceeded.unwrap_or(&invalid.reason))?
+        }
+        (Datum::List(items), Kind::List(item), _) => {
+            return items.iter_mut().try_for_each(|datum| apply_database_types(model, item, datum, progress));
+        }
+        (Datum::Map(entries), Kind::Map(pair), _) => {
+            return entries.iter_mut().try_for_each(|(key, datum)| {
+                in_field(key, apply_database_types(model, &pair[1], datum, progress))
+            });
+        }
+        (Datum::Record(names, fields), ..) if let Some(record) = model.fields(ty) => {
+            return names.iter().zip(&record.types).zip(fields).try_for_each(|((name, ty), datum)| {
+                in_field(name, apply_database_types(model, ty, datum, progress))
+            });
+        }
+        _ => return Ok(()),
+    };
+    *datum = cell.into_datum();
+    Ok(())
+}
+
+fn in_field<T>(name: &str, result: Result<T, String>) -> Result<T, String> {
+    result.map_err(|reason| format!("field `{name:.100}`: {reason}"))
+}
+
+fn object<'a>(
+    fields: impl Iterator<Item = (&'a str, &'a Datum<'a>)>,
+    progress: &mut Progress,
 ) -> Result<Cell, String> {
-    let fields = fields.map(|(name, ty, datum)| match Cell::of_datum(model, ty, datum, progress) {
-        Ok(cell) => Ok((name.to_owned(), cell)),
-        Err(reason) => Err(format!("field `{name:.100}`: {reason}")),
-    });
+    let fields =
+        fields.map(|(name, datum)| Ok((name.to_owned(), in_field(name, Cell::of_datum(datum, progress))?)));
     fields.collect::<Result<_, _>>().map(Cell::Object)
 }
 
@@ -224,8 +261,9 @@ fn dimensions(
 ) -> Option<Cell> {
     let Some(mut more) = json.open_array() else {
         let source = json.value().ok()?.source();
-        let datum = connect::decode_as(model, item, source, progress).ok()?;
-        return Cell::of_datum(model, item, &datum, progress).ok();
+        let mut datum = connect::decode_as(model, item, source, progress).ok()?;
+        apply_database_types(model, item, &mut datum, progress).ok()?;
+        return Cell::of_datum(&datum, progress).ok();
     };
     let mut items = Vec::new();
     while more && depth < DIMENSIONS_MAX {

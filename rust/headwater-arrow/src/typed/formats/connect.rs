@@ -33,7 +33,9 @@ pub(super) fn members<'a, const N: usize>(
 /// Returns the schema, unless it is null, and the payload of an envelope.
 pub(super) fn split(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     // Saves parsing all of a plain value, which the format `auto` would do for each record.
-    let first = bytes.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
+    let mut json = Json::new(bytes);
+    json.open_object()?;
+    let first = bytes[json.position()..].trim_ascii_start();
     if !first.starts_with(b"\"schema\"") && !first.starts_with(b"\"payload\"") {
         return None;
     }

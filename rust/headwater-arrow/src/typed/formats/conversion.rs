@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::model::Read;
 use super::reader::FIELD_BYTES;
-use super::{Datum, Names};
+use super::{Cell, Datum, Names};
 use crate::typed::limit::{DecodeLimit, TOO_LARGE};
 
 /// How many bytes of names and defaults a conversion may add: to any record, and for each of its bytes.
@@ -17,12 +17,23 @@ const ADDED_BYTES_PER_BYTE: usize = 8 << 10;
 pub(crate) enum Constant {
     Null,
     Text(String),
+    /// For a table, whose column tells what the JSON means.
     Json(String),
+    /// For a sink: a serialized [`Cell`], and the type of its column.
+    Cell(String, Option<String>),
 }
 
 impl Constant {
     pub(super) fn text(&self) -> &str {
-        if let Constant::Text(text) | Constant::Json(text) = self { text } else { "" }
+        if let Constant::Text(text) | Constant::Json(text) | Constant::Cell(text, _) = self {
+            text
+        } else {
+            ""
+        }
+    }
+
+    pub(super) fn sql_type(&self) -> Option<String> {
+        if let Constant::Cell(_, sql_type) = self { sql_type.clone() } else { None }
     }
 
     fn datum(&self) -> Datum<'_> {
@@ -30,6 +41,7 @@ impl Constant {
             Constant::Null => Datum::Null,
             Constant::Text(text) => Datum::Text(text.into()),
             Constant::Json(text) => Datum::Json(text),
+            Constant::Cell(text, _) => serde_json::from_str(text).map(Cell::into_datum).unwrap_or_default(),
         }
     }
 }

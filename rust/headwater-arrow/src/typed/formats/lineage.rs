@@ -4,7 +4,7 @@
 //! or aliases, or by the full name of a union's branch. Adding a writer returns the [`Conversion`] of its records.
 //!
 //! Columns follow renames only while the versions of a subject are added for the first time. After that their names
-//! stay, so a table that stores its lineage keeps its columns. The serialized form is part of the state of an export.
+//! stay, so a table that stores its lineage keeps its columns. Exports and SQL sinks store the serialized form.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -12,10 +12,12 @@ use std::sync::Arc;
 use arrow_schema::{DataType, Fields};
 use serde::{Deserialize, Serialize};
 
+use super::cell::apply_database_types;
 use super::conversion::{Constant, Conversion};
 use super::model::{Identity, Kind, Model, Progress, Record, Type, simple_name};
-use super::{Datum, Writer, avro};
-use crate::DecodeLimit;
+use super::sql_types::sql_type;
+use super::writer::Output;
+use super::{Cell, Datum, Part, Writer, avro};
 use crate::typed::infer::is_default;
 use crate::typed::shape::{Objects, Shape};
 
@@ -86,6 +88,39 @@ struct Member {
     place: Place,
 }
 
+/// The columns of a sink's table.
+#[derive(Clone, Debug, Default)]
+pub struct ExistingColumns {
+    names: HashSet<String>,
+    ignores_case: bool,
+}
+
+impl ExistingColumns {
+    /// Creates the set. With `ignores_case`, names are the same if they differ only in the case of ASCII letters.
+    pub fn new(names: &[String], ignores_case: bool) -> ExistingColumns {
+        let mut columns = ExistingColumns { names: HashSet::new(), ignores_case };
+        names.iter().for_each(|name| columns.insert(name));
+        columns
+    }
+
+    pub(super) fn insert(&mut self, name: &str) {
+        self.names.insert(self.fold(name));
+    }
+
+    /// Returns whether `name` is a column, and not the same as `column`.
+    pub(super) fn has_other(&self, name: &str, column: &str) -> bool {
+        self.contains(name) && self.fold(name) != self.fold(column)
+    }
+
+    fn contains(&self, name: &str) -> bool {
+        self.names.contains(&self.fold(name))
+    }
+
+    fn fold(&self, name: &str) -> String {
+        if self.ignores_case { name.to_ascii_lowercase() } else { name.to_owned() }
+    }
+}
+
 /// Where a writer comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -112,17 +147,19 @@ impl Lineage {
         if self.versions.insert(writer.version()) {
             grow(&mut self.bytes, &writer.version())?;
         }
-        let Some(row) = &model.row else { return Some((fields.clone(), Conversion::Keep)) };
+        if !writer.has_identities() {
+            return Some((fields.clone(), Conversion::Keep));
+        }
         let mut walk = Walk {
             model,
-            limit: writer.output.limit,
+            output: writer.output,
             family: self.family(&model.type_names)?,
             renames: origin == Origin::NewSubject,
             bytes: &mut self.bytes,
             work: 0,
             warnings: &mut self.warnings,
         };
-        Some(match walk.value(&mut self.root, row, &Shape::Object(fields.clone()))? {
+        Some(match walk.value(&mut self.root, &writer.row, &Shape::Object(fields.clone()))? {
             (Shape::Object(columns), conversion) => (columns, conversion),
             _ => (fields.clone(), Conversion::Keep),
         })
@@ -155,6 +192,34 @@ impl Lineage {
         self.root.name_as(&DataType::Struct(chosen.clone()), &mut self.warnings);
     }
 
+    /// Returns the number of columns of a sink's rows, for [`Lineage::fit_to`].
+    pub(super) fn column_count(&mut self, part: Part) -> usize {
+        self.row(part).map_or(0, |row| row.members.len())
+    }
+
+    /// Lets fields continue the columns that exist under any of their names. Those after the first `old_count` are new.
+    pub(super) fn fit_to(&mut self, existing: &ExistingColumns, part: Part, old_count: usize) {
+        let Some(row) = self.row(part) else { return };
+        // A column that happens to have a numbered name, such as `line_2`, holds something else.
+        let mut taken = row.columns();
+        for Member { column, names, .. } in row.members.iter_mut().skip(old_count) {
+            if let Some(name) = names.last().filter(|_| existing.contains(column) && !names.contains(column))
+            {
+                let is_free = |name: &String| !existing.contains(name) && taken.insert(name.clone());
+                *column = numbered(name).find(is_free).unwrap_or_default();
+            }
+        }
+        row.prefer_names(&|name| existing.contains(name));
+    }
+
+    /// Returns the place whose members are the columns of a sink. The root of keys has the one member `key`.
+    fn row(&mut self, part: Part) -> Option<&mut Place> {
+        match part {
+            Part::Value => Some(&mut self.root),
+            Part::Key => self.root.members.first_mut().map(|key| &mut key.place),
+        }
+    }
+
     /// Returns whether any version has the column at this path.
     pub(super) fn has_column(&self, path: &[&str]) -> bool {
         let found = path.iter().try_fold(&self.root, |mut place, name| {
@@ -168,6 +233,22 @@ impl Lineage {
 }
 
 impl Place {
+    fn columns(&self) -> HashSet<String> {
+        self.members.iter().map(|member| member.column.clone()).collect()
+    }
+
+    /// Renames each column that is not wanted, if its field has another name that is wanted and free.
+    fn prefer_names(&mut self, is_wanted: &dyn Fn(&String) -> bool) {
+        let mut taken = self.columns();
+        for member in self.members.iter_mut().filter(|member| !is_wanted(&member.column)) {
+            let others = member.keys.iter().chain(&member.aliases).map(|(_, name)| name);
+            let mut names = member.names.iter().rev().chain(others);
+            if let Some(name) = names.find(|name| is_wanted(name) && taken.insert((*name).clone())) {
+                member.column = name.clone();
+            }
+        }
+    }
+
     fn name_as(&mut self, chosen: &DataType, warnings: &mut BTreeSet<String>) {
         let item = match chosen {
             DataType::List(item) | DataType::LargeList(item) => Some(item),
@@ -186,15 +267,8 @@ impl Place {
 
     fn name_members_as(&mut self, fields: &Fields, warnings: &mut BTreeSet<String>) {
         let chosen: HashMap<_, _> = fields.iter().map(|field| (field.name(), field.data_type())).collect();
-        let mut taken: HashSet<_> = self.members.iter().map(|member| member.column.clone()).collect();
+        self.prefer_names(&|name| chosen.contains_key(name));
         for member in &mut self.members {
-            let others = member.keys.iter().chain(&member.aliases).map(|(_, name)| name);
-            let mut names = member.names.iter().rev().chain(others).filter(|name| chosen.contains_key(name));
-            if !chosen.contains_key(&member.column)
-                && let Some(name) = names.find(|name| taken.insert((*name).clone()))
-            {
-                member.column = name.clone();
-            }
             if let Some(data_type) = chosen.get(&member.column) {
                 member.place.name_as(data_type, warnings);
             }
@@ -229,6 +303,11 @@ impl Place {
     }
 }
 
+/// Returns the names for a field whose own name is taken.
+fn numbered(name: &str) -> impl Iterator<Item = String> {
+    (2..).map(move |number| format!("{name}_{number}"))
+}
+
 /// Counts a text towards [`BYTES_MAX`].
 fn grow(bytes: &mut usize, text: &str) -> Option<()> {
     *bytes += ENTRY_BYTES + text.len();
@@ -245,7 +324,7 @@ fn entries(record: &Record) -> Vec<Entry<'_>> {
 /// Adds one writer. It follows the writer's shape, whose size and depth are already limited.
 struct Walk<'a> {
     model: &'a Model,
-    limit: DecodeLimit,
+    output: Output,
     family: Family,
     renames: bool,
     bytes: &'a mut usize,
@@ -351,11 +430,19 @@ impl Walk<'_> {
 
     fn default_of(&self, field: &Identity, ty: &Type, conversion: &Conversion) -> Option<Constant> {
         let bytes = field.default.as_ref()?;
-        let mut datum =
-            avro::decode(self.model, ty, bytes, &mut Progress::new(self.model, bytes, self.limit)).ok()?;
-        conversion.apply(&mut datum, bytes.len(), self.limit).ok()?;
+        let Output { limit, is_for_sink, .. } = self.output;
+        let progress = &mut Progress::new(self.model, bytes, limit);
+        let mut datum = avro::decode(self.model, ty, bytes, progress).ok()?;
+        if is_for_sink {
+            apply_database_types(self.model, ty, &mut datum, progress).ok()?;
+        }
+        conversion.apply(&mut datum, bytes.len(), limit).ok()?;
         Some(match datum {
             Datum::Null => Constant::Null,
+            _ if is_for_sink => {
+                let cell = serde_json::to_string(&Cell::of_datum(&datum, progress).ok()?).ok()?;
+                Constant::Cell(cell, sql_type(self.model, ty, conversion))
+            }
             Datum::Text(text) => Constant::Text(text.into_owned()),
             other => Constant::Json(String::from_utf8(other.to_json()).ok()?),
         })
@@ -445,11 +532,10 @@ impl Walk<'_> {
                 place.members.iter_mut().enumerate().filter(|(_, member)| wanted.contains(&member.column));
             unnamed.extend(outdated.map(|(index, member)| (index, std::mem::take(&mut member.column), "")));
         }
-        let mut taken: HashSet<_> = place.members.iter().map(|member| member.column.clone()).collect();
+        let mut taken = place.columns();
         for (index, name, key) in unnamed {
             let full_name = (simple_name(key) == name).then(|| key.to_owned());
-            let numbered = (2..).map(|number| format!("{name}_{number}"));
-            let mut names = [name.clone()].into_iter().chain(full_name).chain(numbered);
+            let mut names = [name.clone()].into_iter().chain(full_name).chain(numbered(&name));
             place.members[index].column = names.find(|name| taken.insert(name.clone()))?;
         }
         Some(indexes)

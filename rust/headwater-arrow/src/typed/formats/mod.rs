@@ -3,7 +3,7 @@
 //! ```text
 //!  bytes ─> Reader ─ schema id, given schema, or Connect's envelope ─> Writer (compiled once)
 //!                                                                       ├─> Shape: merged by inference
-//!                                                                       └─> Datum or JSON: a row, or text
+//!                                                                       └─> Datum or JSON: columns, cells or text
 //! ```
 //!
 //! Each record is decoded with the schema that wrote it. The [`Resolver`] then gives its fields the names of their
@@ -28,9 +28,9 @@ mod protobuf;
 mod reader;
 mod record_type;
 mod resolver;
-mod row_defaults;
 mod rows;
 mod schemas;
+mod sql_types;
 mod text;
 mod writer;
 
@@ -38,12 +38,14 @@ pub(crate) use avro::{branch_names, logical as avro_logical};
 pub use cell::Cell;
 pub(super) use datum::{Datum, Names};
 pub use encode::TextEncoder;
+pub use lineage::ExistingColumns;
+pub use reader::has_schema_id;
 pub(super) use lineage::Lineages;
 pub(crate) use logical::{Logical, Scalar};
 pub use options::{Decoding, Definition, Encoding, Envelope, Format, Part};
 pub(super) use reader::{Reader, framing_hint};
 pub(super) use resolver::Resolver;
-pub use rows::{DecodedRow, RowDecoder, SqlTypes};
+pub use rows::{DecodedRow, RowDecoder, RowError, SqlTypes};
 pub use schemas::Schemas;
 pub(crate) use schemas::Version;
 pub use text::TextDecoder;

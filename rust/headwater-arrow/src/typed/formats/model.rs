@@ -28,6 +28,13 @@ pub(super) struct Type {
     pub(super) identity: Option<Arc<Identity>>,
 }
 
+impl Type {
+    /// Returns the type of the values that are not null.
+    pub(super) fn required(&self) -> &Type {
+        if let Kind::Optional(_, inner) = &self.kind { inner } else { self }
+    }
+}
+
 /// How other versions of a schema recognize a field, or a branch of a union.
 #[derive(Debug, Default)]
 pub(super) struct Identity {
@@ -105,8 +112,6 @@ impl FromIterator<(String, Type)> for Record {
 pub(super) struct Model {
     pub(super) root: Type,
     pub(super) records: Vec<Record>,
-    /// The type of the rows of Avro and Protobuf: the root, unless it is flattened or wrapped.
-    pub(super) row: Option<Type>,
     /// The full names and the aliases of the root, or of its branches.
     pub(super) type_names: Vec<String>,
     /// Whether it has time types of Debezium. Databases store values in them that Arrow's types cannot hold.
@@ -117,6 +122,15 @@ impl Model {
     /// Returns the shape of the values; `None` if they have too many fields.
     pub(super) fn shape(&self) -> Option<Shape> {
         Expansion { model: self, enclosing: Vec::new(), cells_left: 4 * FIELDS_MAX }.shape(&self.root, 0)
+    }
+
+    /// Returns the fields of the decoded values: those of a record without a logical type, or the branches of a union.
+    pub(super) fn fields<'a>(&'a self, ty: &'a Type) -> Option<&'a Record> {
+        match ty.required() {
+            Type { kind: Kind::Union(_, branches), .. } => Some(branches),
+            Type { logical: None, .. } => self.record(ty),
+            _ => None,
+        }
     }
 
     pub(super) fn record(&self, ty: &Type) -> Option<&Record> {
@@ -213,11 +227,6 @@ impl Progress {
             exceeded: None,
             has_invalid: false,
         }
-    }
-
-    /// Accounts for a value and the bytes that it owns.
-    pub(super) fn spend_bytes(&mut self, bytes: usize) -> Read<()> {
-        self.spend(1 + bytes / CELL_BYTES, 0)
     }
 
     /// Accounts for values before they are allocated.

@@ -165,6 +165,13 @@ pub enum Envelope {
     Debezium,
 }
 
+impl Envelope {
+    /// Returns the name in options.
+    pub fn name(self) -> &'static str {
+        if self == Envelope::Connect { "connect" } else { "debezium" }
+    }
+}
+
 impl FromStr for Envelope {
     type Err = String;
 

@@ -91,7 +91,11 @@ impl Writers {
 impl Reader {
     /// Creates a reader. With `is_row`, every content has fields.
     pub(crate) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Reader {
-        let (encoding, output) = (decoding.encoding(part), Output::new(decoding, part, is_row));
+        Reader::with_output(decoding, Output::new(decoding, part, is_row))
+    }
+
+    pub(super) fn with_output(decoding: &Decoding, output: Output) -> Reader {
+        let encoding = decoding.encoding(output.part);
         let given = encoding.definition.as_ref().map(|given| {
             let message = given.message.clone().or_else(|| message(&given.schema, &[]));
             Writer::of_schema(&given.schema, message, "the given schema".to_owned(), output).map(Arc::new)
@@ -160,11 +164,6 @@ impl Reader {
     /// Returns a schema that was just looked up, if it is usable.
     pub(super) fn schema(&self, id: SchemaId) -> Option<&Arc<Schema>> {
         self.schemas.get(&id)?.as_ref().ok()
-    }
-
-    /// Makes the next record with this id need a lookup again.
-    pub(super) fn forget(&mut self, id: SchemaId) {
-        self.schemas.remove(&id);
     }
 
     /// Asks the registry. An unknown id makes records bad; any other failure says nothing about them, and is an error.
@@ -313,8 +312,13 @@ fn decode<'a>(writer: &'a Compiled, bytes: &'a [u8]) -> Result<Found<'a>, String
     Ok((writer.decode(bytes)?, Some(writer)))
 }
 
+/// Returns whether a key or value names a schema, itself or in the `header` that [`Part::header`] names.
+pub fn has_schema_id(bytes: &[u8], header: Option<&[u8]>) -> bool {
+    schema_id(header.unwrap_or(bytes)).is_some()
+}
+
 #[inline]
-fn schema_id(frame: &[u8]) -> Option<Frame<'_>> {
+pub(super) fn schema_id(frame: &[u8]) -> Option<Frame<'_>> {
     match frame {
         [0, rest @ ..] => {
             rest.split_first_chunk().map(|(id, rest)| (SchemaId::Number(i32::from_be_bytes(*id)), rest))

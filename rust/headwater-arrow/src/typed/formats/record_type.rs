@@ -3,7 +3,7 @@
 use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Schema, avro};
 
-use super::{Content, Datum, Writer, connect};
+use super::{Content, Datum, Part, Writer, connect};
 
 /// The name of a schema's record type, or one for each branch of an Avro union except null.
 pub(super) type RecordTypes = Vec<Option<String>>;
@@ -34,9 +34,15 @@ pub(super) fn of_connect(schema: &[u8]) -> RecordTypes {
 impl Writer {
     /// Returns the full name of the type of a value that this writer has decoded.
     pub(crate) fn record_type(&self, content: &Content<'_>) -> Option<&str> {
-        let branch = match content {
-            Content::Datum { datum: Datum::Null, .. } => return None,
-            Content::Datum { datum: Datum::Record(_, branches), .. } if self.record_types.len() > 1 => {
+        let is_wrapped = self.output.part == Part::Key && self.output.is_row;
+        let datum = match content {
+            Content::Datum { datum: Datum::Record(_, key), .. } if is_wrapped => key.first(),
+            Content::Datum { datum, .. } => Some(datum),
+            Content::Json(_) => None,
+        };
+        let branch = match datum {
+            Some(Datum::Null) => return None,
+            Some(Datum::Record(_, branches)) if self.record_types.len() > 1 => {
                 branches.iter().position(|branch| !branch.is_null())?
             }
             _ => 0,

@@ -2,6 +2,7 @@
 //!
 //! Inference builds the lineage and stores it in the schema, so decoding with an inferred schema needs no subject.
 //! Decoding with a chosen schema builds the lineage itself, and keeps it in the registry's cache between polls.
+//! A sink also builds it, and may store it with its position.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -12,9 +13,12 @@ use headwater_schema::Schema;
 use headwater_schema::prost_reflect::MessageDescriptor;
 
 use super::conversion::Conversion;
-use super::lineage::{Lineage, Lineages, Origin};
+use super::lineage::{ExistingColumns, Lineage, Lineages, Origin};
+use super::model::Read;
 use super::reader::FIELD_BYTES;
+use super::rows::declared_fields;
 use super::schemas::Version;
+use super::sql_types::SqlField;
 use super::text::MAY_BE_NUMBER;
 use super::writer::Output;
 use super::{Decoding, Format, Part, Reader, Writer};
@@ -42,6 +46,8 @@ pub(crate) struct Resolver {
     pub(crate) lineage: Lineage,
     /// The fields that the user has chosen, and the lineage under their names.
     chosen: Option<(Fields, Lineage)>,
+    /// For a sink, the columns that its table had at the start, and those of its rows since.
+    pub(super) existing: ExistingColumns,
     guard: Option<Guard>,
     /// The record types whose subject was read.
     looked_up: HashSet<Option<String>>,
@@ -72,6 +78,7 @@ impl Resolver {
             topic: topic.clone(),
             output,
             subject,
+            existing: ExistingColumns::default(),
             guard,
             looked_up: HashSet::new(),
             resolved: Vec::new(),
@@ -84,6 +91,10 @@ impl Resolver {
                     .is_some_and(|key| key.format == Format::Auto && key.definition.is_none()),
             declared: Objects::default(),
         }
+    }
+
+    pub(super) fn for_sink(decoding: &Decoding, topic: &Arc<str>, output: Output) -> Resolver {
+        Resolver { output, ..Resolver::new(decoding, (topic, output.part), &Lineages::new(), None, None) }
     }
 
     /// Returns why a prepared key is bad if it may be a `long` that only looks like a record with a schema id. Fails if
@@ -110,10 +121,27 @@ impl Resolver {
     /// Returns the index of a writer for [`Resolver::get`], and whether it is new. Fails if the registry does.
     #[inline]
     pub(crate) fn resolve(&mut self, writer: &Arc<Writer>) -> Result<(usize, bool), String> {
-        match self.resolved.iter().rposition(|known| Arc::ptr_eq(&known.writer, writer)) {
+        match self.find(writer) {
             Some(index) => Ok((index, false)),
             None => self.add(writer).map(|()| (self.resolved.len() - 1, true)),
         }
+    }
+
+    /// Returns the index of a writer that is already resolved.
+    #[inline]
+    pub(super) fn find(&self, writer: &Arc<Writer>) -> Option<usize> {
+        self.resolved.iter().rposition(|known| Arc::ptr_eq(&known.writer, writer))
+    }
+
+    /// Returns the conversion of a writer's records, or why they are bad.
+    #[inline]
+    pub(crate) fn conversion(&self, index: usize) -> Read<&Conversion> {
+        let Resolved { writer, fields, conversion, .. } = self.get(index);
+        // Fields can still be read by name from a schema that is too large for inference.
+        if fields.is_none() && (self.guard.is_some() || writer.fields.is_some()) {
+            return Err("its schema has too many fields");
+        }
+        Ok(conversion)
     }
 
     #[inline]
@@ -129,8 +157,13 @@ impl Resolver {
     #[cold]
     fn add(&mut self, writer: &Arc<Writer>) -> Result<(), String> {
         // JSON has no renames or defaults, so only inference needs its other versions.
-        let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.model.row.is_some());
+        let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.has_identities());
         let is_new = needs_subject && !self.lineage.has_version(writer);
+        if is_new && self.output.is_for_sink {
+            // A sink outlives changes of its subject, which can also bring defaults for the writers that it knows.
+            (self.looked_up, self.resolved, self.resolved_bytes) = Default::default();
+        }
+        let old_count = self.lineage.column_count(self.output.part);
         if is_new && self.looked_up.insert(writer.model.type_names.first().cloned()) {
             self.add_versions(&self.versions_of(writer)?, writer.model.type_names.first());
         }
@@ -144,6 +177,8 @@ impl Resolver {
             named.name_as(fields);
             added = named.add(writer, Origin::Record);
             report(named, &self.decoding);
+        } else if self.output.is_for_sink && writer.has_identities() {
+            added = self.add_to_table(writer, old_count);
         }
         let (fields, conversion) =
             added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
@@ -159,6 +194,22 @@ impl Resolver {
         Ok(())
     }
 
+    /// Adds a writer again, under the names that the columns have in a sink's table.
+    fn add_to_table(&mut self, writer: &Writer, old_count: usize) -> Option<(Objects, Conversion)> {
+        self.lineage.fit_to(&self.existing, self.output.part, old_count);
+        let (shapes, conversion) = self.lineage.add(writer, Origin::Record)?;
+        let fields = declared_fields(writer, &conversion);
+        fields.iter().for_each(|field| self.existing.insert(field.column));
+        for SqlField { column, written_as, .. } in fields {
+            if let Some(name) = written_as.filter(|name| self.existing.has_other(name, column)) {
+                self.decoding.warnings.add(format!(
+                    "the field `{name}` is stored in `{column}`, because the column `{name}` has another field"
+                ));
+            }
+        }
+        Some((shapes, conversion))
+    }
+
     fn declare(&mut self, fields: Option<Objects>) {
         // Inference fails beyond this limit, and a decoder does not need more.
         if self.declared.count() <= crate::typed::infer::FIELDS_MAX {
@@ -167,7 +218,7 @@ impl Resolver {
     }
 
     /// Returns the subject that has the writer's record type, under any of Confluent's three naming strategies.
-    pub(super) fn versions_of(&self, writer: &Writer) -> Result<Vec<Version>, String> {
+    fn versions_of(&self, writer: &Writer) -> Result<Vec<Version>, String> {
         let name = writer.model.type_names.first();
         let by_type = name.into_iter().flat_map(|name| [format!("{}-{name}", self.topic), name.clone()]);
         for subject in Vec::from_iter([self.subject.clone()].into_iter().chain(by_type)) {
@@ -229,7 +280,7 @@ impl Resolver {
     }
 
     /// Returns the writer of a version; `None` if it lacks the Protobuf `message`, or the envelope.
-    pub(super) fn compile(&self, (id, schema): &Version, message: Option<&String>) -> Option<Writer> {
+    fn compile(&self, (id, schema): &Version, message: Option<&String>) -> Option<Writer> {
         let message = match &**schema {
             Schema::Protobuf(schema) => schema.file.parent_pool().get_message_by_name(message?),
             _ => None,

@@ -1,19 +1,22 @@
 //! Decodes single records to rows for sinks.
 //!
-//! Unlike in a table, each row keeps its own fields and types. So a stored value never depends on the other records of
-//! a batch, and a sink needs no Arrow library.
+//! A sink has the same [`Reader`] and [`Resolver`] as a table, so its rows get the same names and defaults. Only the
+//! last step differs: values become [`Cell`]s instead of columns. So their types never depend on the other records of a
+//! batch, and a sink needs no Arrow library.
 
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::cell::Cell;
-use super::logical::Logical;
-use super::model::{Kind, Model, Progress, Type};
-use super::row_defaults::RowDefaults;
-use super::{Content, Datum, Decoding, Envelope, Format, Part, Reader, Scalar, Writer, debezium};
-use crate::DecodeLimit;
+use super::cell::{Cell, apply_database_types};
+use super::conversion::Conversion;
+use super::debezium::{self, ADDED_FIELDS, Evidence};
+use super::lineage::ExistingColumns;
+use super::model::Progress;
+use super::sql_types::{SqlField, sql_fields, sql_type};
+use super::writer::Output;
+use super::{Content, Decoding, Envelope, Part, Reader, Resolver, Writer, connect};
 
 /// What Debezium writes in place of a large value that an update has not changed.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
@@ -34,180 +37,182 @@ pub struct DecodedRow {
     pub unchanged: Vec<String>,
     /// The full name of the record type.
     pub record_type: Option<String>,
-    /// How other versions of the schema recognize the fields, as a JSON list of `[name, key, aliases]`. The key is an
-    /// Avro name or a Protobuf number. Rows that share their types also share this.
-    pub identities: Option<Arc<str>>,
+    /// The envelope that a value seems to have, although the user has chosen none.
+    pub unopened_envelope: Option<Envelope>,
 }
 
-/// Decodes the keys or the values of records.
+/// Why a record has no row.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RowError {
+    /// The record is bad, for this reason.
+    Bad(String),
+    /// The registry has failed, which says nothing about the record.
+    Registry(String),
+    /// [`RowDecoder::try_decode`] would have to wait for the registry.
+    WouldBlock,
+}
+
+impl<T: Into<String>> From<T> for RowError {
+    fn from(reason: T) -> RowError {
+        RowError::Bad(reason.into())
+    }
+}
+
+/// Decodes the keys or the values of a topic.
 pub struct RowDecoder {
     reader: Reader,
-    part: Part,
-    envelope: Option<Envelope>,
-    allows_text: bool,
-    last: Option<Layout>,
+    resolver: Resolver,
+    output: Output,
+    /// The writer of the last row that had one, and its types.
+    last: Option<(Arc<Writer>, SqlTypes)>,
     no_types: SqlTypes,
-    defaults: RowDefaults,
-    limit: DecodeLimit,
-}
-
-/// What the rows of a writer have in common.
-struct Layout {
-    writer: Arc<Writer>,
-    is_event: bool,
-    identities: Option<Arc<str>>,
-    types: SqlTypes,
-    /// The fields that only the newest version has.
-    defaults: Vec<(String, Cell)>,
 }
 
 impl RowDecoder {
     /// Creates a decoder. Without an envelope, values are change events if their schema is Debezium's envelope.
-    pub fn new(decoding: &Decoding, part: Part) -> RowDecoder {
-        let whole = Decoding { envelope: decoding.envelope.and(Some(Envelope::Connect)), ..decoding.clone() };
+    pub fn new(decoding: &Decoding, topic: &str, part: Part) -> RowDecoder {
+        let output = Output::for_sink(decoding, part);
         RowDecoder {
-            reader: Reader::new(&whole, part, false),
-            part,
-            envelope: if part == Part::Key { whole.envelope } else { decoding.envelope },
-            allows_text: part == Part::Key
-                && decoding.key.as_ref().is_some_and(|key| key.format == Format::Auto),
+            reader: Reader::with_output(decoding, output),
+            resolver: Resolver::for_sink(decoding, &topic.into(), output),
+            output,
             last: None,
             no_types: SqlTypes::default(),
-            defaults: RowDefaults::new(whole),
-            limit: decoding.limit,
         }
     }
 
-    /// Returns whether [`RowDecoder::look_up`] must come first. `header` is the one that [`Part::header`] names.
-    pub fn needs_schema(&self, bytes: &[u8], header: Option<&[u8]>) -> bool {
-        self.reader.missing(bytes, header).is_some()
+    /// Returns which fields fill which columns so far, as text for [`RowDecoder::resume`].
+    pub fn lineage(&self) -> String {
+        serde_json::to_string(&self.resolver.lineage).unwrap_or_default()
     }
 
-    /// Gets the schema of a record from the registry, and for a value the defaults of its subject. Blocking.
+    /// Continues a table, before the first record is decoded. A field keeps its column in the stored `lineage`. If the
+    /// table lacks that column, the field takes one that has any of its other names.
     ///
     /// # Errors
-    /// The registry has failed.
-    pub fn look_up(&mut self, topic: &Arc<str>, bytes: &[u8], header: Option<&[u8]>) -> Result<(), String> {
-        let Some(id) = self.reader.missing(bytes, header) else { return Ok(()) };
-        self.reader.prepare(bytes, header)?;
-        let Some(schema) = self.reader.schema(id).filter(|_| self.part == Part::Value) else { return Ok(()) };
-        self.last = None;
-        let found = self.defaults.look_up(topic, self.reader.schema_number(bytes, header), schema);
-        // The next attempt must ask again, or its rows would lack their defaults.
-        found
-            .inspect_err(|_| self.reader.forget(id))
-            .map_err(|reason| format!("cannot get the defaults for schema {id}: {reason}"))
+    /// The lineage is damaged.
+    pub fn resume(&mut self, lineage: Option<&str>, columns: ExistingColumns) -> serde_json::Result<()> {
+        self.resolver.lineage = lineage.map(serde_json::from_str).transpose()?.unwrap_or_default();
+        self.resolver.existing = columns;
+        Ok(())
     }
 
-    /// Returns the row of a record.
+    /// Returns the row of a record. `header` is the one that [`Part::header`] names. Blocking.
     ///
     /// # Errors
-    /// Why the record is bad.
-    pub fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<DecodedRow, String> {
-        let (content, writer) = self.reader.read(bytes, header)?;
-        let mut row = DecodedRow { types: self.no_types.clone(), ..DecodedRow::default() };
-        let mut is_event = self.envelope == Some(Envelope::Debezium);
-        if let Some(writer) = writer {
-            self.last.take_if(|last| !Arc::ptr_eq(&last.writer, writer));
-            let layout = self
-                .last
-                .get_or_insert_with(|| Layout::new(writer, self.part, self.envelope, &self.defaults));
-            (is_event, row.types) = (layout.is_event, layout.types.clone());
-            row.identities.clone_from(&layout.identities);
-            row.record_type = writer.record_type(&content).map(str::to_owned);
+    /// [`RowError`].
+    pub fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<DecodedRow, RowError> {
+        self.reader.prepare(bytes, header).map_err(RowError::Registry)?;
+        self.read(bytes, header, true)
+    }
+
+    /// Like [`RowDecoder::decode`], but never waits.
+    ///
+    /// # Errors
+    /// [`RowError`].
+    pub fn try_decode(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<DecodedRow, RowError> {
+        if self.reader.missing(bytes, header).is_some() {
+            return Err(RowError::WouldBlock);
         }
-        let progress = &mut Progress::within(self.limit);
-        let mut cell = match (content, writer) {
-            (Content::Json(text), None)
-                if self.allows_text && *text == *bytes && !bytes.starts_with(b"{") =>
-            {
-                Cell::Text(str::from_utf8(bytes).map_err(|_| "no schema id, and not UTF-8")?.to_owned())
+        self.read(bytes, header, false)
+    }
+
+    fn read(&mut self, bytes: &[u8], header: Option<&[u8]>, may_block: bool) -> Result<DecodedRow, RowError> {
+        let RowDecoder { reader, resolver, output, last, no_types } = self;
+        let (content, writer) = reader.read(bytes, header)?;
+        let is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
+        let reports_envelope = output.detects_events && !is_event;
+        let mut row = DecodedRow { types: no_types.clone(), ..DecodedRow::default() };
+        row.record_type = writer.and_then(|writer| writer.record_type(&content)).map(str::to_owned);
+        let progress = &mut Progress::within(output.limit);
+        let cell = match (content, writer) {
+            (Content::Json(text), _) => {
+                let cell = Cell::of_json(&text, progress).map_err(|reason| {
+                    if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
+                })?;
+                row.unopened_envelope = reports_envelope.then(|| envelope_of(&text, &cell)).flatten();
+                cell
             }
-            (Content::Json(text), _) => Cell::of_json(&text, progress).map_err(|reason| {
-                if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
-            })?,
             (Content::Datum { mut datum, .. }, Some(writer)) => {
-                if is_event {
-                    drop_unused_parts(&mut datum);
+                if !may_block && resolver.find(writer).is_none() {
+                    return Err(RowError::WouldBlock);
                 }
-                Cell::of_datum(&writer.model, &writer.model.root, &datum, progress)?
+                let (index, _) = resolver.resolve(writer).map_err(RowError::Registry)?;
+                let conversion = resolver.conversion(index)?;
+                last.take_if(|(last, _)| !Arc::ptr_eq(last, writer));
+                row.types = last.get_or_insert_with(|| (writer.clone(), types(writer, conversion))).1.clone();
+                row.unopened_envelope =
+                    (reports_envelope && writer.evidence >= Evidence::Complete).then_some(Envelope::Debezium);
+                apply_database_types(&writer.model, &writer.row, &mut datum, progress)?;
+                conversion.apply(&mut datum, bytes.len(), output.limit)?;
+                Cell::of_datum(&datum, progress)?
             }
             (Content::Datum { .. }, None) => Cell::Null,
         };
+        row.fields = fields(cell, output.part)?;
         if is_event {
-            let Cell::Text(operation) = cell.take("op") else { return Err(debezium::NO_EVENT.to_owned()) };
-            cell = match operation.as_str() {
-                "r" | "c" | "u" => cell.take("after"),
-                "d" => cell.take("before"),
-                "t" => Cell::Object(Vec::new()),
-                _ => return Err(format!("unsupported change event `{operation:.20}`")),
-            };
-            row.operation = Some(operation);
-        }
-        row.fields = match cell {
-            Cell::Object(fields) => fields,
-            _ if is_event => return Err(debezium::NO_EVENT.to_owned()),
-            Cell::Null if self.part == Part::Value => return Err("expected an object, got null".to_owned()),
-            _ if self.part == Part::Value && row.types.is_empty() => {
-                return Err("expected an object".to_owned());
-            }
-            single => vec![(single_name(self.part), single)],
-        };
-        if let Some(layout) = writer.and(self.last.as_ref()) {
-            row.fields.extend_from_slice(&layout.defaults);
-        }
-        for (name, value) in row.fields.iter_mut().filter(|(_, value)| is_event && is_placeholder(value)) {
-            *value = Cell::Null;
-            row.unchanged.push(name.clone());
+            let record = writer.and_then(|writer| writer.model.fields(&writer.row));
+            row.finish_event(record.map_or(row.fields.len(), |record| record.names.len()))?;
         }
         Ok(row)
     }
 }
 
-impl Layout {
-    fn new(writer: &Arc<Writer>, part: Part, envelope: Option<Envelope>, defaults: &RowDefaults) -> Layout {
-        let model = &writer.model;
-        let root = model.record(&model.root);
-        let nested = |name| model.record(&root?.types[root?.names.iter().position(|known| known == name)?]);
-        let is_declared = matches!(&writer.record_types[..], [Some(name)] if name.ends_with(".Envelope"))
-            && debezium::flat_record(model).is_some()
-            && nested("source").is_some();
-        let is_event = envelope.map_or(is_declared, |envelope| envelope == Envelope::Debezium);
-        let fields = match if is_event { nested("after") } else { root } {
-            Some(record) => record.names.iter().cloned().zip(&record.types).collect(),
-            None => vec![(single_name(part), &model.root)],
-        };
-        let added =
-            root.filter(|_| !is_event).map(|record| defaults.missing_in(writer, record)).unwrap_or_default();
-        let types = fields.into_iter().filter_map(|(name, ty)| Some((name, sql_type(model, ty)?)));
-        let types = types
-            .chain(added.iter().filter_map(|field| Some((field.name.clone(), field.sql_type.clone()?))))
-            .collect();
-        // The Protobuf numbers of a change event can be the positions of columns, which shift when one is dropped.
-        let identities = root.filter(|record| !is_event && !record.identities.is_empty()).map(|record| {
-            let fields = record.names.iter().zip(&record.identities);
-            let fields =
-                fields.map(|(name, identity)| serde_json::json!([name, identity.key, identity.aliases]));
-            let added = added.iter().map(|field| serde_json::json!([field.name, field.name, field.names]));
-            fields.chain(added).collect::<serde_json::Value>().to_string().into()
-        });
-        let defaults = added.iter().map(|field| (field.name.clone(), field.value.clone())).collect();
-        Layout { writer: writer.clone(), is_event, identities, types, defaults }
+impl DecodedRow {
+    /// Takes the operation and the placeholders out of a flat event. Defaults follow its first `own_count` fields.
+    fn finish_event(&mut self, own_count: usize) -> Result<(), RowError> {
+        let added = own_count.saturating_sub(ADDED_FIELDS.len())..own_count;
+        self.fields.get(added.clone()).ok_or(debezium::NO_EVENT)?;
+        let added = self.fields.drain(added).next();
+        let Some((_, Cell::Text(operation))) = added else { return Err(debezium::NO_EVENT.into()) };
+        if operation == debezium::TRUNCATE {
+            self.fields.clear();
+        }
+        self.operation = Some(operation);
+        for (name, value) in self.fields.iter_mut().filter(|(_, value)| is_placeholder(value)) {
+            *value = Cell::Null;
+            self.unchanged.push(name.clone());
+        }
+        Ok(())
     }
 }
 
-/// Returns the name of the field for a key or value that is not a record.
-fn single_name(part: Part) -> String {
-    if part == Part::Key { String::new() } else { part.name().to_owned() }
+/// Returns the fields of a row. A reader returns a key as the one field `key`.
+fn fields(mut cell: Cell, part: Part) -> Result<Vec<(String, Cell)>, &'static str> {
+    match (part, if part == Part::Key { cell.take(part.name()) } else { cell }) {
+        (_, Cell::Object(fields)) => Ok(fields),
+        (Part::Key, single) => Ok(vec![(String::new(), single)]),
+        (Part::Value, Cell::Null) => Err("expected an object, got null"),
+        (Part::Value, _) => Err("expected an object"),
+    }
 }
 
-/// Saves the conversion of most of a change event.
-fn drop_unused_parts(event: &mut Datum<'_>) {
-    let Datum::Record(names, fields) = event else { return };
-    let has_after = names.iter().zip(&*fields).any(|(name, field)| name == "after" && !field.is_null());
-    event.take("source");
-    if has_after {
-        event.take("before");
+/// Describes the [`DecodedRow::fields`] of a writer's records.
+pub(super) fn declared_fields<'a>(writer: &'a Writer, conversion: &'a Conversion) -> Vec<SqlField<'a>> {
+    let model = &writer.model;
+    if writer.output.part == Part::Key {
+        let inner = if let Conversion::Record { fields, .. } = conversion { &fields[0] } else { conversion };
+        let single =
+            || vec![SqlField { column: "", written_as: None, sql_type: sql_type(model, &model.root, inner) }];
+        return sql_fields(model, &model.root, inner).unwrap_or_else(single);
+    }
+    let mut fields = sql_fields(model, &writer.row, conversion).unwrap_or_default();
+    fields.retain(|field| !(writer.output.flattens && ADDED_FIELDS.contains(&field.column)));
+    fields
+}
+
+fn types(writer: &Writer, conversion: &Conversion) -> SqlTypes {
+    let fields = declared_fields(writer, conversion).into_iter();
+    fields.filter_map(|field| Some((field.column.to_owned(), field.sql_type?))).collect()
+}
+
+/// Returns the envelope of a JSON value. Its `cell` saves parsing most values again.
+fn envelope_of(text: &[u8], cell: &Cell) -> Option<Envelope> {
+    let event = |text| (Evidence::of_json(text)? >= Evidence::Complete).then_some(Envelope::Debezium);
+    match (connect::split(text), cell) {
+        (Some((_, payload)), _) => event(payload).or(Some(Envelope::Connect)),
+        (None, Cell::Object(fields)) if fields.iter().any(|(name, _)| name == "op") => event(text),
+        _ => None,
     }
 }
 
@@ -225,38 +230,4 @@ fn is_placeholder(cell: &Cell) -> bool {
         }
         _ => false,
     }
-}
-
-/// Returns `None` for the type null.
-pub(super) fn sql_type(model: &Model, ty: &Type) -> Option<String> {
-    let name = match (ty.logical, &ty.kind) {
-        (Some(Logical::Sql(name)), _) => name,
-        (Some(Logical::Decimal { .. } | Logical::VariableDecimal), _) | (_, Kind::UnsignedLong) => "decimal",
-        (Some(Logical::Wrapper), _) => {
-            let inner = model.record(ty)?.types.first()?;
-            return sql_type(&Model::default(), inner);
-        }
-        (Some(logical), _) => match logical.scalar() {
-            Some(Scalar::Date) => "date",
-            Some(Scalar::Time) => "time",
-            Some(Scalar::Timestamp { utc: true, .. }) => "timestamptz",
-            Some(Scalar::Timestamp { .. }) => "timestamp",
-            Some(_) => "text",
-            None => "jsonb",
-        },
-        (_, Kind::Null) => return None,
-        (_, Kind::Optional(_, inner)) => return sql_type(model, inner),
-        (_, Kind::Boolean) => "boolean",
-        (_, Kind::Int | Kind::Long) => "bigint",
-        (_, Kind::Float | Kind::Double) => "float8",
-        (_, Kind::Text | Kind::Enum(_)) => "text",
-        (_, Kind::Bytes | Kind::Fixed(_)) => "bytea",
-        (_, Kind::List(item)) if item.logical == Some(Logical::Sql("jsonb")) => "text[]",
-        (_, Kind::List(item)) => match sql_type(model, item) {
-            Some(item) if item != "jsonb" && !item.ends_with(']') => return Some(item + "[]"),
-            _ => "jsonb",
-        },
-        _ => "jsonb",
-    };
-    Some(name.to_owned())
 }

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Schema, json_memory};
 
-use super::model::{Identity, Kind, Model, Progress, Record};
+use super::debezium::Evidence;
+use super::model::{Identity, Kind, Model, Progress, Record, Type};
 use super::record_type::{self, RecordTypes};
 use super::{Datum, Decoding, Envelope, Names, Part, avro, connect, debezium, json_schema, protobuf};
 use crate::typed::json::Json;
@@ -28,6 +29,10 @@ pub(super) struct Output {
     pub(super) part: Part,
     /// Whether change events are flattened.
     pub(super) flattens: bool,
+    /// Whether they are also flattened if their schema declares them, because the user has chosen no envelope.
+    pub(super) detects_events: bool,
+    /// Whether the rows become cells. Such a change event must have the row that its operation needs.
+    pub(super) is_for_sink: bool,
     /// Whether contents must have fields. A key, or a value that is not a record, then becomes one field.
     pub(super) is_row: bool,
     pub(super) limit: DecodeLimit,
@@ -38,17 +43,25 @@ impl Output {
         Output {
             part,
             flattens: part == Part::Value && decoding.envelope == Some(Envelope::Debezium),
+            detects_events: false,
+            is_for_sink: false,
             is_row,
             limit: decoding.limit,
         }
     }
 
+    pub(super) fn for_sink(decoding: &Decoding, part: Part) -> Output {
+        let detects_events = part == Part::Value && decoding.envelope.is_none();
+        Output { detects_events, is_for_sink: true, ..Output::new(decoding, part, true) }
+    }
+
     pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {
         Ok(Content::Json(if self.flattens {
-            debezium::flat_json(text).ok_or(debezium::NO_EVENT)?.into()
+            debezium::flat_json(text, self.is_for_sink)?.into()
         } else if wraps && self.is_row {
             let mut json = Json::new(text);
-            json.value().and_then(|_| json.end()).map_err(|malformed| format!("not JSON: {malformed}"))?;
+            let value = json.value().and_then(|value| json.end().map(|()| value.source()));
+            let text = value.map_err(|malformed| format!("not JSON: {malformed}"))?;
             [b"{\"", self.part.name().as_bytes(), b"\":", text, b"}"].concat().into()
         } else {
             text.into()
@@ -71,6 +84,10 @@ pub(crate) struct Writer {
     label: String,
     codec: Codec,
     pub(super) model: Model,
+    /// The type of its rows: the root, unless it is flattened or wrapped.
+    pub(super) row: Type,
+    /// Whether its records are change events.
+    pub(super) evidence: Evidence,
     /// Whether the schema comes from the registry.
     pub(super) is_registered: bool,
     /// An estimate of its memory, for the caches that hold it.
@@ -132,8 +149,15 @@ impl Writer {
         mut model: Model,
         record_types: RecordTypes,
         label: String,
-        output: Output,
+        mut output: Output,
     ) -> Result<Writer, String> {
+        let evidence = match (&shape, &record_types[..]) {
+            (Some(Shape::Object(fields)), [name]) => Evidence::of_schema(fields, name.as_deref()),
+            _ => Evidence::None,
+        };
+        output.flattens |= output.detects_events
+            && evidence == Evidence::Declared
+            && debezium::flat_record(&model).is_some();
         let (mut row, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
         if output.flattens {
             shape = shape.map(debezium::flat_shape);
@@ -150,20 +174,21 @@ impl Writer {
             }
         };
         let names = row.as_ref().map(|row| row.names.clone());
-        if matches!(codec, Codec::Avro | Codec::Protobuf(_)) {
-            model.row = Some(if row.is_some() {
-                Kind::Record(model.records.len()).into()
-            } else {
-                model.root.clone()
-            });
-            model.records.extend(row);
-        }
+        let row = match row {
+            Some(record) => {
+                model.records.push(record);
+                Kind::Record(model.records.len() - 1).into()
+            }
+            None => model.root.clone(),
+        };
         Ok(Writer {
             fields,
             record_types,
             label,
             codec,
             model,
+            row,
+            evidence,
             is_registered: false,
             memory_bytes: 0,
             output,
@@ -176,9 +201,14 @@ impl Writer {
         format!("{} {}", self.label, self.model.type_names.first().map_or("", |name| name))
     }
 
+    /// Returns whether its fields can be renamed or have defaults.
+    pub(super) fn has_identities(&self) -> bool {
+        matches!(self.codec, Codec::Avro | Codec::Protobuf(_))
+    }
+
     /// Returns whether the schema alone decides the columns, so that inference does not have to decode the records.
     pub(super) fn declares_all(&self) -> bool {
-        self.model.row.is_some() && !self.model.has_database_times
+        self.has_identities() && !self.model.has_database_times
     }
 
     pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
@@ -192,7 +222,9 @@ impl Writer {
         let datum = datum.map_err(|reason| format!("cannot be decoded with {}: {reason}", self.label))?;
         let datum = match &self.names {
             None => datum,
-            Some(names) if self.output.flattens => debezium::flat_datum(datum, names),
+            Some(names) if self.output.flattens => {
+                debezium::flat_datum(datum, names, self.output.is_for_sink)?
+            }
             Some(names) => Datum::Record(names, [datum].into()),
         };
         Ok(Content::Datum { has_invalid: progress.has_invalid && datum.invalid().is_some(), datum })
