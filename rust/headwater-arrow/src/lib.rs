@@ -59,7 +59,8 @@ pub use schema::{BytesLayout, Column, Projection, ProjectionError};
 pub use table::{FieldSource, TableOptions};
 pub use times::{parse_duration, parse_time};
 pub use typed::{
-    BadRows, Cell, Coverage, DdlError, DecodeLimit, DecodedRow, Decoding, Definition, Encoding, Envelope,
-    FieldFilter, Format, InferError, Inferred, Part, RowDecoder, RowError, ExistingColumns, has_schema_id, Schemas, SqlTypes, TextDecoder, TextEncoder,
-    ValueSchema, ValueSchemaError, Warnings,
+    Ambiguity, BadRows, Cell, Coverage, DdlError, DecodeLimit, DecodedRow, Decoding, Definition, Encoding,
+    Envelope, ExistingColumns, FieldFilter, Format, InferError, Inference, Inferred, Part, Recognized,
+    Recognizer, RowDecoder, RowError, Schemas, SqlTypes, TextDecoder, TextEncoder, ValueSchema,
+    ValueSchemaError, Warnings, first_record_type, has_schema_id,
 };

@@ -1,4 +1,5 @@
 //! Infers a value schema from records. [`super::shape`] has the rules for the types.
+//! If the user has chosen no format, [`super::Recognizer`] comes first.
 //!
 //! JSON is read value by value. For Avro and Protobuf from a registry, only the schema id of each record is read, and
 //! the fields come from all versions of the subject. So inference counts a missing or unknown id as bad, but it does
@@ -20,14 +21,16 @@ use super::shape::{Comparison, Guard, Objects, Survey};
 use crate::extent::listed;
 use crate::source::Sources;
 use crate::{
-    BatchLimits, BytesLayout, Column, DecodeError, DecodeLimit, Projection, RawRange, Scan, ScanError,
-    ScanPlan, TableOptions, Unread, decode_fetched,
+    BatchLimits, BytesLayout, Column, DecodeError, DecodeLimit, Decoding, Projection, RawRange, Scan,
+    ScanError, ScanPlan, TableOptions, Unread, decode_fetched,
 };
 
 /// The maximum number of fields, including nested ones: more indicate objects that are used as maps.
 pub(super) const FIELDS_MAX: usize = 4096;
 /// The maximum number of names in [`Inferred::record_types`].
 const RECORD_TYPES_MAX: usize = 64;
+/// How many values [`first_record_type`] examines. Plain JSON has no type, and must not be read twice.
+const TYPE_SEARCH_VALUES: usize = 100;
 /// Maximum size of the values that are examined between two checks of the interrupt.
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -58,7 +61,8 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// How the records that a schema was inferred from relate to those that it will decode.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Coverage {
     /// They include all of them. A field that was always null is a `string`, as in Spark.
     All,
@@ -69,6 +73,36 @@ pub enum Coverage {
     Sample,
     /// Like `Sample`, but a new field is bad even if only others are selected: a query might have selected it too.
     StrictSample,
+}
+
+/// The result of inference for one read. Other processes and later exports continue from its text form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Inference {
+    /// The fields and the record types.
+    pub inferred: Arc<Inferred>,
+    /// Whether they come from all records of the read.
+    pub coverage: Coverage,
+}
+
+impl Inference {
+    /// Returns a copy that only tells whether there were bad records, so that it changes only when the columns do.
+    #[must_use]
+    pub fn without_counts(&self) -> Inference {
+        let (records, bad) = (1, self.inferred.bad.min(1));
+        let inferred = Inferred { records, bad, first_bad: String::new(), ..Inferred::clone(&self.inferred) };
+        Inference { inferred: Arc::new(inferred), coverage: self.coverage }
+    }
+
+    /// Returns the text form, which [`Inference::from_json`] reads.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(&(self.coverage, &*self.inferred)).unwrap_or_default()
+    }
+
+    /// Reads the result of [`Inference::to_json`]; `None` if the text is something else.
+    pub fn from_json(text: &str) -> Option<Inference> {
+        let (coverage, inferred) = serde_json::from_str(text).ok()?;
+        Some(Inference { inferred: Arc::new(inferred), coverage })
+    }
 }
 
 /// Why no schema could be inferred.
@@ -288,11 +322,8 @@ impl Inferred {
         if !is_new {
             return Ok(index);
         }
-        // The branches of a union need no `__type`, because each has its own column.
-        if let (Part::Value, [name]) = (part, &writer.record_types[..])
-            && self.record_types.len() < RECORD_TYPES_MAX
-        {
-            self.record_types.extend(name.iter().map(|name| format!("{name:.1000}")));
+        if part == Part::Value && self.record_types.len() < RECORD_TYPES_MAX {
+            self.record_types.extend(only_type(writer));
         }
         resolver.get(index).fields.as_ref().ok_or(InferError::TooMany)?;
         self.merge(part, std::mem::take(&mut resolver.declared)).map(|()| index)
@@ -352,6 +383,41 @@ impl Inferred {
     pub fn from_json(text: &str) -> Option<Inferred> {
         serde_json::from_str(text).ok()
     }
+}
+
+/// Returns the record type of the first values that `plan` reads, without inferring their fields. Blocking.
+///
+/// # Errors
+/// [`ScanError`].
+pub fn first_record_type(
+    decoding: &Decoding,
+    plan: &ScanPlan,
+    sources: Sources,
+) -> Result<Option<String>, ScanError> {
+    let projection = Projection::of_records(&[Column::Value, Column::Headers], BytesLayout::View);
+    let limits = BatchLimits { rows: TYPE_SEARCH_VALUES, bytes: BATCH_BYTES, ..plan.limits };
+    let mut scan = Scan::new(ScanPlan { projection, limits, ..plan.clone() }, sources)?;
+    scan.skip_deleted();
+    let (mut reader, mut count) = (Reader::skimming(decoding, Part::Value), 0);
+    while count < TYPE_SEARCH_VALUES
+        && let Some(batch) = scan.next_batch()?
+    {
+        for (row, value) in batch.column(0).as_binary_view().iter().enumerate() {
+            let Some(value) = value else { continue };
+            let header = schema_header(batch.column(1).as_list(), row, Part::Value);
+            reader.prepare(value, header).map_err(registry_failure)?;
+            if let Some(name) = reader.read(value, header).ok().and_then(|(_, writer)| only_type(writer?)) {
+                return Ok(Some(name));
+            }
+            count += 1;
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the name of a writer's record type. The branches of a union need no `__type`: each has its own column.
+fn only_type(writer: &Writer) -> Option<String> {
+    if let [Some(name)] = &writer.record_types[..] { Some(format!("{name:.1000}")) } else { None }
 }
 
 fn registry_failure(reason: String) -> ScanError {

@@ -46,10 +46,10 @@ pub(crate) use ddl::map_of;
 pub(crate) use decode::{Decoded, Undecodable, ValueDecoder};
 pub use filter::FieldFilter;
 pub use formats::{
-    Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, Format, Part, RowDecoder, RowError, ExistingColumns, has_schema_id, Schemas, SqlTypes,
-    TextDecoder, TextEncoder,
+    Ambiguity, Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, ExistingColumns, Format, Part,
+    Recognized, Recognizer, RowDecoder, RowError, Schemas, SqlTypes, TextDecoder, TextEncoder, has_schema_id,
 };
-pub use infer::{Coverage, InferError, Inferred};
+pub use infer::{Coverage, InferError, Inference, Inferred, first_record_type};
 pub(crate) use json::compact_json;
 pub use limit::DecodeLimit;
 pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};

@@ -103,3 +103,17 @@ fn the_stored_form_does_not_change() {
     let inferred = infer(&values(&[&deep]), 1).unwrap();
     assert_eq!(Inferred::from_json(&inferred.to_json()), Some(inferred));
 }
+
+#[test]
+fn an_inference_without_counts_changes_only_with_the_columns() {
+    let stored = |texts: &[&str]| {
+        let inferred = infer(&values(texts), texts.len()).unwrap().into();
+        let inference = Inference { inferred, coverage: Coverage::StrictSample }.without_counts();
+        assert_eq!(Inference::from_json(&inference.to_json()).as_ref(), Some(&inference));
+        inference
+    };
+    let row = r#"{"a": true}"#;
+    assert_eq!(stored(&[row, "{"]), stored(&[row, row, "{", "}"]));
+    assert_ne!(stored(&[row, "{"]), stored(&[row]));
+    stored(&[&format!("{}1{}", r#"{"a":"#.repeat(100), "}".repeat(100))]);
+}

@@ -18,6 +18,7 @@ mod hostile;
 mod inference;
 mod logs;
 mod model;
+mod recognition;
 mod rows;
 mod scan;
 mod subject;

@@ -1,0 +1,94 @@
+//! The format, the envelope and the record type of a topic are recognized as the decoder reads them.
+
+use headwater_arrow::*;
+use headwater_record::Compression;
+use headwater_schema::Format::Avro;
+use serde_json::json;
+
+use crate::subject::{decoding, envelope, record};
+use crate::tables::{ALL_RECORDS, options, scan};
+use crate::typed::sources_of;
+
+const ROW: &[u8] = br#"{"id": 1}"#;
+const EVENT: &[u8] = br#"{"op": "c", "before": null, "after": {"id": 1}, "source": {}}"#;
+const AVRO_ROW: &[u8] = b"\0\0\0\0\x01\x02";
+const AVRO_EVENT: &[u8] = b"\0\0\0\0\x02\0\x02\x02\x02c";
+
+fn registry() -> Decoding {
+    let fields = json!([{"name": "id", "type": "int"}]);
+    decoding(Avro, &[record("R", fields.clone()), envelope("Change", fields)])
+}
+
+fn recognizer(values: &[&[u8]]) -> Recognizer {
+    let mut recognizer = Recognizer::new(&registry());
+    values.iter().for_each(|value| recognizer.add(value, None).unwrap());
+    recognizer
+}
+
+/// Also checks that a scan with the result decodes all values, of which the first has the id 1.
+fn recognized(values: &[&[u8]], expected: &str) {
+    let Recognized { format, envelope, description } = recognizer(values).finish(false).unwrap();
+    assert_eq!(description, expected);
+    let decoding = Decoding { value: format.unwrap().into(), envelope, ..registry() };
+    let values = Vec::from_iter(values.iter().map(|value| Some(value.to_vec())));
+    let table =
+        scan(&values, &TableOptions { decoding, ..options(ALL_RECORDS, Some(BadRows::Fail)) }).unwrap();
+    assert_eq!(table.rows[0]["id"], 1);
+}
+
+fn marked(json: &[u8]) -> Vec<u8> {
+    ["\u{feff}".as_bytes(), json].concat()
+}
+
+fn in_connect(payload: &[u8]) -> Vec<u8> {
+    [br#"{"schema": null, "payload": "#, payload, b"}"].concat()
+}
+
+cases! { recognized;
+    byte_order_mark: &[&marked(ROW)], "JSON";
+    byte_order_mark_before_an_event: &[&marked(EVENT)], "Debezium's change events in JSON";
+    byte_order_mark_before_an_envelope: &[&marked(&in_connect(ROW))], "Kafka Connect's JSON";
+    several_formats: &[ROW, AVRO_ROW], "Avro and JSON";
+    events_in_avro: &[AVRO_EVENT], "Debezium's change events in Avro";
+    truncation_without_rows: &[EVENT, br#"{"op": "t", "source": {}}"#], "Debezium's change events in JSON";
+    tombstone_in_an_envelope:
+        &[&in_connect(EVENT), &in_connect(b"null")], "Debezium's change events in Kafka Connect's JSON";
+    names_alone_make_no_event: &[br#"{"id": 1, "op": "c", "after": 3, "source": {}}"#], "JSON";
+}
+
+fn ambiguous(values: &[&[u8]], expected: Ambiguity) {
+    assert_eq!(recognizer(values).finish(false), Err(expected));
+}
+
+cases! { ambiguous;
+    json_and_text: &[ROW, b"text"], Ambiguity::MixedFormats("JSON");
+    events_and_rows: &[EVENT, AVRO_ROW], Ambiguity::MixedEvents;
+    unknown_operation: &[br#"{"op": "edit", "after": {}, "source": {}}"#], Ambiguity::PartialEvents;
+    no_source: &[br#"{"op": "c", "after": {}}"#], Ambiguity::PartialEvents;
+    unknown_id: &[b"\0\0\0\x07\x07abc"], Ambiguity::UnknownSchema;
+}
+
+#[test]
+fn values_without_fields_are_bytes_unless_they_are_rare_or_must_be_decoded() {
+    let format = |values: &[&[u8]], must_decode| recognizer(values).finish(must_decode).unwrap().format;
+    let others: &[&[u8]] = &[b"text", b"17", b"[1]", b"{'a': 1}", b"\xff", b""];
+    assert_eq!(format(others, false), None);
+    assert_eq!(format(others, true), Some(Format::Auto));
+    assert_eq!(format(&[&[ROW; 9], &others[..1]].concat(), false), Some(Format::Auto));
+}
+
+#[test]
+fn the_schema_id_can_be_in_a_header() {
+    let (mut recognizer, (id, value)) = (recognizer(&[]), AVRO_ROW.split_at(5));
+    recognizer.add(value, Some(id)).unwrap();
+    assert_eq!(recognizer.finish(false).unwrap().description, "Avro");
+}
+
+#[test]
+fn the_search_for_a_record_type_skips_tombstones_but_ends_in_plain_json() {
+    let after = |filler: Option<&[u8]>| {
+        let values = [vec![filler.map(<[u8]>::to_vec); 300], vec![Some(AVRO_ROW.to_vec())]].concat();
+        first_record_type(&registry(), &ScanPlan::default(), sources_of(&values, Compression::None)).unwrap()
+    };
+    assert_eq!((after(None).as_deref(), after(Some(ROW))), (Some("R"), None));
+}
