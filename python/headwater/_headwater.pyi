@@ -41,11 +41,13 @@ __all__ = [
     "Consumer",
     "CopyJob",
     "Delivery",
+    "Inference",
     "InferredSchema",
     "Loss",
     "Operation",
     "Plan",
     "Producer",
+    "Recognition",
     "Record",
     "RecordMetadata",
     "RowDecoder",
@@ -1090,6 +1092,38 @@ def accept_losses(losses: Sequence[Loss], on_data_loss: str) -> str | None:
     """Returns the warning about the losses, or raises a `DataLossError` for those that are not accepted. Internal."""
 
 @final
+class Inference:
+    """The fields and record types that a plan has inferred, and whether they cover all its records. Internal."""
+    def __new__(cls, text: str) -> Self:
+        """Reads the result of `to_text`."""
+    @property
+    def records(self) -> int: ...
+    @property
+    def bad_records(self) -> int: ...
+    @property
+    def record_types(self) -> list[str]: ...
+    def without_counts(self) -> Inference:
+        """Returns a copy that only tells whether there were bad records, so it changes only when the columns do."""
+    def to_text(self) -> str: ...
+
+@final
+class Recognition:
+    """The format and the envelope of a topic. Internal."""
+    @property
+    def value_format(self) -> str | None: ...
+    @property
+    def envelope(self) -> str | None: ...
+    @property
+    def description(self) -> str:
+        """What the values are, for the user. With "mixed_formats", what some of them are."""
+    @property
+    def has_values(self) -> bool:
+        """Whether a value or a registered schema was found."""
+    @property
+    def ambiguity(self) -> Literal["unknown_schema", "mixed_formats", "partial_events", "mixed_events"] | None:
+        """Why the user must choose the format or the envelope."""
+
+@final
 class Plan:
     """The records and the columns that a scan reads from a topic. Immutable and picklable. Internal.
 
@@ -1136,11 +1170,18 @@ class Plan:
     @property
     def key_schema(self) -> InferredSchema | None: ...
     @property
-    def inference(self) -> str | None:
+    def inference(self) -> Inference | None:
         """What inference has seen; None if the plan infers nothing."""
-    def after(self, inference: str | None) -> Plan:
+    def recognize(self, records: Sequence[Record], *, must_decode: bool) -> Recognition:
+        """Recognizes how to read these records, or those of the plan if they have no values.
+
+        With `must_decode`, the result is never bytes: values without fields are then bad records.
+        """
+    def first_record_type(self) -> str | None:
+        """Reads the type of the first values if the fields are given. Otherwise `inference` has all types."""
+    def after(self, inference: Inference | None) -> Plan:
         """Returns a plan whose columns also fit the records of an earlier inference. It does not print them."""
-    def with_sample(self, inference: str) -> Plan:
+    def with_sample(self, inference: Inference) -> Plan:
         """Returns a plan with the columns of this inference. A value that does not fit them is bad."""
     def select(self, columns: Sequence[str] | None) -> Plan:
         """Returns a plan with these columns, and the same types."""

@@ -328,6 +328,7 @@ def test_swapped_arguments_get_a_hint(target: Any, call: Any) -> None:
     [
         ([{"id": 1, "op": "c", "after": 3}, None], "as JSON", "op"),
         ([{"schema": None, "payload": {"id": 1}}], "as Kafka Connect's JSON", "id"),
+        (['\ufeff{"id": 1}'], "as JSON", "id"),
         ([EVENT, None], "as Debezium's change events in JSON", "__op"),
         ([*[None] * 20, EVENT, *[None] * 20], "as Debezium's change events", "__op"),
         ([{"schema": None, "payload": EVENT}], "change events in Kafka Connect's JSON", "id"),

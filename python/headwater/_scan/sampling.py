@@ -6,12 +6,11 @@ would only set such a field to null if the scan kept bad rows, so those scans in
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from headwater._headwater import Plan, Record, read_records
+from headwater._headwater import Inference, Plan, Record, read_records
 from headwater._scan.pushdown import Where
 from headwater._scan.source import Source, TopicSource
 
@@ -82,7 +81,7 @@ def widened(whole: Source, sample: Source, selections: Iterable[Where]) -> Sourc
     return _inferred(whole, sample.plan.inference, parts, whole.plan.options.get("config"))
 
 
-def _inferred(whole: Source, inference: str | None, parts: list[Plan], config: Any) -> Source:
+def _inferred(whole: Source, inference: Inference | None, parts: list[Plan], config: Any) -> Source:
     plan = whole.plan
     # With `bad_rows`, inference counts bad records without a warning, which `whole` will give.
     options = plan.options | {"bad_rows": "fail", "on_data_loss": "warn", "config": config}
@@ -91,8 +90,8 @@ def _inferred(whole: Source, inference: str | None, parts: list[Plan], config: A
         if ends := {at: end for at, (first, end) in part.ranges.items() if first < end}:
             bounds = {"start": (part.start_offsets, since), "end": (ends, until), "partitions": list(ends)}
             inference = Plan(plan.topic, plan.cluster, **options, **bounds).after(inference).inference
-    if inference is None or (seen := json.loads(inference))["bad"]:
+    if inference is None or inference.bad_records:
         return whole
     sample = plan.with_sample(inference).narrow(plan.ranges)
-    note(f"value schema of {plan.topic}, from a sample of {seen['records']} records: {sample.value_schema}")
+    note(f"value schema of {plan.topic}, from a sample of {inference.records} records: {sample.value_schema}")
     return TopicSource(sample)

@@ -5,19 +5,15 @@ from __future__ import annotations
 import json
 import warnings
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
-from functools import partial
-from os import PathLike
 from typing import Any
 
 from headwater._headwater import Loss, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
-from headwater._scan.formats import infer, recognize
-from headwater._schemas import is_definition
+from headwater._scan.formats import recognize
 from headwater._types import Offsets
-from headwater.errors import CorruptRecordError, MisuseError, OffsetError
+from headwater.errors import MisuseError, OffsetError
 from headwater.lake._table import SLOW_SECONDS, State, log, warn
 
 SCHEMAS = ("value_schema", "key_schema")
@@ -28,7 +24,6 @@ ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
 NOT_STORED = ("config", "batch_size")
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
-TYPE_SAMPLE_RECORDS = 100
 
 
 class Feed:
@@ -195,48 +190,30 @@ class Feed:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
-            inference = records.inference
-        if inference:
-            # Reset the counts, so that the stored text only changes when the fields do.
-            seen = json.loads(inference)
-            inference = json.dumps(seen | {"records": 1, "bad": min(seen["bad"], 1), "first_bad": ""})
+            inference = records.inference.without_counts() if records.inference else state.inference
         offsets = state.offsets | _ends(records)
         columns = state.columns.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
-        known = (
-            [state.record_type] if state.record_type else json.loads(state.inference or "{}").get("record_types", [])
-        )
-        if "__type" in columns.names and "__type" not in state.columns.names and len(known) == 1:
+        if "__type" in columns.names and "__type" not in state.columns.names and len(known := state.record_types) == 1:
             warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         elif "__type" not in columns.names and offsets != state.offsets:
-            types = list(dict.fromkeys(known + self._first_record_types(options | self._given | bounds)))
-            state = replace(state, record_type=types[0] if types else None)
-            if len(types) > 1:
-                warn(
-                    f"the table has records of the types `{types[0]}` and `{types[1]}`",
-                    hint="to tell them apart, add `__type` to `columns`, and export to a new table",
-                    arguments={"columns": None},
-                )
+            state = replace(state, record_type=self._compare_record_types(state.record_types, records))
         filled = TableColumns().widen(records).types()
         if names := [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]:
             warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}")
-        return records, replace(state, offsets=offsets, columns=columns, inference=inference or state.inference)
+        return records, replace(state, offsets=offsets, columns=columns, inference=inference)
 
-    def _first_record_types(self, options: dict[str, Any]) -> list[str]:
-        """Returns the types of the first values of a scan with chosen fields. The scan compares the rest with them."""
-        options = {"value_format": "auto" if "envelope" in options else "json"} | options
-        schema, is_plain = options.get("value_schema"), options["value_format"] == "json" and "envelope" not in options
-        # A schema file describes all records, and needs no registry.
-        is_file = isinstance(schema, list | tuple | PathLike) or (isinstance(schema, str) and is_definition(schema))
-        if schema is None or is_plain or is_file:
-            return []
-        names = ("value_format", "envelope", "schema_registry", "start", "end", "partitions", "config")
-        inferred = partial(infer, self.topic, self._cluster, **{n: options[n] for n in names if n in options})
-        # Values with too many fields to infer are a reason to choose the fields.
-        with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS), suppress(CorruptRecordError):
-            # As JSON, each value either has fields or is bad. If there are only tombstones, the sample is too short.
-            probe = inferred(sample=TYPE_SAMPLE_RECORDS, value_format="json", envelope=None, schema_registry=None)
-            return inferred(sample=TYPE_SAMPLE_RECORDS if probe.names or probe.bad_records else None).record_types
-        return []
+    def _compare_record_types(self, known: list[str], records: Plan) -> str | None:
+        """Returns the table's first record type, and warns of a second. The decoder compares those within `records`."""
+        with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS):
+            new = records.first_record_type()
+        types = known if new is None or new in known else [*known, new]
+        if len(types) > 1:
+            warn(
+                f"the table has records of the types `{types[0]}` and `{types[1]}`",
+                hint="to tell them apart, add `__type` to `columns`, and export to a new table",
+                arguments={"columns": None},
+            )
+        return types[0] if types else None
 
 
 def _stored(name: str, value: object) -> Any:

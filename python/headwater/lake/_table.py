@@ -19,7 +19,7 @@ from datetime import date
 from pathlib import Path
 from typing import IO, Any, ClassVar, Literal
 
-from headwater._headwater import TableColumns
+from headwater._headwater import Inference, TableColumns
 from headwater._types import Offsets
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
@@ -77,7 +77,7 @@ class State:
     # The columns, without `day_column`.
     columns: TableColumns
     # What inference has seen so far.
-    inference: str | None
+    inference: Inference | None
     # The type of the first records, if the fields are chosen and the table has no column `__type`.
     record_type: str | None = None
 
@@ -91,6 +91,13 @@ class State:
         return self.partition_by and re.sub(r"[^A-Za-z0-9]", "_", self.partition_by).lstrip("_") + "_day"
 
     @property
+    def record_types(self) -> list[str]:
+        """The record types that the rows are known to have."""
+        if self.record_type:
+            return [self.record_type]
+        return self.inference.record_types if self.inference else []
+
+    @property
     def is_decoded(self) -> bool:
         return bool(self.options.keys() & {"value_format", "key_format", "envelope"})
 
@@ -102,7 +109,8 @@ class State:
         return State.from_json, (self.to_json(),)
 
     def to_json(self) -> str:
-        return json.dumps({**vars(self), "columns": self.columns.to_text(), "version": STATE_VERSION}, sort_keys=True)
+        texts = {"columns": self.columns.to_text(), "inference": self.inference and self.inference.to_text()}
+        return json.dumps({**vars(self), **texts, "version": STATE_VERSION}, sort_keys=True)
 
     @staticmethod
     def from_json(text: str, **changes: Any) -> State:
@@ -111,6 +119,7 @@ class State:
             raise StorageError("the table was written by another version of Headwater", hint="use that version")
         fields["offsets"] = {int(partition): offset for partition, offset in fields["offsets"].items()}
         fields["columns"], fields["times"] = TableColumns(fields["columns"]), tuple(fields["times"])
+        fields["inference"] = fields["inference"] and Inference(fields["inference"])
         return State(**fields)
 
 

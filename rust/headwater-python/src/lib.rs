@@ -79,6 +79,8 @@ mod _headwater {
         TableColumns, TableFile, TableReader, TableRows, exchange_paths, manifest_file, manifest_text,
     };
     #[pymodule_export]
+    use super::tables::inference::{Inference, Recognition};
+    #[pymodule_export]
     use super::tables::inspect::{partition_bounds, read_records, replica_end_offset};
     #[pymodule_export]
     use super::tables::loss::{Loss, accept_losses};

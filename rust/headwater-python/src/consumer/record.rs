@@ -138,14 +138,14 @@ impl Record {
     }
 
     /// Returns the key or the value. Fails if a deserializer has turned it into something other than bytes.
-    pub(super) fn bytes<'a>(&'a self, py: Python<'a>, part: Part) -> PyResult<Option<&'a [u8]>> {
+    pub(crate) fn bytes<'a>(&'a self, py: Python<'a>, part: Part) -> PyResult<Option<&'a [u8]>> {
         match if part == Part::Key { &self.key } else { &self.value } {
             Field::Raw(span) => Ok(self.batch.slice(*span)),
             Field::Deserialized(object) => Ok(Some(object.bind(py).cast::<PyBytes>()?.as_bytes())),
         }
     }
 
-    pub(super) fn last_header(&self, name: &str) -> Option<&[u8]> {
+    pub(crate) fn last_header(&self, name: &str) -> Option<&[u8]> {
         let mut headers = self.headers.iter().flatten();
         self.batch
             .slice(headers.rfind(|header| self.batch.slice(header.name) == Some(name.as_bytes()))?.value)

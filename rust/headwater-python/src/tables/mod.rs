@@ -2,6 +2,7 @@
 
 pub(crate) mod capsule;
 pub(crate) mod export;
+pub(crate) mod inference;
 pub(crate) mod inspect;
 pub(crate) mod loss;
 pub(crate) mod plan;

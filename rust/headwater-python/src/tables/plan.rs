@@ -9,17 +9,19 @@ use std::sync::{Arc, OnceLock};
 use headwater_arrow::source::Sources;
 use headwater_arrow::{
     BatchLimits, BytesLayout, Coverage, Extent, FieldSource, Inferred, Needs, Part, PartitionExtent,
-    Projection, ScanBound, ScanPlan, TableOptions,
+    Projection, Recognizer, ScanBound, ScanPlan, TableOptions,
 };
 use pyo3::conversion::FromPyObjectOwned;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
 
 use crate::broker::Broker;
+use crate::consumer::record::Record;
 use crate::errors::{IntoPyErr, choice, invalid_argument, misuse};
 use crate::runtime::OwnerProcess;
 use crate::signals::python_interrupt;
 use crate::tables::export::TableReader;
+use crate::tables::inference::{self, Inference, Recognition};
 use crate::tables::loss::Loss;
 use crate::tables::scan::{ROWS, Stream};
 use crate::tables::snapshot::pinned;
@@ -252,13 +254,39 @@ impl Plan {
     }
 
     #[getter]
-    fn inference(&self, py: Python<'_>) -> PyResult<Option<String>> {
+    fn inference(&self, py: Python<'_>) -> PyResult<Option<Inference>> {
         self.projection(py)?;
-        Ok(self.inferred.get().map(|inferred| inferred.to_json()))
+        let (inferred, coverage) = (self.inferred.get().cloned(), self.coverage);
+        Ok(inferred.map(|inferred| Inference(headwater_arrow::Inference { inferred, coverage })))
     }
 
-    fn after(&self, py: Python<'_>, inference: Option<&str>) -> PyResult<Plan> {
-        let earlier = Some(inference.map_or_else(|| Ok(Arc::default()), |text| parse_inference(py, text))?);
+    #[pyo3(signature = (records, *, must_decode))]
+    fn recognize(
+        &self,
+        py: Python<'_>,
+        records: Vec<Bound<'_, Record>>,
+        must_decode: bool,
+    ) -> PyResult<Recognition> {
+        let mut recognizer = Recognizer::new(&self.table.decoding);
+        inference::add_values(py, &mut recognizer, &records)?;
+        if recognizer.is_empty() {
+            recognizer.add_inferred(self.inferred(py)?);
+        }
+        Ok(Recognition::new(&recognizer, must_decode))
+    }
+
+    fn first_record_type(&self, py: Python<'_>) -> PyResult<Option<String>> {
+        let decoding = &self.table.decoding;
+        if self.table.infers(Part::Value) || !decoding.values_name_types() {
+            return Ok(None);
+        }
+        let (plan, sources) = self.open(py, BytesLayout::Binary)?;
+        without_gil(py, || headwater_arrow::first_record_type(decoding, &plan, sources))
+            .map_err(|error| error.into_py_err(py))
+    }
+
+    fn after(&self, py: Python<'_>, inference: Option<&Inference>) -> PyResult<Plan> {
+        let earlier = Some(inference.map(|inference| inference.0.inferred.clone()).unwrap_or_default());
         Ok(Plan {
             earlier,
             inferred: OnceLock::new(),
@@ -267,11 +295,11 @@ impl Plan {
         })
     }
 
-    fn with_sample(&self, py: Python<'_>, inference: &str) -> PyResult<Plan> {
+    fn with_sample(&self, py: Python<'_>, inference: &Inference) -> PyResult<Plan> {
         self.extent(py)?;
         // If the user has not asked for a sample, it must not change a result.
         let coverage = if self.table.sample().is_some() { Coverage::Sample } else { Coverage::StrictSample };
-        Plan { coverage, ..self.clone() }.with_inferred(py, Some(parse_inference(py, inference)?))
+        Plan { coverage, ..self.clone() }.with_inferred(py, Some(inference.0.inferred.clone()))
     }
 
     fn select(&self, py: Python<'_>, columns: Option<Vec<String>>) -> PyResult<Plan> {
@@ -326,7 +354,7 @@ impl Plan {
         let Extent { topic_id, skips_deleted, partitions, .. } = self.extent(py)?;
         let ranges = partitions.iter().map(|at| (at.partition, at.range.start, at.range.end, at.end_offset));
         let extent: PickledExtent = (topic_id.to_string(), *skips_deleted, ranges.collect());
-        let inference = self.inference(py)?.map(|text| (text, self.coverage == Coverage::All));
+        let inference = self.inference(py)?;
         let state = (&self.topic, self.cluster(py), self.options(py)?, extent, self.times(), inference);
         Ok((py.get_type::<Plan>().getattr("_restore")?, state.into_pyobject(py)?))
     }
@@ -338,7 +366,7 @@ impl Plan {
         options: Bound<'py, PyDict>,
         extent: PickledExtent,
         times: Times,
-        inference: Option<(String, bool)>,
+        inference: Option<&Inference>,
     ) -> PyResult<Plan> {
         let (py, (topic_id, skips_deleted, ranges)) = (cluster.py(), extent);
         let part = |(partition, start, end, end_offset)| PartitionExtent {
@@ -355,11 +383,8 @@ impl Plan {
             skips_deleted,
         };
         let plan = Plan::new(topic, cluster, Some(options))?.with_extent(extent, times);
-        match inference {
-            None => Ok(plan),
-            Some((text, true)) => plan.with_inferred(py, Some(parse_inference(py, &text)?)),
-            Some((text, false)) => plan.with_sample(py, &text),
-        }
+        let Some(Inference(inference)) = inference else { return Ok(plan) };
+        Plan { coverage: inference.coverage, ..plan }.with_inferred(py, Some(inference.inferred.clone()))
     }
 }
 
@@ -453,9 +478,4 @@ impl Plan {
 /// Returns the columns, unless they must be inferred.
 fn known_projection(py: Python<'_>, table: &TableOptions) -> PyResult<OnceLock<Projection>> {
     Ok(table.known().map_err(|error| error.into_py_err(py))?.map(OnceLock::from).unwrap_or_default())
-}
-
-fn parse_inference(py: Python<'_>, text: &str) -> PyResult<Arc<Inferred>> {
-    let inferred = Inferred::from_json(text).map(Arc::new);
-    inferred.ok_or_else(|| misuse(py, "the stored schema is damaged, or of a newer version"))
 }

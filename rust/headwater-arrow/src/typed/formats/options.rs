@@ -39,6 +39,11 @@ impl Decoding {
         if part == Part::Key { self.key.clone().unwrap_or_default() } else { self.value.clone() }
     }
 
+    /// Returns whether each value may name its own record type. A given schema describes all of them.
+    pub fn values_name_types(&self) -> bool {
+        self.value.definition.is_none() && (self.value.format.has_schemas() || self.envelope.is_some())
+    }
+
     /// Returns whether records may name schemas of a registry.
     pub fn uses_registry(&self) -> bool {
         self.key.iter().chain([&self.value]).any(|encoding| encoding.format.has_schemas())

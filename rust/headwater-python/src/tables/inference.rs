@@ -1,0 +1,95 @@
+//! The results of inference, which a `Plan` returns. The stub documents them.
+
+use headwater_arrow::{Ambiguity, DecodeError, Envelope, Format, Part, Recognizer, ScanError};
+use pyo3::prelude::*;
+use pyo3::types::PyType;
+
+use crate::consumer::record::Record;
+use crate::errors::{IntoPyErr, misuse};
+use crate::wait::without_gil;
+
+/// The fields and the record types that a plan has inferred.
+#[pyclass(frozen, eq, module = "headwater._headwater")]
+#[derive(PartialEq)]
+pub(crate) struct Inference(pub(super) headwater_arrow::Inference);
+
+#[pymethods]
+impl Inference {
+    #[new]
+    fn new(py: Python<'_>, text: &str) -> PyResult<Inference> {
+        let inference = headwater_arrow::Inference::from_json(text).map(Inference);
+        inference.ok_or_else(|| misuse(py, "the stored schema is damaged, or of a newer version"))
+    }
+
+    #[getter]
+    fn records(&self) -> u64 {
+        self.0.inferred.records
+    }
+
+    #[getter]
+    fn bad_records(&self) -> u64 {
+        self.0.inferred.bad
+    }
+
+    #[getter]
+    fn record_types(&self) -> Vec<&String> {
+        self.0.inferred.record_types.iter().collect()
+    }
+
+    fn without_counts(&self) -> Inference {
+        Inference(self.0.without_counts())
+    }
+
+    fn to_text(&self) -> String {
+        self.0.to_json()
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> (Bound<'py, PyType>, (String,)) {
+        (py.get_type::<Inference>(), (self.to_text(),))
+    }
+}
+
+/// The format and the envelope of a topic, or why the user must choose them.
+#[pyclass(frozen, get_all, module = "headwater._headwater")]
+#[derive(Default)]
+pub(crate) struct Recognition {
+    value_format: Option<&'static str>,
+    envelope: Option<&'static str>,
+    description: String,
+    has_values: bool,
+    ambiguity: Option<&'static str>,
+}
+
+impl Recognition {
+    pub(super) fn new(recognizer: &Recognizer, must_decode: bool) -> Recognition {
+        let unknown = Recognition { has_values: !recognizer.is_empty(), ..Recognition::default() };
+        let (ambiguity, description) = match recognizer.finish(must_decode) {
+            Ok(found) => {
+                let (value_format, envelope) =
+                    (found.format.map(Format::name), found.envelope.map(Envelope::name));
+                return Recognition { value_format, envelope, description: found.description, ..unknown };
+            }
+            Err(Ambiguity::UnknownSchema) => ("unknown_schema", ""),
+            Err(Ambiguity::MixedFormats(description)) => ("mixed_formats", description),
+            Err(Ambiguity::PartialEvents) => ("partial_events", ""),
+            Err(Ambiguity::MixedEvents) => ("mixed_events", ""),
+        };
+        Recognition { ambiguity: Some(ambiguity), description: description.to_owned(), ..unknown }
+    }
+}
+
+/// Adds the values of records.
+pub(super) fn add_values(
+    py: Python<'_>,
+    recognizer: &mut Recognizer,
+    records: &[Bound<'_, Record>],
+) -> PyResult<()> {
+    let mut values = Vec::new();
+    for record in records.iter().map(Bound::get) {
+        values.extend(
+            record.bytes(py, Part::Value)?.map(|value| (value, record.last_header(Part::Value.header()))),
+        );
+    }
+    without_gil(py, || values.into_iter().try_for_each(|(value, header)| recognizer.add(value, header)))
+        .map_err(|reason| ScanError::from(DecodeError::Registry(reason)).into_py_err(py))
+}
