@@ -159,7 +159,8 @@ impl Resolver {
         // JSON has no renames or defaults, so only inference needs its other versions.
         let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.has_identities());
         let is_new = needs_subject && !self.lineage.has_version(writer);
-        if is_new && self.output.is_for_sink {
+        // A schema with too many fields never enters the lineage, so it is always new.
+        if is_new && self.output.is_for_sink && writer.fields.is_some() {
             // A sink outlives changes of its subject, which can also bring defaults for the writers that it knows.
             (self.looked_up, self.resolved, self.resolved_bytes) = Default::default();
         }

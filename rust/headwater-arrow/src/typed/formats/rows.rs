@@ -137,9 +137,9 @@ impl RowDecoder {
                 if !may_block && resolver.find(writer).is_none() {
                     return Err(RowError::WouldBlock);
                 }
-                let (index, _) = resolver.resolve(writer).map_err(RowError::Registry)?;
+                let (index, is_new) = resolver.resolve(writer).map_err(RowError::Registry)?;
                 let conversion = resolver.conversion(index)?;
-                last.take_if(|(last, _)| !Arc::ptr_eq(last, writer));
+                last.take_if(|(last, _)| is_new || !Arc::ptr_eq(last, writer));
                 row.types = last.get_or_insert_with(|| (writer.clone(), types(writer, conversion))).1.clone();
                 row.unopened_envelope =
                     (reports_envelope && writer.evidence >= Evidence::Complete).then_some(Envelope::Debezium);
