@@ -1380,6 +1380,8 @@ class CopyJob:
         """Waits briefly for the end, and then returns the result as JSON, once. It is null after an interruption."""
     def progress(self) -> str:
         """Returns the progress as JSON."""
+    def check_stopped(self) -> None:
+        """Raises the error of the first partition that has stopped, if there is one."""
     def take_warnings(self) -> list[str]:
         """Returns the warnings since the last call."""
     def request_goal(self) -> int:

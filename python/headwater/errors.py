@@ -6,6 +6,7 @@ All errors derive from `HeadwaterError` and, where one fits, from a builtin exce
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 
 __all__ = [
@@ -29,13 +30,16 @@ __all__ = [
     "TransactionError",
 ]
 
-_HINT = "\nhint: "
-
 
 class HeadwaterError(Exception):
     """Base of all errors of this package. It prints as its message, and its hint on a second line.
 
+    Programs should decide by the class, `kind` or `code`. The wording of the message and the hint can change.
+
     Attributes:
+        kind: the name of the class, such as `timed_out` for `TimedOutError`, or one of these more specific kinds:
+            `unknown_setting`, `misspelled_setting` (a known one is similar), `polled_too_late`, and `unusable_schema`
+            (`send_arrow` cannot derive or register a schema for the columns).
         message: what went wrong.
         hint: what to do about it, or None.
         arguments: the arguments that the message or the hint mentions, each with the suggested value or None.
@@ -54,14 +58,24 @@ class HeadwaterError(Exception):
         hint: str | None = None,
         arguments: Mapping[str, str | None] | None = None,
     ) -> None:
-        # The text of another error keeps its hint, for example after pickling.
-        self.message, _, inherited = message.partition(_HINT)
-        self.hint = hint or inherited or None
+        self.kind = re.sub("(?<=.)(?=[A-Z])", "_", type(self).__name__.removesuffix("Error")).lower()
+        self.message = message
+        self.hint = hint or None
         self.arguments = dict(arguments or {})
         self.code = code
         self.retriable = retriable
         self.fatal = fatal
-        super().__init__(f"{self.message}{_HINT}{self.hint}" if self.hint else self.message)
+        super().__init__(self._text())
+
+    def _text(self) -> str:
+        return f"{self.message}\nhint: {self.hint}" if self.hint else self.message
+
+    def reworded(self, message: str | None = None, *, hint: str | None = None) -> HeadwaterError:
+        """Returns a copy with another message or hint. It keeps the class and all other attributes."""
+        copy = type(self).__new__(type(self))
+        vars(copy).update(vars(self), message=message or self.message, hint=hint or self.hint)
+        copy.args = (copy._text(),)
+        return copy
 
     def describe(self, spell: Callable[[str, str | None], str]) -> str:
         """Returns the text for an interface with other names, such as the command line.

@@ -102,7 +102,7 @@ def _with_hint(message: str, hint: str | None) -> str:
 def _in_spark_terms(error: Exception) -> str:
     if not isinstance(error, import_headwater().HeadwaterError):
         return str(error).removeprefix("External error: ")
-    if "`basic.auth.user.info`" in (error.hint or ""):  # not an option, because Spark would print it
+    if "basic.auth.user.info" in error.arguments:  # not an option, because Spark would print it
         return _with_hint(error.message, "set `schemaRegistry.user` and `schemaRegistry.password`")
     return _with_hint(error.message, _HINTS[error.code]) if error.code in _HINTS else str(error.describe(_option))
 

@@ -11,12 +11,13 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 21] = [
+const LAYERS: [(&str, u8); 22] = [
     ("headwater-macros", 0),
     ("headwater-env", 0),
+    ("headwater-error", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),
-    ("headwater-schema", 0),
+    ("headwater-schema", 1),
     ("headwater-protocol", 1),
     ("headwater-log", 1),
     ("headwater-mirror", 1),

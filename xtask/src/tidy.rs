@@ -34,6 +34,36 @@ const PROSE: [(&[&str], &str); 15] = [
     (&["excused"], "name the condition"),
 ];
 
+/// Calls whose first string is the message of an error for a user.
+const MESSAGE_CALLS: [&str; 11] = [
+    "misuse(",
+    "invalid_argument(",
+    "Misuse(",
+    "Conflict(",
+    "Incomplete(",
+    "Error::Invalid(",
+    "Error::Failed(",
+    "SettingsError(",
+    "Failure::new(",
+    "Failure::usage(",
+    "job.warn(",
+];
+
+/// Returns whether `arguments`, the code after the opening parenthesis of a call, has a message with `; `.
+fn has_hint_in_message(arguments: &str) -> bool {
+    let mut parts = arguments.split('"');
+    // Even parts are code, and odd parts are strings.
+    while let (Some(code), Some(string)) = (parts.next(), parts.next()) {
+        if code.replace("()", "").contains(')') || code.contains("hint(") {
+            break;
+        }
+        if string.contains("; ") {
+            return true;
+        }
+    }
+    false
+}
+
 /// Code that must not be committed, and what to write instead.
 fn banned() -> [(String, &'static str); 4] {
     // Split in two, because this check includes this file.
@@ -115,6 +145,14 @@ fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
     if !has_extension(path, &["rs"]) {
         return;
     }
+    for call in MESSAGE_CALLS.iter().filter(|_| checks_prose) {
+        for (start, _) in text.match_indices(call) {
+            let (before, arguments) = text.split_at(start + call.len());
+            if has_hint_in_message(arguments) {
+                find(before.lines().count(), "a hint in the message of an error; use `with_hint`");
+            }
+        }
+    }
     let in_generated_folder = path.starts_with("rust/headwater-protocol/src/messages")
         || path.starts_with("rust/headwater-protocol/src/records");
     if in_generated_folder && !generated {
@@ -147,6 +185,7 @@ mod tests {
             ("a.rs", "//! A.\nfn a() {} \n".to_owned(), 2),
             ("a.rs", format!("//! A.\n\nfn a() {{ {word}) }}\n"), 3),
             ("a.rs", "fn a() {}\n".to_owned(), 1),
+            ("a.rs", "//! A.\nmisuse(a.py(), &format!(\n\"no {a}; add it\"))\n".to_owned(), 2),
             ("a.md", "no end".to_owned(), 1),
             ("a.rs", format!("//! A.\n{}", "\n".repeat(LINES_MAX)), LINES_MAX + 1),
             ("rust/headwater-protocol/src/messages/a.rs", "//! A.\n".to_owned(), 1),
@@ -175,6 +214,7 @@ mod tests {
 
     #[test]
     fn accepts_tidy_files() {
+        assert!(findings("a.rs", "//! A.\nmisuse(py, &\"no a\".with_hint(\"add it; or b\"))\n").is_empty());
         assert!(findings("a.rs", "//! A.\n\nfn a() {}\n").is_empty());
         assert!(
             findings("a.rs", &format!("{MARK}; do not edit.\n\n//! A.\n{}", "\n".repeat(2000))).is_empty()

@@ -232,11 +232,12 @@ class Nodes:
         lines = self._log(node)[-_LOG_LINES_SHOWN:]
         errors = [index for index, line in enumerate(lines) if line.startswith("error: ")]
         reason = "\n".join(lines[errors[-1] :] if errors and exit_code > 0 else [f"exit code {exit_code}", *lines])
-        message = f"node {node} cannot start: {reason.removeprefix('error: ')}"
+        # The node is another process, so its error arrives as text.
+        message, _, hint = f"node {node} cannot start: {reason.removeprefix('error: ')}".partition("\nhint: ")
         if f"(os error {errno.EADDRINUSE})" in reason:
             return _port_in_use(message.splitlines()[0])
         # The command exits with 2 if its settings are invalid.
-        return ConfigError(message) if exit_code == 2 else StorageError(message)
+        return (ConfigError if exit_code == 2 else StorageError)(message, hint=hint)
 
     def stop(self, nodes: Iterable[int]) -> None:
         """Shuts nodes down cleanly. Kills those that take too long; their next start recovers their logs."""

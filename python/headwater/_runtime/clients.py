@@ -36,10 +36,11 @@ class Clients:
         except ConfigError as error:
             tuning = ", ".join(_PRODUCER_TUNING + _CONSUMER_TUNING)
             hint = error.hint
-            if error.message.startswith("unknown setting"):
-                suggestion = f"{hint} " if hint and hint.endswith("?") else ""
+            if error.kind in ("unknown_setting", "misspelled_setting"):
+                suggestion = f"{hint} " if error.kind == "misspelled_setting" else ""
                 hint = f"{suggestion}`config` takes connection settings, and {tuning}"
-            raise ConfigError(error.message, hint=hint, arguments={"config": None}) from None
+            error.arguments["config"] = None
+            raise error.reworded(hint=hint) from None
         self._is_checked = True
         return admin
 

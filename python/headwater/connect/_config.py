@@ -56,7 +56,7 @@ def load(path: str | os.PathLike[str], *names: str) -> dict[str, Connector]:
                 raise ConfigError(f"expected a table `[{name}]`")
             pipelines[name] = _connector(_expand(tables[name]))
         except ConfigError as error:
-            raise ConfigError(f"pipeline `{name}` in {path}: {error}") from None
+            raise error.reworded(f"pipeline `{name}` in {path}: {error.message}") from None
     return pipelines
 
 

@@ -13,7 +13,6 @@ from headwater._headwater import CopyJob, set_stop_check
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal, Worker
 from headwater.copies._progress import Progress, read_status
-from headwater.errors import OffsetError
 
 log = logging.getLogger("headwater.copies")
 
@@ -126,7 +125,6 @@ class Copier(Runnable[_Watcher, Progress]):
             ClosedError: another thread called `stop` first.
         """
         reached = super().catch_up(timeout=timeout, progress=progress)
-        if reached.stopped:
-            message, _, hint = reached.stopped[0].partition("; ")
-            raise OffsetError(message, hint=hint)
+        if job := self._workers[0].job:
+            job.check_stopped()
         return reached

@@ -39,7 +39,7 @@ def read(table: Table, file: DataFile, columns: TableColumns) -> Iterator[TableR
             for rows in TableReader(source.seek(0, os.SEEK_END), read_range, columns, rows_max):
                 yield rows.convert(columns, ("topic", table.state.topic))
         except StorageError as error:
-            raise StorageError(f"cannot read `{file.path}`: {error}", retriable=error.retriable) from None
+            raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
 
 
 @dataclass

@@ -12,6 +12,7 @@ use arrow_cast::display::array_value_to_string;
 use arrow_cast::{CastOptions, cast_with_options};
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{ArrowError, DataType, Field, Schema, TimeUnit};
+use headwater_error::{Explain, Explanation};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::ZstdLevel;
 use parquet::errors::ParquetError;
@@ -71,7 +72,7 @@ pub enum DownloadError {
     #[error("the column `{0}` has bytes that are not UTF-8")]
     NotText(String),
     /// Choose Arrow: the named part needs too much memory in this format.
-    #[error("{0} is too large for this format; download Arrow, or fewer columns")]
+    #[error("{}", self.explain())]
     TooLarge(String),
     /// Choose another format.
     #[error(transparent)]
@@ -79,6 +80,20 @@ pub enum DownloadError {
     /// Choose another format.
     #[error(transparent)]
     Parquet(#[from] ParquetError),
+}
+
+impl Explain for DownloadError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Scan(error) => error.explain(),
+            Self::Infer(error) => error.explain(),
+            Self::Columns(error) => error.explain(),
+            Self::TooLarge(what) => {
+                format!("{what} is too large for this format").with_hint("download Arrow, or fewer columns")
+            }
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// The bytes of a table. All calls block.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use arrow_schema::ArrowError;
 use headwater_client::checkpoint::NotReached;
 use headwater_client::{ClientError, TooLarge};
+use headwater_error::{Explain, Explanation};
 use headwater_log::{OpenError, StorageError};
 use headwater_record::BatchError;
 
@@ -51,7 +52,7 @@ pub enum DecodeError {
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
     /// A value does not fit its schema: fix the schema, or request the `value_error` column.
-    #[error("{topic}-{partition}: the {} at offset {offset} is bad: {reason}", part.name())]
+    #[error("{}", self.explain())]
     BadValue {
         /// The key or the value.
         part: crate::Part,
@@ -62,14 +63,27 @@ pub enum DecodeError {
         /// The record's offset.
         offset: i64,
         /// What is wrong with it.
-        reason: String,
+        reason: Explanation,
     },
     /// The schema registry has failed, so it is unknown whether the records are valid: try again.
     #[error("{0}")]
-    Registry(String),
+    Registry(Explanation),
     /// The columns could not be assembled. This is a bug in this crate.
     #[error(transparent)]
     Arrow(#[from] ArrowError),
+}
+
+impl Explain for DecodeError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::TooLarge(error) => error.explain(),
+            Self::BadValue { part, topic, partition, offset, reason } => {
+                reason.context(&format!("{topic}-{partition}: the {} at offset {offset} is bad", part.name()))
+            }
+            Self::Registry(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 fn place(file: &Option<FilePosition>) -> String {
@@ -117,6 +131,16 @@ pub enum SourceError {
     Interrupted(#[from] Interruption),
 }
 
+impl Explain for SourceError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Backup(error) => error.explain(),
+            Self::Client(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
+}
+
 /// Why a scan ended early. Arrow readers get it as `ArrowError::ExternalError`.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
@@ -124,7 +148,7 @@ pub enum ScanError {
     #[error(transparent)]
     Decode(#[from] DecodeError),
     /// A partition could not be read.
-    #[error("{topic}-{partition}: {source}")]
+    #[error("{}", self.explain())]
     Source {
         /// The topic.
         topic: Arc<str>,
@@ -170,6 +194,17 @@ pub enum ScanError {
     /// The scan was interrupted.
     #[error(transparent)]
     Interrupted(#[from] Interruption),
+}
+
+impl Explain for ScanError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Decode(error) => error.explain(),
+            Self::Source { topic, partition, source } => source.context(&format!("{topic}-{partition}")),
+            Self::Backup(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 impl ScanError {

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
+use headwater_error::{Explain, Explanation};
 
 use crate::requested_types::as_requested;
 use crate::typed::{
@@ -407,7 +408,7 @@ fn find_nested<'a>(fields: &'a Fields, path: &str) -> Option<(Vec<usize>, &'a Fi
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProjectionError {
     /// There is no such column.
-    #[error("unknown column `{name}`; available columns: {expected}")]
+    #[error("{}", self.explain())]
     Unknown {
         /// The requested name.
         name: String,
@@ -415,7 +416,7 @@ pub enum ProjectionError {
         expected: String,
     },
     /// The column exists only if the values are decoded.
-    #[error("column `{name}` needs decoded values; use `value_format=\"auto\"`")]
+    #[error("{}", self.explain())]
     NeedsFormat {
         /// Its name.
         name: String,
@@ -426,4 +427,18 @@ pub enum ProjectionError {
         /// Its name.
         name: String,
     },
+}
+
+impl Explain for ProjectionError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Unknown { name, expected } => {
+                format!("unknown column `{name}`").with_hint(&format!("available columns: {expected}"))
+            }
+            Self::NeedsFormat { name } => format!("column `{name}` needs decoded values")
+                .with_hint("use `value_format=\"auto\"`")
+                .mentions("value_format", Some("auto")),
+            _ => self.to_string().into(),
+        }
+    }
 }

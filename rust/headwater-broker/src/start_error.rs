@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use headwater_controller::{BrokerError, JoinError, METADATA_DIRECTORY, Membership, OpenError, ProposeError};
 use headwater_env::{LockError, is_full};
+use headwater_error::{Explain, Explanation};
 use headwater_log::{OpenDirError, StorageError};
 use headwater_record::Uuid;
 
@@ -32,7 +33,7 @@ pub enum StartError {
         path: PathBuf,
     },
     /// The node found no cluster that it can join.
-    #[error("cannot join a cluster: {0}")]
+    #[error("{}", self.explain())]
     Join(#[from] JoinFailure),
     /// The address is in use or does not exist.
     #[error("cannot listen on {address}: {source}")]
@@ -43,7 +44,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The controller rejected the registration of this broker.
-    #[error("cannot register: {0}")]
+    #[error("{}", self.explain())]
     Register(#[from] BrokerError),
     /// The node has joined a recovered metadata quorum. [`Broker::start`](crate::Broker::start) then starts again by
     /// itself.
@@ -57,6 +58,17 @@ pub enum StartError {
         /// The error of the operating system.
         source: io::Error,
     },
+}
+
+impl Explain for StartError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Config(error) => error.explain(),
+            Self::Join(error) => error.context("cannot join a cluster"),
+            Self::Register(error) => error.context("cannot register"),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 const FREE_SPACE: &str = "free some disk space or raise the limit, then start again";
@@ -176,4 +188,13 @@ pub enum JoinFailure {
     /// An entry of the list is not a valid address.
     #[error("invalid address `{0}`: expected HOST:PORT")]
     Address(String),
+}
+
+impl Explain for JoinFailure {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Rejected(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }

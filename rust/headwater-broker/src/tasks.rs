@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -10,17 +11,10 @@ use tokio_util::task::TaskTracker;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BrokerFailure {
     /// The node was removed or replaced. Every node needs its own data directory and node id.
-    #[error(
-        "node {0} was removed from the cluster or replaced by another machine: keep this data directory, which may \
-         have the newest records. If the other machine runs a copy of it, stop that one and start this one again; \
-         otherwise start with a new data directory and another `--node-id`"
-    )]
+    #[error("{}", self.explain())]
     Replaced(i32),
     /// The metadata contains records of a newer version, differs from that of the other nodes, or cannot be written.
-    #[error(
-        "this node can no longer apply the metadata in `__cluster_metadata`: {0}; upgrade it if other nodes run a \
-         newer version, or else check its disk and start it again"
-    )]
+    #[error("{}", self.explain())]
     Metadata(String),
     /// The metadata quorum was recovered on another node.
     #[error(
@@ -28,6 +22,28 @@ pub enum BrokerFailure {
          data directory to join it"
     )]
     Recovered(i32),
+}
+
+impl Explain for BrokerFailure {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Replaced(node_id) => {
+                format!("node {node_id} was removed from the cluster or replaced by another machine")
+                    .with_hint(
+                        "keep this data directory, which may have the newest records. If the other machine \
+                         runs a copy of it, stop that one and start this one again; otherwise start with a \
+                         new data directory and another `--node-id`",
+                    )
+            }
+            Self::Metadata(defect) => format!(
+                "this node can no longer apply the metadata in `__cluster_metadata`: {defect}"
+            )
+            .with_hint(
+                "upgrade it if other nodes run a newer version, or else check its disk and start it again",
+            ),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// Starts and stops the tasks of one broker.

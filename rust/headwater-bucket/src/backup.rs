@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use headwater_env::Env;
 use headwater_env::time::Backoff;
+use headwater_error::Explain;
 use headwater_record::crc32c;
 use serde_json::{Value, json};
 
@@ -63,18 +64,20 @@ impl Backup {
         Box::pin(async move {
             let location = self.location();
             let bytes = self.read(IDENTITY_KEY, None).await.map_err(|error| match error {
-                Error::Missing { .. } => Error::Invalid(format!(
-                    "there is no backup in `{location}`; name the directory or prefix that contains `{IDENTITY_KEY}`"
-                )),
+                Error::Missing { .. } => Error::Invalid(
+                    format!("there is no backup in `{location}`")
+                        .with_hint(&format!("name the directory or prefix that contains `{IDENTITY_KEY}`")),
+                ),
                 other => other,
             })?;
             let identity: Value =
                 serde_json::from_slice(&bytes).map_err(|error| Error::damaged(IDENTITY_KEY, error))?;
             match (identity["version"].as_u64(), identity["cluster_id"].as_str()) {
                 (Some(FORMAT_VERSION), Some(id)) => Ok(id.to_owned()),
-                (Some(version), _) if version > FORMAT_VERSION => Err(Error::Invalid(format!(
-                    "the backup in `{location}` has the format {version}; upgrade Headwater"
-                ))),
+                (Some(version), _) if version > FORMAT_VERSION => Err(Error::Invalid(
+                    format!("the backup in `{location}` has the format {version}")
+                        .with_hint("upgrade Headwater"),
+                )),
                 _ => Err(Error::damaged(IDENTITY_KEY, "it has no version or no cluster id")),
             }
         })
@@ -95,7 +98,7 @@ impl Backup {
             self.cluster_id().await?;
             let number = match at {
                 At::Latest => {
-                    self.manifests().await?.pop().ok_or_else(|| self.lacks("yet; run the backup first"))?
+                    self.manifests().await?.pop().ok_or_else(|| self.lacks("yet", "run the backup first"))?
                 }
                 At::Manifest(number) => number,
                 At::Time(time_ms) => self.last_until(time_ms).await?,
@@ -106,7 +109,7 @@ impl Backup {
                 && let (Some(&first), Some(&last)) = (numbers.first(), numbers.last())
                 && !(first..=last).contains(&number)
             {
-                return Err(self.lacks(&format!("{number}; choose one from {first} to {last}")));
+                return Err(self.lacks(&number.to_string(), &format!("choose one from {first} to {last}")));
             }
             state
         })
@@ -139,8 +142,8 @@ impl Backup {
         Box::pin(async move { self.index(object).await.map(drop) })
     }
 
-    fn lacks(&self, which: &str) -> Error {
-        Error::Invalid(format!("the backup in `{}` has no manifest {which}", self.location()))
+    fn lacks(&self, which: &str, hint: &str) -> Error {
+        Error::Invalid(format!("the backup in `{}` has no manifest {which}", self.location()).with_hint(hint))
     }
 
     async fn last_until(&self, time_ms: i64) -> Result<u64> {
@@ -159,7 +162,7 @@ impl Backup {
         }
         let found = *numbers[..low]
             .last()
-            .ok_or_else(|| self.lacks("from that time or earlier; choose a later time"))?;
+            .ok_or_else(|| self.lacks("from that time or earlier", "choose a later time"))?;
         match numbers.get(low) {
             Some(&next) if next != found + 1 => Err(Error::Missing { key: manifest::key(found + 1) }),
             _ => Ok(found),
@@ -198,15 +201,19 @@ impl Backup {
         }
         let owner = self.cluster_id().await?;
         if owner != cluster_id {
-            return Err(Error::Invalid(format!(
-                "`{location}` holds a backup of another cluster ({owner}, not {cluster_id}); choose another directory or prefix"
-            )));
+            return Err(Error::Invalid(
+                format!("`{location}` holds a backup of another cluster ({owner}, not {cluster_id})")
+                    .with_hint("choose another directory or prefix"),
+            ));
         }
         if self.create(IDENTITY_KEY, &identity).await? {
-            return Err(Error::Failed(format!(
-                "the store of `{location}` ignores conditional writes, so two backups could overwrite each other; use a \
-                 store that supports `If-None-Match`, or a directory"
-            )));
+            return Err(Error::Failed(
+                format!(
+                    "the store of `{location}` ignores conditional writes, so two backups could overwrite \
+                     each other"
+                )
+                .with_hint("use a store that supports `If-None-Match`, or a directory"),
+            ));
         }
         Ok(())
     }

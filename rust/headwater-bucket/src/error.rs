@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use headwater_error::{Explain, Explanation};
 use headwater_record::TopicPartition;
 
 /// The result of a call of this crate.
@@ -12,13 +13,13 @@ pub type Result<T> = std::result::Result<T, Error>;
 pub enum Error {
     /// The store did not answer, so a write may still take effect: try again.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Explanation),
     /// The store has refused, or is full or unsuitable.
     #[error("{0}")]
-    Failed(String),
+    Failed(Explanation),
     /// The location, the requested state or the given batches are wrong.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Explanation),
     /// There is no such object.
     #[error("the object `{key}` is missing")]
     Missing {
@@ -40,15 +41,13 @@ pub enum Error {
         reason: String,
     },
     /// Another writer has started: stop writing.
-    #[error(
-        "another process has taken over the backup in `{location}`; run only one backup for each location"
-    )]
+    #[error("{}", self.explain())]
     Superseded {
         /// The directory or URL.
         location: String,
     },
     /// These records cannot be read, but later ones may be intact.
-    #[error("{partition}: cannot read offsets {} to {}: {cause}", offsets.start, offsets.end.saturating_sub(1))]
+    #[error("{}", self.explain())]
     Records {
         /// Their partition.
         partition: TopicPartition,
@@ -65,6 +64,24 @@ pub enum Error {
         /// Their offsets.
         offsets: Range<i64>,
     },
+}
+
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Unavailable(reason) | Self::Failed(reason) | Self::Invalid(reason) => reason.clone(),
+            Self::Superseded { location } => {
+                format!("another process has taken over the backup in `{location}`")
+                    .with_hint("run only one backup for each location")
+            }
+            Self::Records { partition, offsets, cause } => cause.context(&format!(
+                "{partition}: cannot read offsets {} to {}",
+                offsets.start,
+                offsets.end.saturating_sub(1)
+            )),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 impl Error {

@@ -28,14 +28,14 @@ impl Note {
         format!("topics/{topic}/{name}/{partition}")
     }
 
-    /// Returns the note if it is text.
-    pub fn text(self, state: &State, topic: Uuid, partition: i32) -> Option<&str> {
-        state.cluster.get(&self.key(topic, partition))?.as_str()
+    /// Returns the note, if there is one.
+    pub fn get(self, state: &State, topic: Uuid, partition: i32) -> Option<&Value> {
+        state.cluster.get(&self.key(topic, partition))
     }
 
     /// Returns the note if it is a number, or else 0.
     pub fn offset(self, state: &State, topic: Uuid, partition: i32) -> i64 {
-        state.cluster.get(&self.key(topic, partition)).and_then(Value::as_i64).unwrap_or(0)
+        self.get(state, topic, partition).and_then(Value::as_i64).unwrap_or(0)
     }
 
     /// Replaces the note; `None` removes it.
@@ -60,7 +60,7 @@ impl State {
 
     /// Returns why a partition may lack records that the cluster had at `time_ms`; `None` if it has them all.
     pub fn shortfall(&self, topic: Uuid, partition: i32) -> Option<&'static str> {
-        if Note::Stopped.text(self, topic, partition).is_some() {
+        if Note::Stopped.get(self, topic, partition).is_some() {
             return Some("the backup has stopped copying them");
         }
         if self.topics.get(&topic).is_some_and(|topic| topic.unselected) {

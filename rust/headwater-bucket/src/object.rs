@@ -190,7 +190,9 @@ impl ObjectBuilder {
         for batch in &mut walk {
             let offset = next.end;
             let invalid = |reason: String| {
-                Error::Invalid(format!("{partition}: cannot store the batch at offset {offset}: {reason}"))
+                Error::Invalid(
+                    format!("{partition}: cannot store the batch at offset {offset}: {reason}").into(),
+                )
             };
             let batch = batch
                 .and_then(|batch| batch.verify_crc().map(|()| batch))

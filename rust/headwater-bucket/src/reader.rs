@@ -90,7 +90,7 @@ impl LogReader {
                     Err(error) => return Err(error),
                 }
             }
-            let piece = (&mut current.task).await.map_err(|error| Error::Failed(error.to_string()))?;
+            let piece = (&mut current.task).await.map_err(|error| Error::Failed(error.to_string().into()))?;
             let piece = piece.map_err(|error| self.about(&current.offsets, error))?;
             let earlier = batches(&piece).flatten().take_while(|batch| batch.header().last_offset() < offset);
             let bytes = piece.slice(earlier.map(|batch| batch.bytes().len()).sum::<usize>()..);

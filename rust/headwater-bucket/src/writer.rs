@@ -5,6 +5,7 @@
 //! earlier generations have not committed will never be committed, and can be deleted.
 
 use futures_util::future::join;
+use headwater_error::Explain;
 use headwater_record::Uuid;
 
 use crate::bucket::READ_BYTES_MAX;
@@ -37,10 +38,10 @@ impl Writer {
                 }
                 // A new history would delete all of these objects as strays.
                 None => {
-                    return Err(Error::Invalid(format!(
-                        "the backup in `{}` has lost its manifests; bring them back, or choose another location",
-                        backup.location()
-                    )));
+                    return Err(Error::Invalid(
+                        format!("the backup in `{}` has lost its manifests", backup.location())
+                            .with_hint("bring them back, or choose another location"),
+                    ));
                 }
             };
             let mut writer = Writer { id: random_id(&backup), backup, state };
@@ -114,9 +115,9 @@ impl Writer {
     pub fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
         Box::pin(async move {
             if parse_key(key).is_none() || self.state.objects.contains_key(key) {
-                return Err(Error::Invalid(format!(
-                    "cannot delete `{key}`, which is not an unused data object"
-                )));
+                return Err(Error::Invalid(
+                    format!("cannot delete `{key}`, which is not an unused data object").into(),
+                ));
             }
             self.backup.delete(key).await
         })
@@ -156,12 +157,13 @@ impl Writer {
         let (key, manifest) = (manifest::key(next.number), Manifest::between(&self.state, next, &self.id));
         let content = [manifest.encode()];
         if let Some(defect) = manifest.defect() {
-            return Err(Error::Invalid(format!("cannot write `{key}`: {defect}")));
+            return Err(Error::Invalid(format!("cannot write `{key}`: {defect}").into()));
         }
         if content[0].len() > READ_BYTES_MAX {
-            return Err(Error::Failed(format!(
-                "`{key}` would have more than {READ_BYTES_MAX} bytes; start a new backup with longer intervals or a shorter retention"
-            )));
+            return Err(Error::Failed(
+                format!("`{key}` would have more than {READ_BYTES_MAX} bytes")
+                    .with_hint("start a new backup with longer intervals or a shorter retention"),
+            ));
         }
         if !self.backup.create(&key, &content).await? {
             match self.backup.read(&key, None).await {
@@ -183,11 +185,14 @@ impl Writer {
             return Err(self.superseded());
         }
         match (base..number).find(|earlier| !listed.contains(earlier)) {
-            Some(lost) => Err(Error::Failed(format!(
-                "something has deleted `{}` from the backup in `{}`; bring it back, or choose another location",
-                manifest::key(lost),
-                self.backup.location()
-            ))),
+            Some(lost) => Err(Error::Failed(
+                format!(
+                    "something has deleted `{}` from the backup in `{}`",
+                    manifest::key(lost),
+                    self.backup.location()
+                )
+                .with_hint("bring it back, or choose another location"),
+            )),
             None => Ok(()),
         }
     }

@@ -10,6 +10,7 @@ use headwater_client::{
     Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigError, ConfigFile, ConfigKey, ConsumerConfig,
     ProducerConfig, SecuritySettings, ShareConsumerConfig,
 };
+use headwater_error::Explain;
 use serde::{Serialize, Serializer};
 
 use crate::escape::printable;
@@ -80,8 +81,9 @@ impl SourceFlags {
     pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
         let of_file = || self.source_config_file.as_ref()?.bootstrap_servers.clone();
         let servers = self.source.clone().or_else(of_file);
-        let servers = servers
-            .ok_or_else(|| Failure::usage("the source is missing; name it with `--source HOST:PORT`"))?;
+        let servers = servers.ok_or_else(|| {
+            Failure::usage("the source is missing".with_hint("name it with `--source HOST:PORT`"))
+        })?;
         Bootstrap::parse(&servers)
             .map_err(|_| Failure::usage(format!("`--source` expects HOST:PORT, got `{servers}`")))?;
         let (client_config_file, client_config) =
@@ -93,9 +95,11 @@ impl SourceFlags {
     pub(crate) async fn admin(&self, session: &Session) -> Result<Admin, Failure> {
         let admin = self.unchecked_admin(session)?;
         admin.client().refresh_metadata(&[], ANSWER_WAIT).await.map_err(|error| {
-            Failure::new(format!(
-                "source: {error}; check `--source`, and `--source-config-file` for TLS and SASL"
-            ))
+            Failure::new(
+                error
+                    .context("source")
+                    .with_hint("check `--source`, and `--source-config-file` for TLS and SASL"),
+            )
         })?;
         Ok(admin)
     }
@@ -107,7 +111,7 @@ fn read_file(path: &str) -> Result<Arc<ConfigFile>, ConfigError> {
         return Ok(Arc::default());
     }
     let bytes = read_file_blocking(Path::new(path), FILE_BYTES_MAX)
-        .map_err(|error| ConfigError::File { path: path.into(), reason: error.to_string() })?;
+        .map_err(|error| ConfigError::File { path: path.into(), reason: error.explain() })?;
     let file = ConfigFile::from_bytes(bytes, Path::new(path))?;
     if let Some(warning) = &file.warning {
         print_to_stderr(&format!("warning: {warning}"));

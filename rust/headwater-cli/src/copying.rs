@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use clap::Args;
 use headwater_arrow::{LossKind, OnDataLoss, ScanBound};
-use headwater_client::Explanation;
 use headwater_client::mirror::MirrorState;
 use headwater_copier::{Bound, Error, Job, Options, Progress, Report, Selection};
+use headwater_error::Explain;
 use indicatif::{DecimalBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
@@ -158,13 +158,11 @@ impl Display {
     fn show(&mut self, job: &Job) {
         let Progress { state, records, bytes, lag, blocked_by, .. } = job.progress();
         for warning in job.take_warnings() {
-            self.print(&format!("warning: {}", Explanation::new(&warning, None)));
-            self.warnings.extend((self.warnings.len() < JSON_WARNINGS_MAX).then_some(warning));
+            self.print(&format!("warning: {}", warning.to_lines()));
+            self.warnings.extend((self.warnings.len() < JSON_WARNINGS_MAX).then(|| warning.into()));
         }
         match (std::mem::replace(&mut self.is_blocked, blocked_by.is_some()), blocked_by) {
-            (false, Some(error)) => {
-                self.print(&format!("warning: retrying: {}", Explanation::new(&error, None)))
-            }
+            (false, Some(error)) => self.print(&format!("warning: retrying: {}", error.to_lines())),
             (true, None) if state == "running" && job.follows() => self.print("the outage has ended"),
             _ => {}
         }
@@ -214,7 +212,7 @@ impl From<Error> for Failure {
                 Self::Interrupted
             }
             Error::Invalid(message) => Self::usage(message),
-            error => Self::new(printable(&error.to_string(), &[])),
+            error => Self::new(error.explain().map_text(&|text| printable(text, &[]))),
         }
     }
 }

@@ -4,7 +4,8 @@ use std::fmt;
 use std::io;
 
 use headwater_client::admin::ItemResults;
-use headwater_client::{ClientError, ConfigError, ErrorCode, Explanation, ProduceError};
+use headwater_client::{ClientError, ConfigError, ErrorCode, ProduceError};
+use headwater_error::{Explain, Explanation};
 
 /// Exit code for success.
 pub(crate) const EXIT_SUCCESS: i32 = 0;
@@ -22,10 +23,10 @@ pub(crate) const INTERRUPTED: i32 = 130;
 /// Why a command ends early.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The command failed. The hint says what to do about it.
-    Failed { message: String, hint: Option<String> },
+    /// The command failed. `hint` is specific to the command line, and follows that of `reason`.
+    Failed { reason: Explanation, hint: Option<String> },
     /// The arguments, or the files they name, are invalid.
-    Usage { message: String, hint: Option<String> },
+    Usage { reason: Explanation, hint: Option<String> },
     /// The failure has already been printed; only the exit code is left.
     AlreadyPrinted,
     /// The command has printed a result that has its own exit code.
@@ -39,7 +40,7 @@ pub(crate) enum Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Failed { message, .. } | Self::Usage { message, .. } => formatter.write_str(message),
+            Self::Failed { reason, .. } | Self::Usage { reason, .. } => reason.fmt(formatter),
             other => write!(formatter, "{other:?}"),
         }
     }
@@ -48,12 +49,12 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 impl Failure {
-    pub(crate) fn new(message: impl fmt::Display) -> Self {
-        Self::Failed { message: message.to_string(), hint: None }
+    pub(crate) fn new(reason: impl Explain) -> Self {
+        Self::Failed { reason: reason.explain(), hint: None }
     }
 
-    pub(crate) fn usage(message: impl fmt::Display) -> Self {
-        Self::Usage { message: message.to_string(), hint: None }
+    pub(crate) fn usage(reason: impl Explain) -> Self {
+        Self::Usage { reason: reason.explain(), hint: None }
     }
 
     /// Adds a hint, unless there already is one.
@@ -81,15 +82,15 @@ impl Failure {
 
     /// Prints the message and the hint to stderr.
     pub(crate) fn print(&self) {
-        if let Self::Failed { message, hint } | Self::Usage { message, hint } = self {
-            print_error(message, hint.as_deref());
+        if let Self::Failed { reason, hint } | Self::Usage { reason, hint } = self {
+            let reason = reason.clone().and_hint(hint.as_deref());
+            print_error(reason.message(), reason.hint());
         }
     }
 }
 
 /// Writes `error: …` and `hint: …` to stderr.
 pub(crate) fn print_error(message: &str, hint: Option<&str>) {
-    let Explanation { message, hint } = Explanation::new(message, hint);
     print_to_stderr(&format!("error: {}", message.trim_end_matches('.')));
     if let Some(hint) = hint {
         print_to_stderr(&format!("hint: {hint}"));
@@ -107,7 +108,7 @@ impl From<ClientError> for Failure {
             return error.into();
         }
         let hint = hint(&error);
-        Self::Failed { message: error.to_string(), hint: hint.map(str::to_owned) }
+        Self::Failed { reason: error.explain(), hint: hint.map(str::to_owned) }
     }
 }
 

@@ -12,6 +12,7 @@ use headwater_broker::{BrokerConfig, BrokerHandle, Listener};
 use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::{self, TcpListener};
+use headwater_error::{Explain, Explanation};
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
 use headwater_macros::boxed;
 use headwater_registry::Registry;
@@ -67,13 +68,23 @@ fn prefix(text: &str) -> Result<String, &'static str> {
 pub enum HttpError {
     /// Correct the options.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Explanation),
     /// Choose another address.
     #[error("cannot serve HTTP at `{0}`: {1}")]
     Listen(String, io::Error),
     /// See the inner error.
     #[error(transparent)]
     Start(#[from] StartError),
+}
+
+impl Explain for HttpError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Invalid(error) => error.explain(),
+            Self::Start(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 impl From<HttpError> for Failure {
@@ -88,8 +99,8 @@ impl From<HttpError> for Failure {
     }
 }
 
-fn invalid(error: impl ToString) -> HttpError {
-    HttpError::Invalid(error.to_string())
+fn invalid(error: impl Explain) -> HttpError {
+    HttpError::Invalid(error.explain())
 }
 
 /// The HTTP server of a node that may still be starting.

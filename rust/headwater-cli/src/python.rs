@@ -35,7 +35,11 @@ impl PythonCommand {
         module: &'static str,
         arguments: &impl Serialize,
     ) -> Result<Self, Failure> {
-        Ok(Self { name, module, arguments: serde_json::to_string(arguments).map_err(Failure::usage)? })
+        Ok(Self {
+            name,
+            module,
+            arguments: serde_json::to_string(arguments).map_err(|error| Failure::usage(error.to_string()))?,
+        })
     }
 
     /// Returns the failure of a program that has no Python.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use headwater_env::Env;
 use headwater_env::net::first_success;
+use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -77,8 +78,9 @@ impl Client {
         let closed = CancellationToken::new();
         let memory = match &bootstrap {
             Bootstrap::Memory(_) if !config.security.is_plaintext() => {
-                let conflict = "a broker in this process needs no TLS or SASL; remove `security.protocol`, or connect to its address";
-                return Err(ConfigError::Conflict(conflict.into()).into());
+                let conflict = "a broker in this process needs no TLS or SASL"
+                    .with_hint("remove `security.protocol`, or connect to its address");
+                return Err(ConfigError::Conflict(conflict).into());
             }
             Bootstrap::Memory(network) => Some(network.clone()),
             Bootstrap::Servers(_) => None,

@@ -7,11 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
+use headwater_record::TopicPartition;
 
 use crate::client::UNKNOWN_TOPIC_RETRY_MAX;
 use crate::config::ConfigError;
-use crate::wording::Explanation;
+
+/// How many partitions an error names.
+const NAMED_PARTITIONS_MAX: usize = 10;
 
 /// A failed request, delivery, fetch or commit.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -27,12 +31,12 @@ pub enum ClientError {
     },
     /// Fix the security settings or the credentials: the TLS handshake or the SASL login failed. Later calls try
     /// again.
-    #[error("cannot connect to {node}: {reason}")]
+    #[error("{}", self.explain())]
     Authentication {
         /// Address of the node.
         node: String,
         /// The cause and the remedy.
-        reason: String,
+        reason: Explanation,
         /// The error code of a SASL failure; `None` for TLS.
         code: Option<ErrorCode>,
     },
@@ -55,7 +59,7 @@ pub enum ClientError {
         after: Duration,
     },
     /// Check the code: the broker rejected the request.
-    #[error("{subject}: {}{}", code.name(), detail(code, message))]
+    #[error("{}", self.explain())]
     Rejected {
         /// The broker's error code.
         code: ErrorCode,
@@ -65,12 +69,14 @@ pub enum ClientError {
         message: Option<String>,
     },
     /// Upgrade the broker: it does not support a feature that the call needs.
-    #[error("{node} does not support {feature}")]
+    #[error("{}", self.explain())]
     Unsupported {
         /// Address or id of the node.
         node: String,
         /// What is missing.
         feature: String,
+        /// How to do without it.
+        hint: Option<&'static str>,
     },
     /// Report a bug in the broker or the client: the response cannot be decoded.
     #[error("{node} sent an invalid {api} response: {reason}")]
@@ -116,8 +122,12 @@ pub enum ClientError {
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
     /// Raise the limit, or seek past the batch: the response to a fetch is too large.
-    #[error("{node} answered a fetch with {bytes} bytes, more than headwater.receive.bytes.max={bytes_max}")]
+    #[error(
+        "{node} answered {request} with {bytes} bytes, more than headwater.receive.bytes.max={bytes_max}"
+    )]
     FetchTooLarge {
+        /// Describes the fetch, with its partitions if they are known.
+        request: String,
         /// Address or id of the node.
         node: String,
         /// The size of the response.
@@ -127,7 +137,7 @@ pub enum ClientError {
     },
     /// Fix the call: it is not valid with this argument or in this state.
     #[error("{0}")]
-    Misuse(String),
+    Misuse(Explanation),
     /// Create a new client: this one is closed.
     #[error("the client is closed")]
     Closed,
@@ -135,30 +145,56 @@ pub enum ClientError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// Abort the transaction and repeat its work in a new one: part of it failed.
-    #[error("the transaction can only be aborted: {0}")]
+    #[error("{}", self.explain())]
     TransactionFailed(#[source] Box<ClientError>),
     /// Produce the record again if it is still needed: its transaction was aborted before the record was sent.
     #[error("the transaction was aborted before the record was sent")]
     TransactionAborted,
     /// Create a new producer, unless another instance took over on purpose: this one is unusable.
-    #[error("the transactional producer failed, create a new one: {0}")]
+    #[error("{}", self.explain())]
     ProducerFailed(#[source] Box<ClientError>),
     /// Poll more often or raise `max.poll.interval.ms`: the consumer left its group.
     #[error("no poll for {0:?} (max.poll.interval.ms), so the consumer left its group")]
     PolledTooLate(Duration),
 }
 
-fn detail(code: &ErrorCode, message: &Option<String>) -> String {
-    let text = message.as_deref().filter(|text| !text.is_empty()).unwrap_or(code.message());
-    // The broker's advice goes after the parentheses, where it counts as the hint.
-    let Explanation { message, hint } = Explanation::new(text, None);
-    format!(" ({message}){}", hint.map(|hint| format!("; {hint}")).unwrap_or_default())
+impl Explain for ClientError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Authentication { node, reason, .. } => reason.context(&format!("cannot connect to {node}")),
+            Self::Rejected { code, subject, message } => {
+                let line = message.as_deref().filter(|line| !line.is_empty()).unwrap_or(code.message());
+                Explanation::received(line).between(&format!("{subject}: {} (", code.name()), ")")
+            }
+            Self::Unsupported { node, feature, hint } => {
+                format!("{node} does not support {feature}").explain().and_hint(*hint)
+            }
+            Self::TooLarge(error) => error.explain(),
+            Self::Misuse(error) => error.explain(),
+            Self::Config(error) => error.explain(),
+            Self::TransactionFailed(cause) => cause.context("the transaction can only be aborted"),
+            Self::ProducerFailed(cause) => {
+                cause.context("the transactional producer failed, create a new one")
+            }
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 impl ClientError {
     /// Creates the error for a request about `subject` that the broker rejected.
     pub(crate) fn rejected(code: ErrorCode, subject: impl Into<String>) -> Self {
         Self::Rejected { code, subject: subject.into(), message: None }
+    }
+
+    /// Adds the partitions of a fetch to an error of its connection, which does not know them.
+    pub(crate) fn in_fetch_of(mut self, partitions: &mut dyn Iterator<Item = &TopicPartition>) -> Self {
+        if let Self::FetchTooLarge { request, .. } = &mut self {
+            let mut names = Vec::from_iter(partitions.take(NAMED_PARTITIONS_MAX).map(ToString::to_string));
+            names.extend(partitions.next().map(|_| "…".to_owned()));
+            *request = format!("a fetch of {}", names.join(", "));
+        }
+        self
     }
 
     /// Returns `Ok` for code 0 and [`Rejected`](Self::Rejected) for all others.
@@ -264,8 +300,10 @@ pub enum ProduceError {
     #[error("would block: {0}")]
     WouldBlock(Blocked),
     /// Send a smaller record or raise `setting`: this record is too large.
-    #[error("the record has {size} bytes, more than {setting}={limit}")]
+    #[error("the record for topic {topic} has {size} bytes, more than {setting}={limit}")]
     RecordTooLarge {
+        /// The topic. The record has no partition yet.
+        topic: Arc<str>,
         /// Size in bytes of a batch with only this record.
         size: usize,
         /// The limit.
@@ -289,6 +327,15 @@ pub enum ProduceError {
     /// Check the inner error: the topic is not writable, or the producer is unusable.
     #[error(transparent)]
     Failed(ClientError),
+}
+
+impl Explain for ProduceError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Failed(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// What a record waits for.
@@ -344,19 +391,14 @@ impl From<ProduceError> for ClientError {
                 message: Some(error.to_string()),
                 subject: "produce".into(),
             },
-            other => Self::Misuse(other.to_string()),
+            other => Self::Misuse(other.explain()),
         }
     }
 }
 
 /// A batch, or a record with its headers, exceeds `headwater.decoded.bytes.max`. It is not necessarily damaged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{topic}-{partition}: the records at offset {} expand to more than {bytes_max} bytes; raise the client setting \
-     `headwater.decoded.bytes.max`, or continue at offset {}",
-    offsets.start,
-    offsets.end
-)]
+#[error("{}", self.explain())]
 pub struct TooLarge {
     /// The topic.
     pub topic: Arc<str>,
@@ -366,6 +408,20 @@ pub struct TooLarge {
     pub offsets: std::ops::Range<i64>,
     /// The value of the setting.
     pub bytes_max: usize,
+}
+
+impl Explain for TooLarge {
+    fn explain(&self) -> Explanation {
+        let Self { topic, partition, offsets, bytes_max } = self;
+        format!(
+            "{topic}-{partition}: the records at offset {} expand to more than {bytes_max} bytes",
+            offsets.start
+        )
+        .with_hint(&format!(
+            "raise the client setting `headwater.decoded.bytes.max`, or continue at offset {}",
+            offsets.end
+        ))
+    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use headwater_error::{Explain, Explanation};
 use headwater_record::{NO_TIMESTAMP, RecordView};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
@@ -111,14 +112,14 @@ impl<'a> JsonRecord<'a> {
     ///
     /// # Errors
     /// What is wrong with it, without a position.
-    pub fn parse(line: &'a [u8]) -> Result<Self, String> {
+    pub fn parse(line: &'a [u8]) -> Result<Self, Explanation> {
         // serde would also accept a list with the fields in order.
         if line.trim_ascii_start().first() != Some(&b'{') {
-            return Err("expected an object".to_owned());
+            return Err("expected an object".into());
         }
         let fields: Fields<'a> = serde_json::from_slice(line).map_err(|error| plain(&error))?;
         if fields.value.is_none() && fields.value_base64.is_none() {
-            return Err("the field `value` is missing; use null for a tombstone".to_owned());
+            return Err("the field `value` is missing".with_hint("use null for a tombstone"));
         }
         Ok(Self {
             partition: fields.partition,
@@ -275,7 +276,7 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<JsonRecord<'_>, String> {
-        JsonRecord::parse(line.as_bytes())
+        JsonRecord::parse(line.as_bytes()).map_err(String::from)
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 pub use headwater_mirror::{
     Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, PLANNED_NOTE, PartitionChange, Promotion,
-    Report, Source, Start,
+    Report, Source, Start, StopKind, Stopped,
 };
 use headwater_record::Uuid;
 pub use headwater_record::control::BARRIER_PRODUCER_ID;
@@ -74,7 +74,7 @@ impl MirrorDescription {
                     .filter(|_| state.stopped.is_none())
                     .map(|(source_end, end)| source_end.saturating_sub(end).max(0)),
                 report_age_ms: log.and_then(|log| log.report_age_ms),
-                stopped: state.stopped.clone(),
+                stopped: state.stopped.as_ref().map(|stop| stop.reason().into()),
                 gaps: state.gaps.iter().cloned().map(gap).collect(),
                 aborted: promotion.map(|promotion| promotion.aborted.clone()).unwrap_or_default(),
                 aborted_count: promotion.map_or(0, |promotion| promotion.aborted_count),

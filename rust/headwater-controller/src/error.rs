@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use headwater_access::Rejection;
+use headwater_error::{Explain, Explanation};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -364,10 +365,7 @@ pub enum BrokerError {
         partition: String,
     },
     /// The node is running, so the request comes from a copy of its data directory.
-    #[error(
-        "node {node_id} is already running at {address}, and this data directory is a copy of its directory: to move \
-         the node, stop it and copy its directory again; to add a node, start with a new data directory and `--join`"
-    )]
+    #[error("{}", self.explain())]
     Running {
         /// The node.
         node_id: i32,
@@ -375,11 +373,7 @@ pub enum BrokerError {
         address: String,
     },
     /// The data directory has gone back in time, and no other node has the records that it lacks.
-    #[error(
-        "node {node_id} has run since this copy of its data directory was made, and had the only complete copy of \
-         `{partition}`: start with the directory that it used last, or once with `headwater.accept.data.loss=true` if \
-         that is lost"
-    )]
+    #[error("{}", self.explain())]
     OutdatedDirectory {
         /// The node.
         node_id: i32,
@@ -387,15 +381,44 @@ pub enum BrokerError {
         partition: String,
     },
     /// The metadata of the cluster has gone back in time, but the data directory has not.
-    #[error(
-        "the data directory of node {0} is newer than the metadata of the cluster, which was probably restored from a \
-         backup: put the newer `__cluster_metadata` back, or restore this whole directory from the same backup; to \
-         continue without the newer topics and settings, start once with `headwater.accept.data.loss=true`"
-    )]
+    #[error("{}", self.explain())]
     OutdatedMetadata(i32),
     /// The node cannot follow the metadata quorum.
     #[error("{0}")]
     CannotFollow(String),
+}
+
+impl Explain for BrokerError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Running { node_id, address } => format!(
+                "node {node_id} is already running at {address}, and this data directory is a copy of \
+                 its directory"
+            )
+            .with_hint(
+                "to move the node, stop it and copy its directory again; to add a node, start with a \
+                 new data directory and `--join`",
+            ),
+            Self::OutdatedDirectory { node_id, partition } => format!(
+                "node {node_id} has run since this copy of its data directory was made, and had the \
+                 only complete copy of `{partition}`"
+            )
+            .with_hint(
+                "start with the directory that it used last, or once with \
+                 `headwater.accept.data.loss=true` if that is lost",
+            ),
+            Self::OutdatedMetadata(node_id) => format!(
+                "the data directory of node {node_id} is newer than the metadata of the cluster, \
+                 which was probably restored from a backup"
+            )
+            .with_hint(
+                "put the newer `__cluster_metadata` back, or restore this whole directory from the \
+                 same backup; to continue without the newer topics and settings, start once with \
+                 `headwater.accept.data.loss=true`",
+            ),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 impl BrokerError {
@@ -425,9 +448,7 @@ impl BrokerError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum JoinError {
     /// Choose another node id, or stop the node that uses it.
-    #[error(
-        "node id {node_id} belongs to a running node at {address}; start this node with another `--node-id`"
-    )]
+    #[error("{}", self.explain())]
     Taken {
         /// The node id.
         node_id: i32,
@@ -485,6 +506,18 @@ pub enum JoinError {
         /// The node.
         node_id: i32,
     },
+}
+
+impl Explain for JoinError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Taken { node_id, address } => {
+                format!("node id {node_id} belongs to a running node at {address}")
+                    .with_hint("start this node with another `--node-id`")
+            }
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// Errors of changing the level of a feature.

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::Range;
 
 use headwater_client::ClientError;
+use headwater_client::mirror::{StopKind, Stopped};
+use headwater_error::{Explain, Explanation};
 use headwater_record::TopicPartition;
 
 /// The result of a call of this crate.
@@ -13,10 +15,10 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// Check the inner error: a request to the source cluster has failed.
-    #[error("source: {0}")]
+    #[error("{}", self.explain())]
     Source(ClientError),
     /// Check the inner error: a request to the target cluster has failed.
-    #[error("target: {0}")]
+    #[error("{}", self.explain())]
     Target(ClientError),
     /// Check the inner error: a schema registry has failed, or has rejected a schema.
     #[error(transparent)]
@@ -29,19 +31,36 @@ pub enum Error {
     Stopped(Stop),
     /// The same for a whole job, which has copied all other partitions.
     #[error("{0}")]
-    Incomplete(String),
+    Incomplete(Explanation),
     /// Do not restart automatically: the state of the source or the target does not allow the job.
     #[error("{0}")]
-    Conflict(String),
+    Conflict(Explanation),
     /// Check the name: the source or the backup has no such topic.
     #[error("{0}")]
-    UnknownTopic(String),
+    UnknownTopic(Explanation),
     /// Fix the options.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Explanation),
     /// Run the job again to continue: it was asked to stop before its end.
-    #[error("stopped before the end; run it again to continue")]
+    #[error("{}", self.explain())]
     Interrupted,
+}
+
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Source(error) => error.context("source"),
+            Self::Target(error) => error.context("target"),
+            Self::Registry(error) => error.explain(),
+            Self::Bucket(error) => error.explain(),
+            Self::Stopped(error) => error.explain(),
+            Self::Incomplete(reason)
+            | Self::Conflict(reason)
+            | Self::UnknownTopic(reason)
+            | Self::Invalid(reason) => reason.clone(),
+            Self::Interrupted => "stopped before the end".with_hint("run it again to continue"),
+        }
+    }
 }
 
 impl Error {
@@ -88,15 +107,32 @@ pub enum Cause {
     Deleted,
 }
 
-/// Identifies a truncation in the reason that the target stores.
-pub(crate) const TRUNCATED: &str = "the source was truncated";
-
 impl Stop {
     /// Returns whether a copy can continue if the user accepts the loss.
     pub fn is_gap(&self) -> bool {
         matches!(self.cause, Cause::Removed | Cause::Tombstones | Cause::Unreadable(_))
             && !self.offsets.is_empty()
     }
+
+    /// Returns the form that mirrors and backups store.
+    pub(crate) fn stored(&self, hint: &str) -> Stopped {
+        let kind = match self.cause {
+            Cause::Removed => StopKind::Removed,
+            Cause::Tombstones => StopKind::Tombstones,
+            Cause::Unreadable(_) => StopKind::Unreadable,
+            Cause::Truncated => StopKind::Truncated,
+            Cause::Recreated => StopKind::Recreated,
+            Cause::Deleted => StopKind::Deleted,
+        };
+        Stopped::new(kind, &self.with_hint(hint))
+    }
+}
+
+impl Explain for Stop {}
+
+/// Explains a stored stop, with the two options that can end one.
+pub(crate) fn stop_reason(stop: &Stopped) -> Explanation {
+    stop.reason().mentions("recopy", None).mentions("on-data-loss", Some("warn"))
 }
 
 /// Says what has happened. The remedy depends on the job.
@@ -112,7 +148,9 @@ impl fmt::Display for Stop {
                  behind for longer than `delete.retention.ms`"
             ),
             Cause::Unreadable(reason) => write!(to, "cannot read {offsets}: {reason}"),
-            Cause::Truncated => write!(to, "{TRUNCATED}, and differs from the copy at {offsets}"),
+            Cause::Truncated => {
+                write!(to, "the source was truncated, and differs from the copy at {offsets}")
+            }
             Cause::Recreated => write!(to, "the source topic was recreated when the copy was at {offsets}"),
             Cause::Deleted => write!(to, "the source topic was deleted when the copy was at {offsets}"),
         }

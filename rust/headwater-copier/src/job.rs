@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_error::{Explain, Explanation};
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -31,9 +32,9 @@ pub struct Progress {
     /// Offsets that remain to be copied.
     pub lag: Option<u64>,
     /// The error that is being retried.
-    pub blocked_by: Option<String>,
+    pub blocked_by: Option<Explanation>,
     /// The reason for each partition that has stopped.
-    pub stopped: Vec<String>,
+    pub stopped: Vec<Explanation>,
 }
 
 /// A handle to one run of a copy, a backup or a restore. Cheap to clone.
@@ -51,10 +52,10 @@ struct Shared {
 #[derive(Default)]
 struct State {
     progress: Progress,
-    warnings: BTreeSet<String>,
-    unread: Vec<String>,
+    warnings: BTreeSet<Explanation>,
+    unread: Vec<Explanation>,
     /// The start and the last error of each outage, by the activity that it blocks.
-    outages: BTreeMap<String, (Instant, String)>,
+    outages: BTreeMap<String, (Instant, Explanation)>,
     /// Numbers of requests to catch up; `reached <= requested`.
     requested: u64,
     reached: u64,
@@ -93,7 +94,7 @@ impl Job {
     }
 
     /// Returns the warnings since the last call.
-    pub fn take_warnings(&self) -> Vec<String> {
+    pub fn take_warnings(&self) -> Vec<Explanation> {
         std::mem::take(&mut self.0.state.lock().unread)
     }
 
@@ -147,7 +148,11 @@ impl Job {
     }
 
     /// Reports something that was left out or guessed, unless it was already reported.
-    pub(crate) fn warn(&self, text: String) {
+    pub(crate) fn warn(&self, warning: impl Explain) {
+        self.add_warning(warning.explain());
+    }
+
+    fn add_warning(&self, text: Explanation) {
         let mut state = self.0.state.lock();
         if state.warnings.len() >= WARNINGS_MAX {
             state.warnings.clear();
@@ -162,14 +167,14 @@ impl Job {
         if !error.is_temporary() {
             return Err(error);
         }
-        let duration = self.retrying(activity, error.to_string());
+        let duration = self.retrying(activity, error.explain());
         if self.follows() || duration < OUTAGE_MAX { Ok(()) } else { Err(error) }
     }
 
     /// Records that `activity` has failed and will be tried again. Returns for how long it has been failing.
-    pub(crate) fn retrying(&self, activity: &str, reason: String) -> Duration {
+    pub(crate) fn retrying(&self, activity: &str, reason: Explanation) -> Duration {
         let (now, mut state) = (self.env().now(), self.0.state.lock());
-        let (since, text) = state.outages.entry(activity.to_owned()).or_insert((now, String::new()));
+        let (since, text) = state.outages.entry(activity.to_owned()).or_insert((now, Explanation::default()));
         *text = reason;
         now - *since
     }

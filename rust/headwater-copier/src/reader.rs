@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_client::{ClientError, ErrorCode};
 use headwater_env::TaskHandle;
+use headwater_error::Explain;
 use headwater_record::{BatchError, LOG_OVERHEAD, TopicPartition, batches};
 use tokio::time::Instant;
 
@@ -184,7 +185,7 @@ impl Reader {
             if let Ok(Response { outcomes: Ok(outcomes), .. }) = &response {
                 bytes += outcomes.values().flatten().map(|fetched| fetched.bytes.len()).sum::<usize>();
             }
-            responses.push(response.map_err(|error| Error::Conflict(error.to_string())));
+            responses.push(response.map_err(|error| Error::Conflict(error.to_string().into())));
             false
         });
         if responses.is_empty() { Poll::Pending } else { Poll::Ready(responses.into_iter().collect()) }
@@ -258,10 +259,8 @@ impl Reader {
         let (now, Some(slot)) = (self.job.env().now(), self.slots.get_mut(name)) else { return Ok(None) };
         if self.awaits_permission && matches!(&error, Error::Source(error) if error.is_authorization()) {
             slot.retry_at = now + DENIED_PAUSE;
-            let reason = format!(
-                "the source denies reading `{}`, so its copy waits; allow Read on the topic",
-                name.topic
-            );
+            let reason = format!("the source denies reading `{}`, so its copy waits", name.topic)
+                .with_hint("allow Read on the topic");
             self.job.warn(reason.clone());
             self.job.retrying(&activity(name), reason);
             return Ok(None);

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_error::Explain;
 use headwater_registry::{Registry, Request};
 use serde_json::Value;
 
@@ -118,7 +119,7 @@ pub(crate) async fn get(registry: &Registry, path: &[&str], flag: Option<&str>) 
 pub(crate) fn unless_denied<T>(outcome: Result<T>, consequence: &str, job: &Job) -> Result<Option<T>> {
     match outcome {
         Err(Error::Registry(error)) if error.status() == 403 => {
-            job.warn(format!("{consequence}: {error}"));
+            job.warn(error.context(consequence));
             Ok(None)
         }
         outcome => outcome.map(Some),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use headwater_client::Admin;
 use headwater_client::mirror::{MirrorDescription, MirrorStatus};
+use headwater_error::Explain;
 use headwater_macros::boxed;
 use serde::Serialize;
 
@@ -40,9 +41,10 @@ pub(crate) async fn select(admin: &Admin, topics: &Selection) -> Result<Mirrors>
     let mut mirrors = admin.describe_mirrors(None).await.map_err(Error::Target)?;
     mirrors.retain(|name, _| topics.matches(name));
     if let Some(name) = topics.names().find(|name| !mirrors.contains_key(*name)) {
-        return Err(Error::Invalid(format!(
-            "this cluster has no mirror `{name}`; `headwater mirror status` lists its mirrors"
-        )));
+        return Err(Error::Invalid(
+            format!("this cluster has no mirror `{name}`")
+                .with_hint("`headwater mirror status` lists its mirrors"),
+        ));
     }
     Ok(mirrors)
 }

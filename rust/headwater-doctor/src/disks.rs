@@ -40,7 +40,7 @@ fn check_node(
         }
         let Some((total, usable)) = total_bytes.zip(usable_bytes) else {
             let feature = "reporting the size of its disks".to_owned();
-            return Err(ClientError::Unsupported { node: format!("node {node}"), feature });
+            return Err(ClientError::Unsupported { node: format!("node {node}"), feature, hint: None });
         };
         if usable < (total / 100 * LOW_PERCENT).clamp(FULL_BYTES, AMPLE_BYTES) {
             let place = format!("the data directory {path} of node {node}");

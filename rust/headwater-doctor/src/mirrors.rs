@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headwater_client::mirror::{MirrorDescription, MirrorState};
-use headwater_client::{Admin, Explanation};
+use headwater_client::Admin;
+use headwater_client::mirror::{MirrorDescription, MirrorState, Stopped};
 
 use crate::Severity::{Error, Warning};
 use crate::{Finding, Report, counted, named};
@@ -40,9 +40,10 @@ fn problem(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
     if mirror.state != MirrorState::Mirroring {
         return None;
     }
-    if let Some(reason) = mirror.partitions.iter().find_map(|one| one.stopped.as_ref()) {
+    if let Some(Stopped { message, hint, .. }) = mirror.partitions.iter().find_map(|one| one.stopped.as_ref())
+    {
         let stopped = named(partitions().filter(|(_, one)| one.stopped.is_some()).map(|(name, _)| name));
-        let Explanation { message, hint } = Explanation::new(reason, None);
+
         let remedy = hint.as_deref().unwrap_or("run the copy again with `--recopy`");
         return Some(Error.finding(
             "mirror_stopped",
@@ -90,6 +91,7 @@ fn delay(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use headwater_client::mirror::StopKind;
     use headwater_client::mirror::{LogStatus, Mirror, MirrorPartition};
 
     use super::*;
@@ -110,7 +112,8 @@ mod tests {
         assert_eq!(kind(|_, log| log.report_age_ms = Some(121_000)), Some("mirror_silent"));
         assert_eq!(kind(|mirror, _| mirror.partitions[0].caught_up_ms = Some(0)), Some("mirror_behind"));
         assert_eq!(
-            kind(|mirror, _| mirror.partitions[0].stopped = Some("why".into())),
+            kind(|mirror, _| mirror.partitions[0].stopped =
+                Some(Stopped::new(StopKind::Removed, &"why".into()))),
             Some("mirror_stopped")
         );
         assert_eq!(kind(|mirror, _| mirror.is_continuous = false), Some("copied_transaction"));

@@ -1,7 +1,7 @@
 //! Whether the schema registry can accept schemas.
 
+use headwater_client::Admin;
 use headwater_client::admin::ClusterHealth;
-use headwater_client::{Admin, Explanation};
 use headwater_registry::{Registry, TOPIC};
 
 use crate::{Findings, Severity};
@@ -22,7 +22,7 @@ pub(crate) async fn check(admin: &Admin, health: &ClusterHealth) -> Findings {
         }
         _ => (Severity::Error, "registry_broken", "the schema registry cannot work"),
     };
-    let Explanation { message, hint } = Explanation::new(&error.message, None);
+    let (message, hint) = (error.reason.message(), error.reason.hint().map(str::to_owned));
     let remedy = hint.unwrap_or_else(|| format!("check the topic with `headwater topic describe {TOPIC}`"));
     vec![severity.finding(kind, format!("{what}: {message}"), remedy)]
 }

@@ -206,7 +206,7 @@ impl Certificate {
             }
         }
         if let Some(error) = defect.filter(|_| !works) {
-            tracing::warn!(error, "clients will reject the certificate of HTTP");
+            tracing::warn!(%error, "clients will reject the certificate of HTTP");
         }
         Ok(Some(Self { own, checked_at: env.now() }))
     }

@@ -6,7 +6,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use headwater_client::admin::ItemResults;
-use headwater_client::{ClientError, ErrorCode, Explanation, TooLarge};
+use headwater_client::{ClientError, ErrorCode, TooLarge};
+use headwater_error::{Explain, Explanation};
 use serde::{Serialize, Serializer};
 
 /// How many warnings an answer lists.
@@ -34,7 +35,11 @@ fn number<S: Serializer>(status: &StatusCode, serializer: S) -> Result<S::Ok, S:
 }
 
 impl Error {
-    pub(crate) fn new(status: StatusCode, code: &'static str, message: impl Display) -> Self {
+    pub(crate) fn new(status: StatusCode, code: &'static str, message: impl Explain) -> Self {
+        Self::explained(status, code, &message.explain())
+    }
+
+    fn explained(status: StatusCode, code: &'static str, reason: &Explanation) -> Self {
         let error_code = match (code, status) {
             ("UNKNOWN_TOPIC_OR_PARTITION", _) => 40401,
             ("UNKNOWN_PARTITION", _) => 40402,
@@ -42,7 +47,7 @@ impl Error {
             (_, StatusCode::FORBIDDEN) => 40301,
             _ => status.as_u16().into(),
         };
-        let Explanation { message, hint } = Explanation::new(&message.to_string(), None);
+        let (message, hint) = (reason.message().to_owned(), reason.hint().map(str::to_owned));
         let has_own_hint = hint.is_some();
         let hint = hint.unwrap_or_else(|| "`/openapi.yaml` describes all calls".into());
         Self { status, error_code, code, message, hint, has_own_hint }
@@ -52,20 +57,25 @@ impl Error {
         if self.has_own_hint { self } else { Self { hint: hint.into(), ..self } }
     }
 
-    pub(crate) fn invalid(message: impl Display) -> Self {
+    pub(crate) fn invalid(message: impl Explain) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "INVALID_REQUEST", message)
     }
 
+    /// Creates the error for a request that a library rejects.
+    pub(crate) fn malformed(error: impl Display) -> Self {
+        Self::invalid(error.to_string())
+    }
+
     /// Creates the error for a body that is JSON, but has the wrong content.
-    pub(crate) fn unprocessable(message: impl Display) -> Self {
+    pub(crate) fn unprocessable(message: impl Explain) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "INVALID_REQUEST", message)
     }
 
-    pub(crate) fn busy(message: impl Display) -> Self {
+    pub(crate) fn busy(message: impl Explain) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_REQUESTS", message).hint("try again later")
     }
 
-    pub(crate) fn not_ready(message: impl Display) -> Self {
+    pub(crate) fn not_ready(message: impl Explain) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "NOT_READY", message)
             .hint("try again; `headwater doctor` and the log of the node explain what is missing")
     }
@@ -85,7 +95,7 @@ impl Error {
     }
 
     /// Creates the error that corresponds to one of Kafka's codes.
-    pub(crate) fn kafka(code: ErrorCode, message: impl Display) -> Self {
+    pub(crate) fn kafka(code: ErrorCode, message: impl Explain) -> Self {
         use ErrorCode as Code;
         let (status, hint) = match code {
             Code::UnknownTopicOrPartition => {
@@ -127,6 +137,13 @@ impl Error {
             _ => (StatusCode::BAD_REQUEST, "correct the request as the message says"),
         };
         Self::new(status, code.name(), message).hint(hint)
+    }
+}
+
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        // The general hints are about the REST API.
+        Explanation::new(self.message.clone(), self.has_own_hint.then(|| self.hint.clone()))
     }
 }
 

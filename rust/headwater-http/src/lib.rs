@@ -41,6 +41,7 @@ use futures_util::future::BoxFuture;
 use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::TcpListener;
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use headwater_registry::Registry;
 use headwater_security::{Audit, Certificates, ListenerSettings, SettingsError};
@@ -132,6 +133,15 @@ pub enum StartError {
     /// The socket is unusable.
     #[error(transparent)]
     Io(#[from] std::io::Error),
+}
+
+impl Explain for StartError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Tls(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// A running HTTP server. Dropping it stops it.

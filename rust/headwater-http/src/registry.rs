@@ -57,7 +57,7 @@ fn parse(body: &Body) -> Result<Value> {
             .hint("send `Content-Type: application/json`"));
     }
     parse_json_within(body.parse::<&RawValue>()?.get().as_bytes(), BODY_MEMORY_BYTES_MAX)
-        .map_err(Error::unprocessable)
+        .map_err(|error| Error::unprocessable(error.to_string()))
 }
 
 impl From<headwater_registry::Error> for Error {
@@ -80,7 +80,7 @@ impl From<headwater_registry::Error> for Error {
         };
         let mut error = Self::new(status, code, "").hint(hint);
         // The message stays whole, because Confluent's clients show no other field.
-        (error.error_code, error.message) = (cause.code, cause.message);
+        (error.error_code, error.message) = (cause.code, cause.to_string());
         error
     }
 }

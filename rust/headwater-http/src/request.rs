@@ -62,7 +62,7 @@ impl Body {
             .hint("send smaller requests")
         };
         while let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(too_slow)? {
-            let chunk = chunk.map_err(Error::invalid)?;
+            let chunk = chunk.map_err(Error::malformed)?;
             let size = bytes.len() + chunk.len();
             let mut counted = Ok(());
             if size > FREE_BYTES {
@@ -118,7 +118,7 @@ impl Body {
             return Err(Error::invalid("the body must be a JSON object"));
         }
         serde_json::from_slice(&self.bytes).map_err(|error| match error.is_data() {
-            true => Error::unprocessable(error),
+            true => Error::unprocessable(error.to_string()),
             false => Error::invalid(format!("invalid JSON: {error}")),
         })
     }

@@ -199,11 +199,11 @@ fn normalize(request: &mut Request<Incoming>, prefix: &str) -> Result<()> {
     let parameters = || uri.query().unwrap_or_default().split('&');
     let token = parameters().find_map(|parameter| parameter.strip_prefix("token="));
     if let Some(token) = token {
-        request.headers_mut().insert(TOKEN_HEADER, token.parse().map_err(Error::invalid)?);
+        request.headers_mut().insert(TOKEN_HEADER, token.parse().map_err(Error::malformed)?);
     }
     if token.is_some() || path != uri.path() {
         let others: Vec<&str> = parameters().filter(|parameter| !parameter.starts_with("token=")).collect();
-        *request.uri_mut() = format!("{path}?{}", others.join("&")).parse().map_err(Error::invalid)?;
+        *request.uri_mut() = format!("{path}?{}", others.join("&")).parse().map_err(Error::malformed)?;
     }
     Ok(())
 }

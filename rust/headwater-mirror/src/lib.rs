@@ -18,9 +18,12 @@ mod partition;
 
 use std::collections::BTreeMap;
 
+use headwater_error::{Explain, Explanation};
 use headwater_record::Uuid;
 pub use origin::Origin;
-pub use partition::{ABORTED_MAX, Aborted, Gap, MirrorPartition, PartitionChange, Promotion, Report};
+pub use partition::{
+    ABORTED_MAX, Aborted, Gap, MirrorPartition, PartitionChange, Promotion, Report, StopKind, Stopped,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -121,13 +124,15 @@ impl Mirror {
     ///
     /// # Errors
     /// Why it must stop.
-    pub fn check_copier(&self, generation: i32) -> Result<(), String> {
+    pub fn check_copier(&self, generation: i32) -> Result<(), Explanation> {
         let topic = &self.topic;
         match self.state {
             MirrorState::Mirroring if generation == self.generation => Ok(()),
-            MirrorState::Mirroring => Err(format!("another copier has taken over `{topic}`; run only one")),
-            MirrorState::ReadOnly => Err(format!("`{topic}` is not a mirror")),
-            _ => Err(format!("`{topic}` was promoted and accepts no more copied records")),
+            MirrorState::Mirroring => {
+                Err(format!("another copier has taken over `{topic}`").with_hint("run only one"))
+            }
+            MirrorState::ReadOnly => Err(format!("`{topic}` is not a mirror").into()),
+            _ => Err(format!("`{topic}` was promoted and accepts no more copied records").into()),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use headwater_error::Explanation;
 use serde::{Deserialize, Serialize};
 
 /// The number of source epochs that are kept. A copier only needs the one at the end of the log.
@@ -29,15 +30,60 @@ pub struct MirrorPartition {
     /// The last stored report. The partition's leader may have a newer one.
     pub report: Option<Report>,
     /// Why copying has stopped until an operator decides.
-    pub stopped: Option<String>,
+    pub stopped: Option<Stopped>,
     /// The losses that an operator has accepted, oldest first.
     pub gaps: Vec<Gap>,
+    /// Whether the first of `gaps` stands for several older ones.
+    pub has_merged_gaps: bool,
     /// Whether the leader still has to empty the log for a new copy.
     pub is_clearing: bool,
     /// The leader epoch with which the promotion began. All copied batches have lower ones.
     pub promotion_epoch: i32,
     /// What the promotion has written.
     pub promotion: Option<Promotion>,
+}
+
+/// Why the copy of a partition has stopped, as mirrors and backups store it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stopped {
+    /// Decides whether the next run tries again.
+    pub kind: StopKind,
+    /// What went wrong.
+    pub message: String,
+    /// What to do about it.
+    pub hint: Option<String>,
+}
+
+/// The kinds of [`Stopped`]. Mirrors store the position of a variant, and backups store its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StopKind {
+    /// The source removed records before they were copied.
+    Removed,
+    /// The source may have removed tombstones or transaction markers.
+    Tombstones,
+    /// Records of the source cannot be read.
+    Unreadable,
+    /// The source has lost records that the copy has.
+    Truncated,
+    /// The source topic was deleted and created again.
+    Recreated,
+    /// The source topic was deleted.
+    Deleted,
+    /// The target rejects the records.
+    Rejected,
+}
+
+impl Stopped {
+    /// Creates a stop with the message and the hint of `reason`.
+    pub fn new(kind: StopKind, reason: &Explanation) -> Self {
+        Self { kind, message: reason.message().to_owned(), hint: reason.hint().map(str::to_owned) }
+    }
+
+    /// Returns the message and the hint.
+    pub fn reason(&self) -> Explanation {
+        Explanation::new(self.message.clone(), self.hint.clone())
+    }
 }
 
 /// What a copier has seen at the source.
@@ -105,10 +151,7 @@ pub enum PartitionChange {
         forgotten: i64,
     },
     /// Stops copying.
-    Stop {
-        /// Why.
-        reason: String,
-    },
+    Stop(Stopped),
     /// Ends a stop.
     Resume,
     /// Records a gap and ends the stop.
@@ -131,8 +174,9 @@ impl MirrorPartition {
 
     /// Returns whether a gap may begin at `offset`.
     pub fn has_gap_from(&self, offset: i64) -> bool {
-        let is_inside_merged = |gap: &Gap| gap.reason == MERGED && gap.offsets.contains(&offset);
-        self.gaps.iter().any(|gap| gap.offsets.start == offset || is_inside_merged(gap))
+        let merged = self.gaps.first().filter(|_| self.has_merged_gaps);
+        merged.is_some_and(|gap| gap.offsets.contains(&offset))
+            || self.gaps.iter().any(|gap| gap.offsets.start == offset)
     }
 
     /// Applies a change that arrived at `now_ms`.
@@ -156,7 +200,9 @@ impl MirrorPartition {
                 self.caught_up_ms = caught_up_ms.or(self.caught_up_ms);
                 self.forgotten = forgotten;
             }
-            PartitionChange::Stop { ref reason } => self.stopped = Some(shortened(reason)),
+            PartitionChange::Stop(ref stop) => {
+                self.stopped = Some(Stopped::new(stop.kind, &stop.reason().map_text(&shortened)))
+            }
             PartitionChange::Resume => self.stopped = None,
             PartitionChange::AcceptGap(ref gap) => self.accept(gap)?,
             PartitionChange::Clear => *self = MirrorPartition { is_clearing: true, ..Default::default() },
@@ -175,13 +221,15 @@ impl MirrorPartition {
             let (first, second) = (self.gaps.remove(0).offsets, self.gaps[0].offsets.clone());
             let offsets = first.start.min(second.start)..first.end.max(second.end);
             self.gaps[0] = Gap { offsets, reason: MERGED.into() };
+            self.has_merged_gaps = true;
         }
         self.stopped = None;
         Ok(())
     }
 
     pub(crate) fn bytes_in_memory(&self) -> usize {
-        let reasons = self.gaps.iter().map(|gap| &gap.reason).chain(&self.stopped);
+        let stop = self.stopped.iter().flat_map(|stop| stop.hint.iter().chain([&stop.message]));
+        let reasons = self.gaps.iter().map(|gap| &gap.reason).chain(stop);
         size_of::<Self>()
             + size_of_val(&*self.epochs)
             + reasons.map(|reason| size_of::<Gap>() + reason.len()).sum::<usize>()

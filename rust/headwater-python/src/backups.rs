@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use headwater_bucket::{At, Bucket};
 use headwater_copier::{BackupOptions, Job, Options, backup, check_backup, describe_backup, restore};
+use headwater_error::Explain;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use serde_json::json;
@@ -23,7 +24,7 @@ pub(crate) fn start_backup(arguments: &Bound<'_, PyDict>, follows: bool) -> PyRe
         return Err(invalid_argument(
             arguments.py(),
             "topics",
-            "is empty; leave it out to back up all topics",
+            &"is empty".with_hint("leave it out to back up all topics"),
         ));
     }
     let interval = duration(arguments, "interval")?.unwrap_or(BackupOptions::default().interval);
@@ -50,7 +51,7 @@ pub(crate) fn start_restore(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> 
         return Err(invalid_argument(
             arguments.py(),
             "topics",
-            "is empty; leave it out to restore the whole cluster",
+            &"is empty".with_hint("leave it out to restore the whole cluster"),
         ));
     }
     if options.groups.include.is_empty() {

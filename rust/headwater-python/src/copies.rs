@@ -7,6 +7,7 @@ use headwater_cli::{copy_bound, parse_rate};
 use headwater_client::{Admin, AdminConfig};
 use headwater_copier::{Error, Job, Options, Plan, Selection};
 use headwater_env::TaskHandle;
+use headwater_error::{Explain, Explanation};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
@@ -60,12 +61,18 @@ impl CopyJob {
 
     fn progress(&self) -> String {
         let mut progress = self.job.progress();
-        progress.stopped = progress.stopped.iter().map(|reason| with_arguments(reason)).collect();
+        progress.stopped = progress.stopped.iter().map(with_arguments).collect();
         json!(progress).to_string()
     }
 
+    /// Raises the error of the first partition that has stopped, if there is one.
+    fn check_stopped(&self, py: Python<'_>) -> PyResult<()> {
+        let first = self.job.progress().stopped.into_iter().next();
+        first.map_or(Ok(()), |reason| Err(Error::Incomplete(reason).into_py_err(py)))
+    }
+
     fn take_warnings(&self) -> Vec<String> {
-        self.job.take_warnings().iter().map(|warning| with_arguments(warning)).collect()
+        self.job.take_warnings().iter().map(|warning| with_arguments(warning).into()).collect()
     }
 
     fn request_goal(&self) -> u64 {
@@ -201,18 +208,23 @@ fn names(value: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
 
 /// Rewrites options such as `--on-data-loss warn` as Python arguments. The copier's texts name options, because the
 /// target stores them for the console and the command line.
-fn with_arguments(text: &str) -> String {
-    let argument = |part: &str| {
-        let Some(option) = part.strip_prefix("--") else { return part.to_owned() };
-        let (name, value) = option.split_once(' ').unwrap_or((option, ""));
-        let value = match value.split_once('=') {
-            Some((key, value)) => format!("={{{key:?}: {value}}}"),
-            None if value.is_empty() => String::new(),
-            None => format!("={value:?}"),
+fn with_arguments(reason: &Explanation) -> Explanation {
+    let mut spelled = reason.message().explain().and_hint(reason.hint());
+    for (option, value) in reason.arguments() {
+        let name = option.replace('-', "_");
+        let (from, to) = match value {
+            None => (format!("`--{option}`"), format!("`{name}`")),
+            Some(value) => {
+                let pair = value.split_once('=').map(|(key, value)| format!("{{{key:?}: {value}}}"));
+                (
+                    format!("`--{option} {value}`"),
+                    format!("`{name}={}`", pair.unwrap_or_else(|| format!("{value:?}"))),
+                )
+            }
         };
-        name.replace('-', "_") + &value
-    };
-    Vec::from_iter(text.split('`').map(argument)).join("`")
+        spelled = spelled.map_text(&|text| text.replace(&from, &to)).mentions(&name, value.as_deref());
+    }
+    spelled
 }
 
 impl IntoPyErr for Error {
@@ -235,6 +247,6 @@ impl IntoPyErr for Error {
             Self::Invalid(_) => ExceptionClass::Misuse,
             Self::Interrupted => ExceptionClass::Closed,
         };
-        class.error(py, &with_arguments(&self.to_string()), None, self.is_temporary(), false)
+        class.error(py, &with_arguments(&self.explain()), None, self.is_temporary(), false)
     }
 }

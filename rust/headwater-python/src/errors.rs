@@ -3,9 +3,10 @@
 use std::str::FromStr;
 
 use headwater_client::{ClientError, ConfigError, ProduceError};
+use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
-use pyo3::types::IntoPyDict;
+use pyo3::types::{IntoPyDict, PyDict};
 
 use crate::hints;
 
@@ -51,19 +52,37 @@ impl ExceptionClass {
         if error.is_authorization() { Self::Authorization } else { Self::Broker }
     }
 
-    /// Creates an exception of this class. `message` may end with a hint, as `Explanation` describes.
+    /// Creates an exception of this class.
     pub(crate) fn error(
         self,
         py: Python<'_>,
-        message: &str,
+        reason: &(impl Explain + ?Sized),
+        code: Option<&str>,
+        retriable: bool,
+        fatal: bool,
+    ) -> PyErr {
+        self.create(py, &reason.explain(), code, retriable, fatal)
+    }
+
+    fn create(
+        self,
+        py: Python<'_>,
+        reason: &Explanation,
         code: Option<&str>,
         retriable: bool,
         fatal: bool,
     ) -> PyErr {
         let class = py.import("headwater.errors").and_then(|module| module.getattr(self.name()));
         let made = class.and_then(|class| {
-            let keywords = [("arguments", hints::arguments(message))].into_py_dict(py)?;
-            class.call((hints::with_hint(message, None), code, retriable, fatal), Some(&keywords))
+            let arguments = PyDict::new(py);
+            for (name, value) in reason.arguments() {
+                if value.is_some() || !arguments.contains(name)? {
+                    arguments.set_item(name, value)?;
+                }
+            }
+            let keywords = [("arguments", arguments)].into_py_dict(py)?;
+            keywords.set_item("hint", reason.hint())?;
+            class.call((reason.message(), code, retriable, fatal), Some(&keywords))
         });
         made.map_or_else(|error| error, PyErr::from_value)
     }
@@ -77,15 +96,18 @@ pub(crate) fn error_codes() -> Vec<(i16, &'static str, bool, &'static str)> {
 }
 
 /// Creates a `MisuseError`; `message` says what was expected.
-pub(crate) fn misuse(py: Python<'_>, message: &str) -> PyErr {
+pub(crate) fn misuse(py: Python<'_>, message: &(impl Explain + ?Sized)) -> PyErr {
     ExceptionClass::Misuse.error(py, message, None, false, false)
 }
 
 /// Creates the `MisuseError` for the argument `name`. `problem` continues the sentence that starts with the name.
-pub(crate) fn invalid_argument(py: Python<'_>, name: &str, problem: &str) -> PyErr {
-    let error = misuse(py, &format!("`{name}` {problem}"));
-    let added = error.value(py).getattr("arguments").and_then(|all| all.call_method1("setdefault", (name,)));
-    added.err().unwrap_or(error)
+pub(crate) fn invalid_argument(py: Python<'_>, name: &str, problem: &(impl Explain + ?Sized)) -> PyErr {
+    misuse(py, &problem.explain().between(&format!("`{name}` "), "").mentions(name, None))
+}
+
+/// Gives an exception a more specific `kind` than that of its class. `HeadwaterError` lists these kinds.
+pub(crate) fn with_kind(py: Python<'_>, error: PyErr, kind: Option<&str>) -> PyErr {
+    kind.and_then(|kind| error.value(py).setattr("kind", kind).err()).unwrap_or(error)
 }
 
 /// Parses the argument `name`, which is one of a few words.
@@ -105,11 +127,8 @@ pub(crate) fn in_context(py: Python<'_>, error: PyErr, before: &str, after: &str
             }
             return Ok(None);
         }
-        let (code, retriable, fatal) =
-            (value.getattr("code")?, value.getattr("retriable")?, value.getattr("fatal")?);
         let message = format!("{before}: {}{after}", value.getattr("message")?);
-        let keywords = [("hint", value.getattr("hint")?), ("arguments", value.getattr("arguments")?)];
-        value.get_type().call((message, code, retriable, fatal), Some(&keywords.into_py_dict(py)?)).map(Some)
+        value.call_method1("reworded", (message,)).map(Some)
     };
     match ours(&error) {
         Ok(Some(worded)) => PyErr::from_value(worded),
@@ -141,8 +160,18 @@ impl IntoPyErr for ClientError {
             _ => ExceptionClass::of_rejection(&self),
         };
         let code = self.code().map(|code| code.name());
-        let message = hints::with_hint(&self.to_string(), hints::of_client(&self).as_deref());
-        class.error(py, &message, code, self.retriable(), self.fatal())
+        let error = class.error(py, &hints::of_client(&self), code, self.retriable(), self.fatal());
+        with_kind(py, error, kind_of(&self))
+    }
+}
+
+fn kind_of(error: &ClientError) -> Option<&'static str> {
+    match error {
+        ClientError::PolledTooLate(_) => Some("polled_too_late"),
+        ClientError::Config(ConfigError::Unknown { nearest: None, .. }) => Some("unknown_setting"),
+        ClientError::Config(ConfigError::Unknown { .. }) => Some("misspelled_setting"),
+        ClientError::TransactionFailed(cause) | ClientError::ProducerFailed(cause) => kind_of(cause),
+        _ => None,
     }
 }
 
@@ -160,7 +189,7 @@ impl IntoPyErr for ProduceError {
                     }
                     _ => None,
                 };
-                let message = hints::with_hint(&other.to_string(), hint);
+                let message = other.explain().and_hint(hint);
                 class.error(py, &message, code, other.retriable(), other.fatal())
             }
         }
@@ -182,7 +211,8 @@ impl IntoPyErr for ConfigError {
             }
             _ => None,
         };
-        ExceptionClass::Config.error(py, &hints::with_hint(&self.to_string(), hint), None, false, false)
+        let error = ExceptionClass::Config.error(py, &self.explain().and_hint(hint), None, false, false);
+        with_kind(py, error, kind_of(&self.into()))
     }
 }
 

@@ -2,41 +2,13 @@
 //!
 //! The client crate is independent of Python; its own messages only name Kafka's settings.
 
-use std::collections::BTreeMap;
-
-use headwater_client::{ClientError, Explanation};
+use headwater_client::ClientError;
 use headwater_env::descriptors;
+use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
 
 use crate::broker::embedded;
-
-/// The arguments that other interfaces spell differently. Short names such as `start` are missing, because a message
-/// may also quote a column of that name.
-const ARGUMENTS: [&str; 9] = [
-    "bad_rows",
-    "basic.auth.user.info",
-    "isolation_level",
-    "key_format",
-    "key_schema",
-    "on_data_loss",
-    "schema_registry",
-    "value_format",
-    "value_schema",
-];
-
-/// Returns the text of an exception: the message, and the hint on a second line.
-pub(crate) fn with_hint(message: &str, hint: Option<&str>) -> String {
-    Explanation::new(message, hint).to_string()
-}
-
-/// Returns the arguments that `text` mentions in backticks, each with its suggested value.
-pub(crate) fn arguments(text: &str) -> BTreeMap<&str, Option<&str>> {
-    let mentions = text.split('`').skip(1).step_by(2);
-    let names = mentions.clone().filter(|name| ARGUMENTS.contains(name)).map(|name| (name, None));
-    let suggestions = mentions.filter_map(|mention| mention.strip_suffix('"')?.split_once("=\""));
-    names.chain(suggestions.map(|(name, value)| (name, Some(value)))).collect()
-}
 
 /// Returns a "did you mean" suggestion for an unknown `name`, or an empty string if no known name is similar.
 pub(crate) fn did_you_mean(py: Python<'_>, name: &str, known: &[String]) -> PyResult<String> {
@@ -45,9 +17,9 @@ pub(crate) fn did_you_mean(py: Python<'_>, name: &str, known: &[String]) -> PyRe
     Ok(similar.first().map(|suggestion| format!(" (did you mean {suggestion:?}?)")).unwrap_or_default())
 }
 
-/// Returns the hint for an error of the client.
-pub(crate) fn of_client(error: &ClientError) -> Option<String> {
-    local_cause(error).or_else(|| general(error).map(str::to_owned))
+/// Explains an error of the client, with the hint for Python.
+pub(crate) fn of_client(error: &ClientError) -> Explanation {
+    error.explain().and_hint(local_cause(error).as_deref().or_else(|| general(error)))
 }
 
 /// Returns a problem in this process that can explain a missing leader, a timeout or a failed connection.

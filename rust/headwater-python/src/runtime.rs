@@ -15,6 +15,7 @@ use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 
 use headwater_env::Env;
+use headwater_error::Explain;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Runtime};
@@ -98,7 +99,7 @@ impl OwnerProcess {
     pub(crate) fn check_open(self, py: Python<'_>, what: &str, closed: &AtomicBool) -> PyResult<()> {
         self.check(what)?;
         if closed.load(Ordering::Relaxed) {
-            let message = format!("the {} is closed; create a new one", what.to_lowercase());
+            let message = format!("the {} is closed", what.to_lowercase()).with_hint("create a new one");
             return Err(ExceptionClass::Closed.error(py, &message, None, false, true));
         }
         Ok(())

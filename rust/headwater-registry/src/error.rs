@@ -1,8 +1,7 @@
 //! Errors with the codes of Confluent's API. Some clients also match the texts of the common ones.
 
-use std::fmt::Display;
-
 use headwater_client::{ClientError, ErrorCode};
+use headwater_error::{Explain, Explanation};
 use headwater_schema::InvalidSchema;
 
 use crate::TOPIC;
@@ -11,12 +10,18 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// Why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
+#[error("{reason}")]
 pub struct Error {
     /// An HTTP status, usually followed by two more digits.
     pub code: u32,
     /// What went wrong.
-    pub message: String,
+    pub reason: Explanation,
+}
+
+impl Explain for Error {
+    fn explain(&self) -> Explanation {
+        self.reason.clone()
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -45,17 +50,19 @@ pub(crate) enum Code {
     InvalidSubject = 42208,
     TooLarge = 42209,
     InvalidRules = 42210,
+    /// Only the health check returns this code, which Confluent does not have.
+    Foreign = 42290,
     Store = 50001,
     Timeout = 50002,
 }
 
 impl Code {
-    pub(crate) fn error(self, message: impl Display) -> Error {
-        Error { code: self as u32, message: message.to_string() }
+    pub(crate) fn error(self, reason: impl Explain) -> Error {
+        Error { code: self as u32, reason: reason.explain() }
     }
 
-    pub(crate) fn fail<T>(self, message: impl Display) -> Result<T> {
-        Err(self.error(message))
+    pub(crate) fn fail<T>(self, reason: impl Explain) -> Result<T> {
+        Err(self.error(reason))
     }
 }
 
@@ -77,7 +84,7 @@ impl Error {
 
     /// Returns whether changes are rejected, because another registry uses the topic.
     pub fn is_foreign(&self) -> bool {
-        self.message == crate::api::FOREIGN
+        self.code == Code::Foreign as u32
     }
 
     /// Returns whether a schema cannot be parsed.
@@ -88,21 +95,20 @@ impl Error {
 
 impl From<InvalidSchema> for Error {
     fn from(error: InvalidSchema) -> Self {
-        Code::InvalidSchema.error(format_args!("Invalid schema: {error}"))
+        Code::InvalidSchema.error(error.context("Invalid schema"))
     }
 }
 
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
         match error.code() {
-            _ if error.is_authorization() => Code::Denied.error(format_args!(
-                "{error}; schemas need the permission Read on the topic `{TOPIC}`, changes also Write, and the \
+            _ if error.is_authorization() => Code::Denied.error(error.with_hint(&format!(
+                "schemas need the permission Read on the topic `{TOPIC}`, changes also Write, and the \
                  first change Create"
-            )),
-            Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
-                Code::TooLarge.error(format_args!("the schema is larger than `max.message.bytes` of `{TOPIC}`"))
-            }
-            _ => Code::Store.error(format_args!("the schema registry cannot use its topic: {error}")),
+            ))),
+            Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => Code::TooLarge
+                .error(format_args!("the schema is larger than `max.message.bytes` of `{TOPIC}`")),
+            _ => Code::Store.error(error.context("the schema registry cannot use its topic")),
         }
     }
 }

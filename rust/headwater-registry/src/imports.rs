@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_error::Explain;
 use headwater_schema::{IMPORTS_MAX, Import, Schema, TEXT_BYTES_MAX};
 
 use crate::error::{Code, Error, Result};
@@ -58,7 +59,8 @@ impl Imports {
 }
 
 pub(crate) fn dangling(Reference { name, subject, version }: &Reference) -> Error {
-    Code::InvalidSchema.error(format_args!(
-        "Invalid schema: the reference `{name}` needs version {version} of the subject `{subject}`; register it first"
-    ))
+    Code::InvalidSchema.error(
+        format!("Invalid schema: the reference `{name}` needs version {version} of the subject `{subject}`")
+            .with_hint("register it first"),
+    )
 }

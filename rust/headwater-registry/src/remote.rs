@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use headwater_security::SecuritySettings;
 use headwater_security::http::{Api, Response};
 use serde::Deserialize;
@@ -46,10 +47,11 @@ impl Remote {
                 "bearer.auth.credentials.source" if value == "STATIC_TOKEN" => {}
                 _ if tls.set(name, value) => {}
                 _ => {
-                    return Code::BadRequest.fail(format_args!(
-                        "unsupported setting `{name}` for the schema registry; use `basic.auth.user.info`, \
-                         `bearer.auth.token` or `ssl.*`"
-                    ));
+                    return Code::BadRequest.fail(
+                        format!("unsupported setting `{name}` for the schema registry")
+                            .with_hint("use `basic.auth.user.info`, `bearer.auth.token` or `ssl.*`")
+                            .mentions("basic.auth.user.info", None),
+                    );
                 }
             }
         }
@@ -62,7 +64,7 @@ impl Remote {
             let headers =
                 headers.iter().cloned().chain(login.map(|login| ("authorization", login))).collect();
             Api::new(env, &format!("{scheme}://{rest}"), &tls, headers)
-                .map_err(|error| Code::BadRequest.error(format_args!("schema registry: {error}")))
+                .map_err(|error| Code::BadRequest.error(error.context("schema registry")))
         });
         Ok(Self {
             env: env.clone(),
@@ -99,9 +101,9 @@ async fn send(env: &Env, api: &Api, request: &Request) -> Result<Value> {
         timeout(REQUEST_TIMEOUT, api.send(env, &request.method, &request.target(), body))
             .await
             .unwrap_or_else(|_| Err(std::io::Error::other(format!("no answer in {REQUEST_TIMEOUT:?}"))))
-            .map_err(|why| Code::Store.error(format_args!("cannot reach {name}: {why}")))?;
+            .map_err(|why| Code::Store.error(why.context(&format!("cannot reach {name}"))))?;
     let answer = parse_json_within(&body, ANSWER_MEMORY_BYTES_MAX).unwrap_or_default();
-    let message = match (status, answer["message"].as_str()) {
+    let reason = match (status, answer["message"].as_str()) {
         // The answer is the text of a schema, which need not be JSON.
         (200..300, _)
             if request.path.len() > 3
@@ -111,13 +113,13 @@ async fn send(env: &Env, api: &Api, request: &Request) -> Result<Value> {
             return Ok(String::from_utf8_lossy(&body).into());
         }
         (200..300, _) if !answer.is_null() => return Ok(answer),
-        (401, _) => {
-            format!("{name} needs a valid login; give the user and password with `basic.auth.user.info`")
-        }
-        (_, Some(message)) if answer["error_code"] != 404 => message.to_owned(),
-        _ => format!("unexpected answer with HTTP status {status} from {name}; check the URL"),
+        (401, _) => format!("{name} needs a valid login")
+            .with_hint("give the user and password with `basic.auth.user.info`")
+            .mentions("basic.auth.user.info", None),
+        (_, Some(message)) if answer["error_code"] != 404 => Explanation::received(message),
+        _ => format!("unexpected answer with HTTP status {status} from {name}").with_hint("check the URL"),
     };
-    Err(Error { code: u32::deserialize(&answer["error_code"]).unwrap_or(status.into()), message })
+    Err(Error { code: u32::deserialize(&answer["error_code"]).unwrap_or(status.into()), reason })
 }
 
 fn basic(user_and_password: &str) -> String {

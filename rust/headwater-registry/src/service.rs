@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use headwater_client::Admin;
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 
 use crate::error::{Code, Error, Result};
 use crate::state::{USER_BYTES_MAX, weight};
@@ -55,12 +56,12 @@ impl Service {
             Some(outcome.map_or_else(answer, |reply| (200, reply.to_string())))
         };
         // The wait for the turn counts too.
-        let late = |_| {
-            Some(answer(
-                Code::Timeout
-                    .error(format_args!("no result in {CALL_TIMEOUT:?}; a change may still take effect")),
-            ))
-        };
+        let late =
+            |_| {
+                Some(answer(Code::Timeout.error(
+                    format!("no result in {CALL_TIMEOUT:?}").with_hint("a change may still take effect"),
+                )))
+            };
         Box::pin(async move { tokio::time::timeout(CALL_TIMEOUT, answering).await.unwrap_or_else(late) })
     }
 
@@ -87,18 +88,22 @@ impl Service {
     }
 }
 
-fn answer(Error { code, message }: Error) -> (i32, String) {
-    (code.cast_signed(), message)
+fn answer(Error { code, reason }: Error) -> (i32, String) {
+    (code.cast_signed(), reason.into())
 }
 
 fn parse((method, target, body): (&str, &str, &[u8])) -> Result<Request> {
     let too_large = || {
-        Code::TooLarge.fail("the call is too large for the schema registry; split the schema with references")
+        Code::TooLarge.fail(
+            "the call is too large for the schema registry".with_hint("split the schema with references"),
+        )
     };
     if target.len() > TARGET_BYTES_MAX || body.len() > BODY_BYTES_MAX {
         return too_large();
     }
-    match parse_json_within(body, BODY_MEMORY_BYTES_MAX).map_err(|error| Code::InvalidBody.error(error))? {
+    match parse_json_within(body, BODY_MEMORY_BYTES_MAX)
+        .map_err(|error| Code::InvalidBody.error(error.to_string()))?
+    {
         body if weight(&body) > USER_BYTES_MAX / 2 => too_large(),
         body => Ok(Request::of_target(method, target).with_body(body)),
     }

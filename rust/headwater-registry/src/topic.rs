@@ -20,6 +20,7 @@ use bytes::Bytes;
 use headwater_client::admin::{ConfigResource, ItemResults, NewTopic, OffsetSpec};
 use headwater_client::{Admin, ClientError, ErrorCode, FetchedPartition, IsolationLevel};
 use headwater_env::sync::Mutex;
+use headwater_error::{Explain, Explanation};
 use headwater_record::{BatchBuilder, Compression, RecordHeader, TopicPartition, Uuid, batches};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, oneshot};
@@ -105,10 +106,10 @@ impl Snapshot {
             let owner = owner.and_then(|header| str::from_utf8(header.value?).ok());
             self.state.replay(Some(record.offset), owner, record.key.unwrap_or_default(), record.value);
             if self.state.bytes > 2 * STATE_BYTES_MAX {
-                return Code::Store.fail(format_args!(
-                    "`{TOPIC}` holds more than {} bytes; delete unused keys from it, and let it compact",
-                    2 * STATE_BYTES_MAX
-                ));
+                return Code::Store.fail(
+                    format!("`{TOPIC}` holds more than {} bytes", 2 * STATE_BYTES_MAX)
+                        .with_hint("delete unused keys from it, and let it compact"),
+                );
             }
         }
         for header in headers.iter().filter(|header| header.producer_id == PRODUCER_ID) {
@@ -133,9 +134,10 @@ pub(crate) struct Topic {
 impl Topic {
     pub(crate) async fn call(&self, request: Request) -> Result<Value> {
         timeout(CALL_TIMEOUT, self.run(Arc::new(request))).await.unwrap_or_else(|_| {
-            Code::Timeout.fail(format_args!(
-                "no result from `{TOPIC}` in {CALL_TIMEOUT:?}; a change may still take effect"
-            ))
+            Code::Timeout.fail(
+                format!("no result from `{TOPIC}` in {CALL_TIMEOUT:?}")
+                    .with_hint("a change may still take effect"),
+            )
         })
     }
 
@@ -168,7 +170,7 @@ impl Topic {
                 // `latest` would delete another version.
                 None if request.method == "DELETE" => {
                     return Code::Timeout
-                        .fail("the deletion may have taken effect; check before you repeat it");
+                        .fail("the deletion may have taken effect".with_hint("check before you repeat it"));
                 }
                 _ => {}
             }
@@ -178,12 +180,12 @@ impl Topic {
     async fn ask_node(&self, request: &Request) -> Result<Value> {
         let call = (&*request.method, &*request.target(), request.body.to_string().into());
         match self.admin.call_registry(call, CALL_TIMEOUT).await? {
-            (200, body) => {
-                parse_json_within(&body, ANSWER_MEMORY_BYTES_MAX).map_err(|error| Code::Store.error(error))
-            }
-            (code, body) => {
-                Err(Error { code: code.unsigned_abs(), message: String::from_utf8_lossy(&body).into() })
-            }
+            (200, body) => parse_json_within(&body, ANSWER_MEMORY_BYTES_MAX)
+                .map_err(|error| Code::Store.error(error.to_string())),
+            (code, body) => Err(Error {
+                code: code.unsigned_abs(),
+                reason: Explanation::received(&String::from_utf8_lossy(&body)),
+            }),
         }
     }
 
@@ -234,7 +236,10 @@ impl Topic {
             outcome => outcome?,
         };
         if topic.partitions.len() > 1 {
-            return Code::Store.fail(format_args!("the topic `{TOPIC}` must have only one partition; save the records of partition 0, and create it again"));
+            return Code::Store.fail(
+                format!("the topic `{TOPIC}` must have only one partition")
+                    .with_hint("save the records of partition 0, and create it again"),
+            );
         }
         let (topic_id, known) = (Some(topic.topic_id), self.cache.snapshot.lock().clone());
         // Unlike a fetch, this waits until a new leader knows the high watermark (KIP-207).
@@ -307,9 +312,10 @@ impl Topic {
         // The caller may lack the permission to see settings.
         let policy = configs.into_iter().flatten().find(|entry| entry.name == "cleanup.policy");
         if policy.and_then(|entry| entry.value).is_some_and(|policy| policy.contains("delete")) {
-            return Code::NotPermitted.fail(format_args!(
-                "the topic `{TOPIC}` would lose schemas; set its `cleanup.policy` to `compact`"
-            ));
+            return Code::NotPermitted.fail(
+                format!("the topic `{TOPIC}` would lose schemas")
+                    .with_hint("set its `cleanup.policy` to `compact`"),
+            );
         }
         Ok(())
     }
@@ -351,7 +357,7 @@ fn batch(
         let value = value.as_ref().map(|value| value.to_string().into_bytes());
         builder.append(now_ms, Some(&key.encode()), value.as_deref(), owner.as_slice()).map(drop)
     });
-    appended.and_then(|()| builder.finish()).map_err(|error| Code::TooLarge.error(error))
+    appended.and_then(|()| builder.finish()).map_err(|error| Code::TooLarge.error(error.to_string()))
 }
 
 fn partition() -> TopicPartition {

@@ -38,7 +38,7 @@ pub fn parse_json_within(json: &[u8], bytes_max: usize) -> serde_json::Result<Va
 
 /// Parses `text`, which may be nested 128 levels deep.
 pub(crate) fn parse(text: &str) -> Result<Value, InvalidSchema> {
-    parse_json(text.as_bytes()).map_err(|error| InvalidSchema(format!("invalid JSON: {error}")))
+    parse_json(text.as_bytes()).map_err(|error| InvalidSchema(format!("invalid JSON: {error}").into()))
 }
 
 /// Returns the members of an object in their order.

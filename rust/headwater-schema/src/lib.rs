@@ -16,6 +16,7 @@ use std::str::FromStr;
 
 use compatibility::Report;
 pub use compatibility::{Direction, Problem};
+use headwater_error::{Explain, Explanation};
 pub use json_text::{parse_json, parse_json_within};
 pub use memory::json_memory;
 pub use prost_reflect;
@@ -61,8 +62,9 @@ impl FromStr for Format {
     type Err = InvalidSchema;
 
     fn from_str(name: &str) -> Result<Self, InvalidSchema> {
-        serde_json::from_value(name.to_ascii_uppercase().into())
-            .or_else(|_| invalid(format!("unknown schema type `{name}`; use AVRO, PROTOBUF or JSON")))
+        serde_json::from_value(name.to_ascii_uppercase().into()).or_else(|_| {
+            invalid(format!("unknown schema type `{name}`").with_hint("use AVRO, PROTOBUF or JSON"))
+        })
     }
 }
 
@@ -78,15 +80,21 @@ pub struct Import {
 /// Why a text is not a schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidSchema(pub String);
+pub struct InvalidSchema(pub Explanation);
 
-impl InvalidSchema {
-    fn within(self, place: &str, name: &str) -> Self {
-        Self(format!("{place} `{name}`: {self}"))
+impl Explain for InvalidSchema {
+    fn explain(&self) -> Explanation {
+        self.0.clone()
     }
 }
 
-fn invalid<T>(reason: impl Into<String>) -> Result<T, InvalidSchema> {
+impl InvalidSchema {
+    fn within(self, place: &str, name: &str) -> Self {
+        Self(self.context(&format!("{place} `{name}`")))
+    }
+}
+
+fn invalid<T>(reason: impl Into<Explanation>) -> Result<T, InvalidSchema> {
     Err(InvalidSchema(reason.into()))
 }
 

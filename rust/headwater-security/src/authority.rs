@@ -131,5 +131,5 @@ fn valid_for(mut params: CertificateParams, days: u32, now_ms: i64) -> Certifica
 }
 
 fn failed(error: rcgen::Error) -> SettingsError {
-    SettingsError(format!("cannot create a certificate: {error}"))
+    SettingsError(format!("cannot create a certificate: {error}").into())
 }

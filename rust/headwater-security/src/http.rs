@@ -9,6 +9,7 @@ use std::pin::Pin;
 
 use headwater_env::Env;
 use headwater_env::net::Connection;
+use headwater_error::Explain;
 use hyper::body::Body;
 use hyper::client::conn::http1;
 use hyper::{Request, Uri};
@@ -58,7 +59,7 @@ impl Api {
         let (url, mut settings) = (Url::parse(url).ok_or_else(invalid)?, Unread::new(settings));
         let tls = url.is_https.then(|| Tls::for_brokers(env, &mut settings)).transpose()?;
         if let Some(name) = settings.names().first() {
-            return Err(SettingsError(format!("`{name}` has no effect for this URL; remove it")));
+            return Err(SettingsError(format!("`{name}` has no effect for this URL").with_hint("remove it")));
         }
         Ok(Self { url, tls, headers, body_bytes_max: API_BODY_BYTES_MAX })
     }
@@ -203,7 +204,10 @@ pub fn percent_encoded(text: &str) -> String {
 }
 
 fn invalid() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "its answer is not HTTP, or too long; check the URL")
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "its answer is not HTTP, or too long".with_hint("check the URL"),
+    )
 }
 
 #[cfg(test)]

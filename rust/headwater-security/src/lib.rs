@@ -33,6 +33,7 @@ mod tls;
 pub use audit::{AUDIT, Actor, Audit};
 pub use authority::Authority;
 use headwater_env::Env;
+use headwater_error::Explain;
 pub use sasl::scram::ScramMechanism;
 pub use sasl::{Conversation, LoginError, Sasl, Token, TokenCallback};
 pub use server::certificates::{CertificateSet, Certificates, Chain, NodeCheck};
@@ -71,9 +72,10 @@ impl ClientSecurity {
             // none.
             return match settings.names().first() {
                 None => Ok(Self::default()),
-                Some(name) => Err(SettingsError(format!(
-                    "`{name}` is set, but `security.protocol` is not; set it to SSL, SASL_SSL or SASL_PLAINTEXT"
-                ))),
+                Some(name) => Err(SettingsError(
+                    format!("`{name}` is set, but `security.protocol` is not")
+                        .with_hint("set it to SSL, SASL_SSL or SASL_PLAINTEXT"),
+                )),
             };
         };
         let tls = protocol.ends_with("SSL").then(|| Tls::for_brokers(env, &mut settings)).transpose()?;

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use headwater_error::{Explain, Explanation};
+
 use crate::files::Content;
 use crate::sasl::TokenCallback;
 use crate::{SecurityProtocol, Tls};
@@ -64,7 +66,13 @@ const WITHOUT_EFFECT: [&str; 10] = [
 /// An unusable setting. The message names it, and says what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct SettingsError(pub(crate) String);
+pub struct SettingsError(pub(crate) Explanation);
+
+impl Explain for SettingsError {
+    fn explain(&self) -> Explanation {
+        self.0.clone()
+    }
+}
 
 /// `security.protocol`, `ssl.*` and `sasl.*`, as the user gave them. The default is `PLAINTEXT`.
 #[derive(Clone, Default, PartialEq)]
@@ -160,16 +168,16 @@ impl Given {
 
     /// Returns the error for an invalid value, which it shows.
     pub(crate) fn expects(&self, what: &str) -> SettingsError {
-        SettingsError(format!("`{}` expects {what}, got `{}`", self.name, self.value))
+        SettingsError(format!("`{}` expects {what}, got `{}`", self.name, self.value).into())
     }
 }
 
 /// Returns the one of several alternatives that is set.
 pub(crate) fn at_most_one(alternatives: [Option<Given>; 2]) -> Result<Option<Given>, SettingsError> {
     match alternatives {
-        [Some(one), Some(other)] => {
-            Err(SettingsError(format!("both `{}` and `{}` are set; remove one", one.name, other.name)))
-        }
+        [Some(one), Some(other)] => Err(SettingsError(
+            format!("both `{}` and `{}` are set", one.name, other.name).with_hint("remove one"),
+        )),
         [one, other] => Ok(one.or(other)),
     }
 }

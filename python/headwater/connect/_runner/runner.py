@@ -22,9 +22,9 @@ from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import Statuses, log
 from headwater.connect._runner.topics import Cluster, position_topic, put, status_topic
 from headwater.connect._runner.transfer import run_source, transactional_id
-from headwater.connect._runner.worker import PipelineWorker
+from headwater.connect._runner.worker import TEXT_LENGTH_MAX, PipelineWorker
 from headwater.connect._secrets import Redactor
-from headwater.errors import ConfigError
+from headwater.errors import ConfigError, HeadwaterError
 
 # Also part of the name of a replication slot, which has at most 63 bytes.
 _NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,49}")
@@ -94,16 +94,27 @@ class Runner(Runnable[PipelineWorker, Statuses]):
 
     def _failure(self, failed: Sequence[PipelineWorker]) -> PipelineError:
         # The original errors may contain secrets, so only their redacted text is passed on.
-        return PipelineError("\n".join(f"pipeline `{worker.name}`: {worker.status.error}" for worker in failed))
+        errors = {worker.name: _redacted(worker.error, worker.redact) for worker in failed if worker.error}
+        messages = [f"pipeline `{name}`: {error.message[:TEXT_LENGTH_MAX]}" for name, error in errors.items()]
+        hints = [
+            f"`{name}`: {error.hint}" if len(errors) > 1 else error.hint for name, error in errors.items() if error.hint
+        ]
+        return PipelineError("\n".join(messages), hint="\n".join(hints))
 
     def _repr_html_(self) -> str:
         return self.progress._repr_html_()
 
 
+def _redacted(error: BaseException, redact: Redactor) -> PipelineError:
+    if isinstance(error, HeadwaterError):
+        return PipelineError(redact(error.message), hint=redact(error.hint or ""))
+    return PipelineError(redact.error(error))
+
+
 def _problem(
     action: Callable[[Cluster, str, Connector], None], cluster: Cluster, name: str, connector: Connector
-) -> str | None:
-    """Calls `action` unless the name belongs to another pipeline. Returns the text of any error, without secrets."""
+) -> PipelineError | None:
+    """Calls `action` unless the name belongs to another pipeline. Returns any error, without secrets."""
 
     def run() -> None:
         if cluster.has(status_topic(name)):
@@ -113,7 +124,7 @@ def _problem(
     try:
         watched(name, run, log)
     except Exception as error:
-        return Redactor(vars(connector)).error(error)
+        return _redacted(error, Redactor(vars(connector)))
     return None
 
 
@@ -130,7 +141,8 @@ def check(
     pipelines = _validated(pipelines)
     with closing(Cluster(target, config)) as cluster:
         topics: set[str | None] = set(watched("check", cluster.topics, log))
-        problems = {name: _problem(_check, cluster, name, connector) for name, connector in pipelines.items()}
+        errors = {name: _problem(_check, cluster, name, connector) for name, connector in pipelines.items()}
+    problems = {name: str(error) if error else None for name, error in errors.items()}
     for name, connector in pipelines.items():
         topics.add(connector.dead_letters)
         if isinstance(connector, PostgresSource):
@@ -163,7 +175,7 @@ def reset(pipelines: Mapping[str, Connector], target: Target, *, config: Mapping
     with closing(Cluster(target, config)) as cluster:
         for name, connector in pipelines.items():
             if problem := _problem(_reset, cluster, name, connector):
-                raise PipelineError(f"cannot reset `{name}`: {problem}")
+                raise problem.reworded(f"cannot reset `{name}`: {problem.message}")
 
 
 def _reset(cluster: Cluster, name: str, connector: Connector) -> None:

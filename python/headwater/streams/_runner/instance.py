@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import secrets
 import time
 from collections import Counter
@@ -40,7 +39,13 @@ _WAITING_WARNING_MS = 10_000
 _LATE_WARNING_SECONDS = 600
 # A rebalance or a timeout makes the broker reject a transaction. After this many rejections in a row, the job fails.
 _REJECTIONS_MAX = 10
-_CLIENT_HINT = re.compile(r"poll\(\)|max_poll_interval_ms|new Producer")
+_FENCED_CODES = (
+    "UNKNOWN_MEMBER_ID",
+    "ILLEGAL_GENERATION",
+    "STALE_MEMBER_EPOCH",
+    "REBALANCE_IN_PROGRESS",
+    "PRODUCER_FENCED",
+)
 
 
 @dataclass(eq=False)
@@ -54,10 +59,10 @@ def _hints_for_jobs() -> Iterator[None]:
     try:
         yield
     except errors.HeadwaterError as error:
-        if not _CLIENT_HINT.search(error.hint or ""):
+        if error.code not in _FENCED_CODES and error.kind != "polled_too_late":
             raise
         hint = "nothing is lost; if this repeats, raise `timeout` or `batch_timeout` of the job, or lower `batch_size`"
-        raise type(error)(error.message, error.code, error.retriable, error.fatal, hint=hint) from None
+        raise error.reworded(hint=hint) from None
 
 
 class Instance(Worker):

@@ -6,7 +6,6 @@ that it aborts. Checking records beforehand would slow every step, and could onl
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Any
@@ -22,10 +21,6 @@ from headwater.streams._runner.dead_letters import DeadLetters
 from headwater.streams._runner.topics import RECORD_BYTES_MAX, Settings
 
 _RECORD_ERRORS = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP")
-# These concern the columns, so setting records aside would send the whole output to the dead letters.
-_SCHEMA_ERROR = re.compile(
-    r"cannot register the schema.*|(?<=^value: )cannot be written as Avro.*|cannot be written as Avro.*field holds.*"
-)
 # The limit for each topic and task in one step. It is low because finding a record takes several transactions.
 _REJECTED_RECORDS_MAX = 100
 
@@ -76,9 +71,11 @@ class Writer:
                 try:
                     self.producer.send_arrow(topic, records[list(columns)], **columns, **self._results.get(topic, {}))
                 except MisuseError as error:
-                    if found := _SCHEMA_ERROR.search(error.message):
+                    # This concerns the columns, so setting records aside would send all output to the dead letters.
+                    if error.kind == "unusable_schema":
                         hint = "adapt the columns with `select`, or write to another topic"
-                        raise MisuseError(f"the output `{topic}` {found[0]}", fatal=True, hint=hint) from error
+                        message = f"the output `{topic}` cannot take these columns: {error.message}"
+                        raise MisuseError(message, fatal=True, hint=hint) from error
                     raise
         self.producer.flush()
 
@@ -126,7 +123,8 @@ class Writer:
             yield from self._rejections(topic, records[:half], first)
             yield from self._rejections(topic, records[half:], first + half)
         elif error:
-            yield first, f"cannot write the record with the key {records['key'][0]!r:.100} to `{topic}`: {error}"
+            reason = f"{error.message} ({error.hint})" if error.hint else error.message
+            yield first, f"cannot write the record with the key {records['key'][0]!r:.100} to `{topic}`: {reason}"
 
     def _try(self, topic: str, records: pl.DataFrame) -> HeadwaterError | None:
         self.producer.begin_transaction()

@@ -20,6 +20,7 @@ use std::path::PathBuf;
 pub use columns::TableColumns;
 pub(crate) use file::encodings;
 pub use file::{TableFile, manifest_file};
+use headwater_error::{Explain, Explanation};
 pub use read::{FileRows, manifest_text};
 pub use split::{BadRecord, split_bad, split_by_day};
 
@@ -27,10 +28,7 @@ pub use split::{BadRecord, split_bad, split_by_day};
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// No type holds both the old and the new values of a column.
-    #[error(
-        "column `{column}` cannot change from {from} to {to} without changing values; name all fields with their \
-         types in `value_schema`, and keep values that do not fit with `bad_rows=\"column\"`"
-    )]
+    #[error("{}", self.explain())]
     Incompatible {
         /// The path of the column.
         column: String,
@@ -40,10 +38,7 @@ pub enum ExportError {
         to: String,
     },
     /// A column of the table and a new one have names that differ only in case.
-    #[error(
-        "the columns `{0}` and `{1}` differ only in case, so readers would confuse them; name `{0}` first in \
-         `value_schema`"
-    )]
+    #[error("{}", self.explain())]
     SameName(String, String),
     /// A file could not be written.
     #[error("cannot write {}: {source}", path.display())]
@@ -62,4 +57,26 @@ pub enum ExportError {
     /// An operation on arrays has failed.
     #[error(transparent)]
     Arrow(#[from] arrow_schema::ArrowError),
+}
+
+impl Explain for ExportError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Incompatible { column, from, to } => {
+                format!("column `{column}` cannot change from {from} to {to} without changing values")
+                    .with_hint(
+                        "name all fields with their types in `value_schema`, and keep values that do not fit \
+                         with `bad_rows=\"column\"`",
+                    )
+                    .mentions("value_schema", None)
+                    .mentions("bad_rows", Some("column"))
+            }
+            Self::SameName(first, second) => format!(
+                "the columns `{first}` and `{second}` differ only in case, so readers would confuse them"
+            )
+            .with_hint(&format!("name `{first}` first in `value_schema`"))
+            .mentions("value_schema", None),
+            _ => self.to_string().into(),
+        }
+    }
 }

@@ -1,12 +1,13 @@
 //! Why Arrow data could not be sent. Errors of a row contain its number.
 
 use arrow_schema::{ArrowError, DataType, TimeUnit};
+use headwater_error::{Explain, Explanation};
 
 /// The columns are not suitable: nothing was sent.
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
     /// Choose an existing column.
-    #[error("{role}: there is no column `{column}`; the data has {}", listed(.present))]
+    #[error("{}", self.explain())]
     NoColumn {
         /// The role of the column, such as `key`.
         role: &'static str,
@@ -36,28 +37,47 @@ pub enum PlanError {
         expected: &'static str,
     },
     /// Set the topic, or add a column `topic`.
-    #[error("topic is None, and the data has no column `topic`; it has {}", listed(.present))]
+    #[error("{}", self.explain())]
     NoTopic {
         /// The available columns.
         present: Vec<String>,
     },
     /// Choose a column for the value.
-    #[error("no column is left for the value; the data only has {}", listed(.present))]
+    #[error("{}", self.explain())]
     NoValue {
         /// The available columns.
         present: Vec<String>,
     },
     /// Cast or rename the column that the reason names.
-    #[error("value: cannot be written as Avro: {0}")]
-    NoAvro(String),
+    #[error("{}", self.explain())]
+    NoAvro(Explanation),
     /// Cast the column, or leave it out.
-    #[error("value: column `{column}` cannot be written as JSON: {reason}")]
+    #[error("{}", self.explain())]
     NoJson {
         /// Its name.
         column: String,
         /// Why it cannot be written.
-        reason: String,
+        reason: Explanation,
     },
+}
+
+impl Explain for PlanError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::NoColumn { role, column, present } => format!("{role}: there is no column `{column}`")
+                .with_hint(&format!("the data has {}", listed(present))),
+            Self::NoTopic { present } => "topic is None, and the data has no column `topic`"
+                .with_hint(&format!("it has {}", listed(present))),
+            Self::NoValue { present } => {
+                "no column is left for the value".with_hint(&format!("the data only has {}", listed(present)))
+            }
+            Self::NoAvro(reason) => reason.context("value: cannot be written as Avro"),
+            Self::NoJson { column, reason } => {
+                reason.context(&format!("value: column `{column}` cannot be written as JSON"))
+            }
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// An error of one row.
@@ -91,24 +111,39 @@ pub enum RowProblem {
         column: String,
     },
     /// The registry has rejected the schema, or has failed.
-    #[error("cannot register the schema under `{subject}`: {reason}")]
+    #[error("{}", self.explain())]
     NotRegistered {
         /// The subject.
         subject: String,
         /// The registry's error.
-        reason: String,
+        reason: Explanation,
         /// Whether the registry has failed or cannot be reached, so that a later attempt may succeed.
         is_outage: bool,
     },
     /// The value cannot be represented in Avro.
     #[error("cannot be written as Avro: {0}")]
     NoAvro(String),
+    /// Change the columns: no version of the subject can hold them.
+    #[error("{}", self.explain())]
+    NoSchema(Explanation),
     /// The value cannot be represented in JSON.
     #[error("{reason}")]
     NoJson {
         /// What is wrong with it.
         reason: String,
     },
+}
+
+impl Explain for RowProblem {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::NotRegistered { subject, reason, .. } => {
+                reason.context(&format!("cannot register the schema under `{subject}`"))
+            }
+            Self::NoSchema(reason) => reason.context("cannot be written as Avro"),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// Why sending ended early.
@@ -118,7 +153,7 @@ pub enum SendError<E> {
     #[error(transparent)]
     Plan(#[from] PlanError),
     /// The row cannot be converted to a record; the rows before it were sent.
-    #[error("row {row}: {problem}{}", rows_before(*.row))]
+    #[error("{}", self.explain())]
     Row {
         /// The number of the row, starting with 0.
         row: u64,
@@ -141,6 +176,18 @@ pub enum SendError<E> {
         /// The sink's error.
         source: E,
     },
+}
+
+impl<E> Explain for SendError<E> {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Plan(error) => error.explain(),
+            Self::Row { row, problem } => {
+                problem.explain().between(&format!("row {row}: "), &rows_before(*row))
+            }
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// Returns a message suffix that says how many rows were sent before the failed one.

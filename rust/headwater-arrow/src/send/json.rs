@@ -23,6 +23,7 @@ use arrow_json::{Encoder, EncoderFactory, EncoderOptions};
 use arrow_schema::{ArrowError, DataType, FieldRef, TimeUnit};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use headwater_error::{Explain, Explanation};
 
 use super::bytes::{BytesColumn, has_duplicates, is_text};
 use super::error::RowProblem;
@@ -61,11 +62,16 @@ impl Json {
     }
 
     /// Checks whether a column can be written as JSON. The error is the reason.
-    pub(crate) fn check(&self, field: &FieldRef) -> Result<(), String> {
+    pub(crate) fn check(&self, field: &FieldRef) -> Result<(), Explanation> {
         let empty = new_empty_array(field.data_type());
         make_encoder(field, &empty, &self.options).map(|_| ()).map_err(|error| match error {
-            ArrowError::JsonError(reason) => reason,
-            other => other.to_string(),
+            ArrowError::JsonError(reason) => reason.into(),
+            ArrowError::ExternalError(ref error)
+                if let Some(reason) = error.downcast_ref::<Explanation>() =>
+            {
+                reason.clone()
+            }
+            other => other.to_string().into(),
         })
     }
 
@@ -139,17 +145,17 @@ impl EncoderFactory for SparkEncoders {
             }
             DataType::Duration(unit) => duration(array, *unit)?,
             DataType::Interval(_) => {
-                return Err(ArrowError::JsonError(
-                    "no type reads an interval back; cast it to a duration or a string".into(),
-                ));
+                return Err(ArrowError::ExternalError(Box::new(
+                    "no type reads an interval back".with_hint("cast it to a duration or a string"),
+                )));
             }
             DataType::Decimal32(_, ..0)
             | DataType::Decimal64(_, ..0)
             | DataType::Decimal128(_, ..0)
             | DataType::Decimal256(_, ..0) => {
-                return Err(ArrowError::JsonError(
-                    "a decimal has a negative scale; cast it to the scale 0".into(),
-                ));
+                return Err(ArrowError::ExternalError(Box::new(
+                    "a decimal has a negative scale".with_hint("cast it to the scale 0"),
+                )));
             }
             DataType::Struct(fields)
                 if has_duplicates(fields.iter().map(|field| field.name().as_bytes())) =>

@@ -16,19 +16,26 @@
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, TimeUnit};
+use headwater_error::{Explain, Explanation};
 
 use super::encoding;
 use super::schema::DEPTH_MAX;
 
 /// A syntax error in the text of a schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{reason} at {place} of the value schema {text:?}; expected names and types, as in \"carrier string, delay long\""
-)]
+#[error("{}", self.explain())]
 pub struct DdlError {
     reason: String,
     place: String,
     text: String,
+}
+
+impl Explain for DdlError {
+    fn explain(&self) -> Explanation {
+        let Self { reason, place, text } = self;
+        format!("{reason} at {place} of the value schema {text:?}")
+            .with_hint("expected names and types, as in \"carrier string, delay long\"")
+    }
 }
 
 /// Parses a list of fields, or a single `struct<…>` that contains them.

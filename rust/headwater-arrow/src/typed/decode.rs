@@ -7,6 +7,7 @@ use arrow_array::builder::{ArrayBuilder, BinaryBuilder, Int32Builder, StringBuil
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray, ListArray};
 use arrow_schema::ArrowError;
+use headwater_error::Explanation;
 
 use super::formats::{Content, Datum, Part, Reader, Resolver, framing_hint};
 use super::infer::FIELDS_MAX;
@@ -22,8 +23,8 @@ const REASON_CHARS: usize = 300;
 /// Why a value cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Undecodable {
-    Row(String),
-    Registry(String),
+    Row(Explanation),
+    Registry(Explanation),
 }
 
 /// The result of decoding a column of values.
@@ -53,7 +54,7 @@ pub(crate) struct ValueDecoder {
     record_types: Vec<String>,
 }
 
-impl<T: Into<String>> From<T> for Undecodable {
+impl<T: Into<Explanation>> From<T> for Undecodable {
     fn from(reason: T) -> Undecodable {
         Undecodable::Row(reason.into())
     }
@@ -132,7 +133,7 @@ impl ValueDecoder {
         if let Some(reason) =
             self.resolver.ambiguity(&self.reader, value, header).map_err(Undecodable::Registry)?
         {
-            return Err(Undecodable::Row(reason.to_owned()));
+            return Err(Undecodable::Row(reason));
         }
         let found = self.reader.read(value, header)?;
         if let (Some(types), (content, Some(writer))) = (types, &found) {
@@ -161,7 +162,9 @@ impl ValueDecoder {
                 let read = columns
                     .read(&mut json, state)
                     .and_then(|()| json.end().inspect_err(|_| columns.truncate(rows)));
-                read.map_err(|malformed| format!("not a JSON object: {malformed}{}", framing_hint(&text)))?;
+                read.map_err(|malformed| {
+                    Explanation::new(format!("not a JSON object: {malformed}"), framing_hint(&text))
+                })?;
                 if let Some(guard) = &self.typed.guard {
                     guard.compare(&text, &columns.found, &mut self.comparison);
                     state.problems.add_others(&mut self.comparison.problems);
@@ -238,16 +241,17 @@ impl RowsInProgress<'_> {
             types
         });
         let reason = match decoder.read(columns, value, header, state, types) {
-            Ok(()) => (!state.problems.is_empty()).then(|| state.problems.to_string()),
+            Ok(()) => (!state.problems.is_empty()).then(|| state.problems.to_string().into()),
             Err(failure @ Undecodable::Registry(_)) => return Err(failure),
             Err(Undecodable::Row(reason)) => {
                 columns.null();
                 Some(reason)
             }
         };
-        match reason.map(shortened) {
+        match reason.map(|reason: Explanation| reason.map_text(&shortened)) {
             Some(reason) if decoder.typed.bad_rows == BadRows::Fail => Err(Undecodable::Row(reason)),
             reason => {
+                let reason = reason.map(String::from);
                 self.raw.append_option(reason.is_some().then_some(value));
                 self.errors.append_option(reason.as_ref());
                 Ok(self.width + state.bytes + reason.map_or(0, |reason| reason.len()))
@@ -319,10 +323,8 @@ pub(super) fn schema_header(headers: &ListArray, row: usize, part: Part) -> Opti
     })
 }
 
-fn shortened(mut reason: String) -> String {
-    if let Some((end, _)) = reason.char_indices().nth(REASON_CHARS) {
-        reason.truncate(end);
-        reason.push('…');
-    }
-    reason
+fn shortened(text: &str) -> String {
+    text.char_indices()
+        .nth(REASON_CHARS)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }

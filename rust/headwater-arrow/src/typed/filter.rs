@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::str::FromStr;
 
+use headwater_error::{Explain, Explanation};
+
 use super::json::{Json, Value};
 use super::numbers::{integer, is_number};
 
@@ -30,12 +32,13 @@ struct Condition {
 }
 
 impl FromStr for FieldFilter {
-    type Err = String;
+    type Err = Explanation;
 
-    fn from_str(mut rest: &str) -> Result<Self, String> {
+    fn from_str(mut rest: &str) -> Result<Self, Explanation> {
         let expected = |what: &str, rest: &str| {
             let place = if rest.is_empty() { "the end".to_owned() } else { format!("`{rest:.40}`") };
-            format!("expects {what} at {place}; write conditions like `city = \"New York\" and price >= 10`")
+            format!("expects {what} at {place}")
+                .with_hint("write conditions like `city = \"New York\" and price >= 10`")
         };
         let mut conditions = Vec::new();
         loop {
@@ -51,7 +54,8 @@ impl FromStr for FieldFilter {
             if path.len() > PATH_MAX || conditions.len() == CONDITIONS_MAX {
                 return Err(format!(
                     "can have {CONDITIONS_MAX} conditions, each with {PATH_MAX} levels of fields"
-                ));
+                )
+                .into());
             }
             let operand = if operator == "~" { operand.to_lowercase() } else { operand };
             conditions.push(Condition { path, operator, operand, is_quoted });

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
 use arrow_schema::DataType;
+use headwater_error::{Explain, Explanation};
 use serde::{Deserialize, Serialize};
 
 use super::ValueSchema;
@@ -112,11 +113,21 @@ pub enum InferError {
     #[error(transparent)]
     Scan(#[from] ScanError),
     /// The objects have too many fields.
-    #[error(
-        "no schema can be inferred: the values have more than {FIELDS_MAX} different fields; set `value_schema`, \
-         with `map<string, …>` for objects with arbitrary keys"
-    )]
+    #[error("{}", self.explain())]
     TooMany,
+}
+
+impl Explain for InferError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Scan(error) => error.explain(),
+            Self::TooMany => {
+                format!("no schema can be inferred: the values have more than {FIELDS_MAX} different fields")
+                    .with_hint("set `value_schema`, with `map<string, …>` for objects with arbitrary keys")
+                    .mentions("value_schema", None)
+            }
+        }
+    }
 }
 
 /// Reads the keys or the values for inference.
@@ -270,17 +281,16 @@ impl Inferred {
         let note = |reason: &str| format!("; the first bad {}: {reason}", part.name());
         reader.prepare(bytes, header).map_err(registry_failure)?;
         if let Some(reason) = resolver.ambiguity(reader, bytes, header).map_err(registry_failure)? {
-            return Ok(Some(note(reason)));
+            return Ok(Some(note(&reason.to_string())));
         }
         let (content, writer) = match reader.read(bytes, header) {
             Ok(found) => found,
-            Err(reason) => return Ok(Some(note(&reason))),
+            Err(reason) => return Ok(Some(note(&reason.to_string()))),
         };
         let index = writer.map(|writer| self.declare(*part, writer, resolver)).transpose()?;
         let bad = match (content, index) {
-            (Content::Json(text), _) => {
-                (!self.add_json(*part, &text, comparison, *limit)?).then(|| framing_hint(&text))
-            }
+            (Content::Json(text), _) => (!self.add_json(*part, &text, comparison, *limit)?)
+                .then(|| framing_hint(&text).map(|hint| format!("; {hint}")).unwrap_or_default()),
             (Content::Datum { mut datum, has_invalid: true }, Some(index)) => {
                 let failure = resolver.get(index).conversion.apply(&mut datum, bytes.len(), *limit).err();
                 failure.or_else(|| self.of(*part).admit(&datum, *widens)).map(note)
@@ -420,6 +430,6 @@ fn only_type(writer: &Writer) -> Option<String> {
     if let [Some(name)] = &writer.record_types[..] { Some(format!("{name:.1000}")) } else { None }
 }
 
-fn registry_failure(reason: String) -> ScanError {
+fn registry_failure(reason: Explanation) -> ScanError {
     DecodeError::Registry(reason).into()
 }

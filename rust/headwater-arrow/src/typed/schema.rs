@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
+use headwater_error::{Explain, Explanation};
 
 use super::formats::Lineages;
 use super::{DdlError, Guard, ddl, encoding, primitives, type_names};
@@ -32,7 +33,7 @@ pub enum ValueSchemaError {
     #[error(transparent)]
     Ddl(#[from] DdlError),
     /// The schema has no fields.
-    #[error("the value schema has no fields; expected at least one, as in \"carrier string, delay long\"")]
+    #[error("{}", self.explain())]
     Empty,
     /// A field name is used twice.
     #[error("the value schema names field `{name}` twice")]
@@ -41,7 +42,7 @@ pub enum ValueSchemaError {
         name: String,
     },
     /// The type cannot be read from JSON.
-    #[error("field `{name}` has type {data_type}, which cannot be read from JSON; {expected}", expected = primitives::EXPECTED)]
+    #[error("{}", self.explain())]
     Type {
         /// The path of the field.
         name: String,
@@ -54,6 +55,21 @@ pub enum ValueSchemaError {
         /// The outermost field.
         name: String,
     },
+}
+
+impl Explain for ValueSchemaError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Ddl(error) => error.explain(),
+            Self::Empty => "the value schema has no fields"
+                .with_hint("expected at least one, as in \"carrier string, delay long\""),
+            Self::Type { name, data_type } => {
+                format!("field `{name}` has type {data_type}, which cannot be read from JSON")
+                    .with_hint(primitives::EXPECTED)
+            }
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 impl ValueSchema {

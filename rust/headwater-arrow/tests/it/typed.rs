@@ -379,7 +379,7 @@ fn one_column(data_type: &str, text: &str) -> Result<RecordBatch, String> {
         Scan::new(plan_of(projection, 10), sources_of(&values(&[&text]), Compression::None)).unwrap();
     match scan.next_batch() {
         Ok(batch) => Ok(batch.unwrap()),
-        Err(ScanError::Decode(DecodeError::BadValue { reason, .. })) => Err(reason),
+        Err(ScanError::Decode(DecodeError::BadValue { reason, .. })) => Err(reason.into()),
         Err(other) => panic!("{other}"),
     }
 }

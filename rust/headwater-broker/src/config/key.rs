@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use headwater_client::AutoOffsetReset;
+use headwater_error::{Explain, Explanation};
 
 /// The type of a value, with the codes used by DescribeConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -284,7 +285,10 @@ impl Key {
         let is_default = || canonical.eq_ignore_ascii_case(self.default.unwrap_or_default());
         match accepts.map_or_else(is_default, |accepts| accepts(&canonical)) {
             true => Ok(canonical),
-            false => Err(ConfigError::Unsupported { key: format!("{}={canonical}", self.name), reason }),
+            false => Err(ConfigError::Unsupported {
+                key: format!("{}={canonical}", self.name),
+                reason: reason.into(),
+            }),
         }
     }
 
@@ -419,15 +423,15 @@ pub enum ConfigError {
     #[error("unknown setting `{0}`")]
     Unknown(String),
     /// The key enables a feature that this broker does not have, and ignoring it would be unsafe.
-    #[error("`{key}` is not supported: {reason}")]
+    #[error("{}", self.explain())]
     Unsupported {
         /// The key, with its value if other values are supported.
         key: String,
         /// The reason.
-        reason: &'static str,
+        reason: Explanation,
     },
     /// The TLS or SASL of a listener cannot be set up.
-    #[error("listener {name}: {error}")]
+    #[error("{}", self.explain())]
     Listener {
         /// The name of the listener.
         name: String,
@@ -436,7 +440,18 @@ pub enum ConfigError {
     },
     /// Two keys contradict each other.
     #[error("{0}")]
-    Contradiction(String),
+    Contradiction(Explanation),
+}
+
+impl Explain for ConfigError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Unsupported { key, reason } => reason.context(&format!("`{key}` is not supported")),
+            Self::Listener { name, error } => error.context(&format!("listener {name}")),
+            Self::Contradiction(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -191,7 +191,7 @@ impl BrokerConfig {
         if name == headwater_controller::DRAINED_SETTING && !value.trim().is_empty() {
             let reason =
                 "it can only be set at run time, for example with `headwater cluster rebalance --drain`";
-            return Err(ConfigError::Unsupported { key: name.to_owned(), reason });
+            return Err(ConfigError::Unsupported { key: name.to_owned(), reason: reason.into() });
         }
         self.values.insert(name.to_owned(), key.check(value)?);
         Ok(())
@@ -202,10 +202,10 @@ impl BrokerConfig {
         let mut directories = named.map(String::as_str).map(elements).into_iter().flatten();
         match (directories.next(), directories.next()) {
             (Some(one), None) => Ok(PathBuf::from(one)),
-            (None, _) => Err(ConfigError::Contradiction("no data directory: set `log.dirs`".to_owned())),
+            (None, _) => Err(ConfigError::Contradiction("no data directory: set `log.dirs`".into())),
             (Some(_), Some(_)) => Err(ConfigError::Unsupported {
                 key: "log.dirs".to_owned(),
-                reason: "only one data directory is supported",
+                reason: "only one data directory is supported".into(),
             }),
         }
     }
@@ -237,13 +237,13 @@ impl BrokerConfig {
             return Err(ConfigError::Contradiction(format!(
                 "`advertised.listeners` contains `{}`, to which no client can connect: use a host name or address of this machine",
                 one.host
-            )));
+            ).into()));
         }
         match self.advertised.iter().find(|one| !self.listeners.iter().any(|other| other.name == one.name)) {
-            Some(unknown) => Err(ConfigError::Contradiction(format!(
-                "`advertised.listeners` contains `{}`, which is not in `listeners`",
-                unknown.name
-            ))),
+            Some(unknown) => Err(ConfigError::Contradiction(
+                format!("`advertised.listeners` contains `{}`, which is not in `listeners`", unknown.name)
+                    .into(),
+            )),
             None => Ok(()),
         }
     }
@@ -254,10 +254,9 @@ fn parse_all(key: &'static str, list: &str) -> Result<Vec<Listener>, ConfigError
         elements(list).map(|text| Listener::parse(key, text)).collect::<Result<_, _>>()?;
     for (index, listener) in parsed.iter().enumerate() {
         if parsed[..index].iter().any(|other| other.name == listener.name) {
-            return Err(ConfigError::Contradiction(format!(
-                "`{key}` contains the listener `{}` twice",
-                listener.name
-            )));
+            return Err(ConfigError::Contradiction(
+                format!("`{key}` contains the listener `{}` twice", listener.name).into(),
+            ));
         }
     }
     Ok(parsed)

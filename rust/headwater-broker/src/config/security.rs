@@ -3,6 +3,7 @@
 //! An unknown security key is an error: a broker that ignored it would be open although its operator configured it to be
 //! protected.
 
+use headwater_error::Explain;
 use headwater_security::{ListenerSettings, SecurityProtocol};
 
 use super::{BrokerConfig, ConfigError, Key, PLAINTEXT, broker_key, broker_keys, elements, is_loopback};
@@ -54,10 +55,11 @@ pub(super) fn unknown_key(name: &str) -> ConfigError {
     let reason = match name.to_ascii_lowercase() {
         // A placeholder in place of a password would become the password.
         name if name.starts_with("config.providers") => {
-            "placeholders are not resolved; replace each `${…}` with its value"
+            "placeholders are not resolved".with_hint("replace each `${…}` with its value")
         }
         name if configures_security(&name) || starts_with_any(&name, &SIMILAR_KEYS) => {
-            "it is unknown here, and ignoring a security setting is not safe; check its spelling, or remove it"
+            "it is unknown here, and ignoring a security setting is not safe"
+                .with_hint("check its spelling, or remove it")
         }
         _ => return ConfigError::Unknown(name.to_owned()),
     };
@@ -74,9 +76,12 @@ impl BrokerConfig {
         let mut entries = elements(&map).filter_map(|entry| entry.split_once(':'));
         let entry = entries.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener));
         entry.and_then(|(_, protocol)| SecurityProtocol::from_name(protocol.trim())).ok_or_else(|| {
-            ConfigError::Contradiction(format!(
-                "`listener.security.protocol.map` has no security protocol for the listener `{listener}`"
-            ))
+            ConfigError::Contradiction(
+                format!(
+                    "`listener.security.protocol.map` has no security protocol for the listener `{listener}`"
+                )
+                .into(),
+            )
         })
     }
 
@@ -129,25 +134,26 @@ impl BrokerConfig {
         if let Some(name) =
             self.values().keys().find(|name| split(name).is_some_and(|(listener, _)| !is_known(listener)))
         {
-            return Err(ConfigError::Contradiction(format!(
-                "`{name}` is for a listener that is not in `listeners`"
-            )));
+            return Err(ConfigError::Contradiction(
+                format!("`{name}` is for a listener that is not in `listeners`").into(),
+            ));
         }
         let between_nodes = self.listener_between_nodes();
         if self.listeners().is_empty() {
             return Ok(());
         }
         if !exists(&between_nodes) {
-            return Err(ConfigError::Contradiction(format!(
-                "the listener between nodes is `{between_nodes}`, which is not in `listeners`; correct `inter.broker.listener.name`"
-            )));
+            return Err(ConfigError::Contradiction(
+                format!("the listener between nodes is `{between_nodes}`, which is not in `listeners`")
+                    .with_hint("correct `inter.broker.listener.name`"),
+            ));
         }
         let (actual, expected) =
             (self.protocol_of(&between_nodes)?.name(), self.values().get("security.inter.broker.protocol"));
         match expected.filter(|expected| *expected != actual) {
             Some(expected) => Err(ConfigError::Contradiction(format!(
                 "`security.inter.broker.protocol` is {expected}, but the listener `{between_nodes}` uses {actual}"
-            ))),
+            ).into())),
             None => Ok(()),
         }
     }

@@ -97,7 +97,7 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
                     .connection
                     .tls
                     .as_ref()
-                    .map_or(Ok(()), |tls| tls.current().check_trusts(&chain)),
+                    .map_or(Ok(()), |tls| tls.current().check_trusts(&chain).map_err(String::from)),
             )
         }
         Kind::Standing => encode(&cluster.controller.standing()),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use headwater_controller::Peer;
+use headwater_error::Explain;
 use headwater_security::{CertificateSet, Certificates, Expiry, NodeCheck};
 
 use crate::cluster::addresses;
@@ -29,9 +30,9 @@ pub(super) fn check_at_start(security: &Security, config: &BrokerConfig) -> Resu
     let name = &security.between_nodes.listener;
     let Some(tls) = security.between_nodes.tls.as_ref().filter(|_| joins(config)) else { return Ok(()) };
     let checked = tls.current().check(configured_host(config, name).as_deref(), true);
-    checked
-        .map(drop)
-        .map_err(|why| ConfigError::Contradiction(format!("nodes cannot use the listener {name}: {why}")))
+    checked.map(drop).map_err(|why| {
+        ConfigError::Contradiction(why.context(&format!("nodes cannot use the listener {name}")))
+    })
 }
 
 fn joins(config: &BrokerConfig) -> bool {

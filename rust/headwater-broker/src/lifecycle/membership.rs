@@ -10,6 +10,7 @@ use headwater_controller::{
     BrokerError, BrokerRegistration, BrokerState, METADATA_DIRECTORY, MetadataImage, Owner, ProposeError,
 };
 use headwater_env::{DirEntry, Disk, Env, crashsafe};
+use headwater_error::Explain;
 use headwater_log::LogDir;
 use headwater_record::{TopicPartition, Uuid};
 use tokio_util::sync::CancellationToken;
@@ -84,7 +85,7 @@ pub(crate) async fn find(
     let searching = CancellationToken::new();
     let _end_on_drop = searching.clone().drop_guard();
     let security = entrance.security.between_nodes.clone();
-    security.credentials().map_err(|error| ConfigError::Contradiction(error.to_string()))?;
+    security.credentials().map_err(|error| ConfigError::Contradiction(error.explain()))?;
     let peers = Peers::new(env.clone(), sender, security, searching);
     if let Some(own) = cluster_id {
         check_cluster(&peers, own, &addresses).await?;

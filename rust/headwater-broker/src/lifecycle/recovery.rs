@@ -20,6 +20,7 @@ use headwater_controller::{
     MetadataImage, OpenError, Owner, Standing, Survivor,
 };
 use headwater_env::{DirLock, Env, LockError};
+use headwater_error::{Explain, Explanation};
 use headwater_log::{LOCK_FILE, OpenDirError};
 use headwater_macros::boxed;
 use headwater_record::Uuid;
@@ -77,6 +78,15 @@ pub enum RecoveryError {
     /// Another survivor is the better choice.
     #[error("node {0} has newer metadata than this node")]
     Outdated(i32),
+}
+
+impl Explain for RecoveryError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Config(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// A stopped node from which a lost metadata quorum can be recovered. Its data directory is locked.

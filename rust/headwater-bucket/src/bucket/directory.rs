@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headwater_env::sync::Mutex;
 use headwater_env::{Env, LockError, OpenMode, crashsafe, is_full, is_out_of_descriptors};
+use headwater_error::Explain;
 use headwater_record::Recycler;
 
 use super::{Answer, Bucket, Entry, READ_BYTES_MAX, within};
@@ -51,11 +52,11 @@ impl Directory {
         self.files.env.blocking(move || work(&files, &owned)).await.map_err(|error| {
             let text = format!("cannot access `{}`: {error}", self.files.root.join(key).display());
             if error.kind() == ErrorKind::WouldBlock || is_out_of_descriptors(&error) {
-                Error::Unavailable(text)
+                Error::Unavailable(text.into())
             } else if is_full(&error) {
-                Error::Failed(format!("{text}; free some space there, and try again"))
+                Error::Failed(text.with_hint("free some space there, and try again"))
             } else {
-                Error::Failed(text)
+                Error::Failed(text.into())
             }
         })
     }

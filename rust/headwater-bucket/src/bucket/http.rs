@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use headwater_env::Env;
 use headwater_env::net::Connection;
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_security::{ClientSecurity, SecuritySettings, Tls};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -119,8 +120,8 @@ impl Client {
     async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse> {
         let url = request.uri().clone();
         *request.uri_mut() = url.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        let host =
-            HeaderValue::from_str(&host_header(&url)).map_err(|error| Error::Failed(error.to_string()))?;
+        let host = HeaderValue::from_str(&host_header(&url))
+            .map_err(|error| Error::Failed(error.to_string().into()))?;
         request.headers_mut().insert(HOST, host);
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("headwater"));
         let size = request.body().size_hint().lower();
@@ -137,7 +138,7 @@ impl Client {
             || head.status == 400
                 && element(&String::from_utf8_lossy(&body), "Code") == Some("RequestTimeout");
         if is_temporary {
-            return Err(Error::Unavailable(format!("{} answers {}", host_header(&url), head.status)));
+            return Err(Error::Unavailable(format!("{} answers {}", host_header(&url), head.status).into()));
         }
         if head.status.is_success() {
             self.has_succeeded.store(true, Ordering::Relaxed);
@@ -168,10 +169,9 @@ impl Client {
             Some("https") => self.tls.get_or_init(|| load_tls(&self.env)).clone()?,
             _ if self.allows_http => None,
             _ => {
-                return Err(Error::Failed(format!(
-                    "{} would get a secret without TLS; use https",
-                    host_header(url)
-                )));
+                return Err(Error::Failed(
+                    format!("{} would get a secret without TLS", host_header(url)).with_hint("use https"),
+                ));
             }
         };
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
@@ -198,7 +198,7 @@ async fn receive(url: &Uri, mut frames: Incoming) -> Result<Vec<u8>> {
     while let Some(frame) = timeout(SILENCE_MAX, frames.frame()).await.map_err(|_| silent(url))? {
         let data = frame.map_err(|error| lost(url, &error))?.into_data().unwrap_or_default();
         if body.len() + data.len() > READ_BYTES_MAX {
-            return Err(Error::Failed(format!("it has more than {READ_BYTES_MAX} bytes")));
+            return Err(Error::Failed(format!("it has more than {READ_BYTES_MAX} bytes").into()));
         }
         body.extend_from_slice(&data);
     }
@@ -211,7 +211,9 @@ fn load_tls(env: &Env) -> Result<Option<Tls>> {
     settings.set("ssl.ca.location", &std::env::var("AWS_CA_BUNDLE").unwrap_or_default());
     match ClientSecurity::load(env, &settings) {
         Ok(security) => Ok(security.tls),
-        Err(error) => Err(Error::Failed(error.to_string().replace("ssl.ca.location", "AWS_CA_BUNDLE"))),
+        Err(error) => Err(Error::Failed(
+            error.explain().map_text(&|text| text.replace("ssl.ca.location", "AWS_CA_BUNDLE")),
+        )),
     }
 }
 
@@ -229,15 +231,16 @@ fn host_header(url: &Uri) -> String {
 }
 
 fn lost(url: &Uri, reason: &dyn fmt::Display) -> Error {
-    Error::Unavailable(format!(
-        "no answer from {}: {reason}; check AWS_ENDPOINT_URL and the network",
-        host_header(url)
-    ))
+    Error::Unavailable(
+        format!("no answer from {}: {reason}", host_header(url))
+            .with_hint("check AWS_ENDPOINT_URL and the network"),
+    )
 }
 
 fn no_credentials() -> Error {
     Error::Failed(
-        "found no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, because profile files are not read".into(),
+        "found no credentials"
+            .with_hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, because profile files are not read"),
     )
 }
 
@@ -248,12 +251,11 @@ fn silent(url: &Uri) -> Error {
 fn rejected(url: &Uri, tls: &Tls, error: &io::Error) -> Error {
     let Some(explanation) = tls.explain(error) else { return lost(url, error) };
     // Its hint names the settings of a Kafka client.
-    let problem =
-        explanation.split("; ").next().unwrap_or_default().replace("ssl.ca.location", "AWS_CA_BUNDLE");
-    Error::Failed(format!(
-        "TLS with {} failed: {problem}; check AWS_ENDPOINT_URL and AWS_CA_BUNDLE",
-        host_header(url)
-    ))
+    let problem = explanation.message().replace("ssl.ca.location", "AWS_CA_BUNDLE");
+    Error::Failed(
+        format!("TLS with {} failed: {problem}", host_header(url))
+            .with_hint("check AWS_ENDPOINT_URL and AWS_CA_BUNDLE"),
+    )
 }
 
 /// Returns the text of an element in an error document of S3.

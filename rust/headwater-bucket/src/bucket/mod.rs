@@ -65,10 +65,10 @@ pub fn bucket_at(env: &Env, location: &str) -> Result<Arc<dyn Bucket>> {
         // The rest of a URL may contain credentials.
         let end = path.find("://").map_or(path.len().min(3), |scheme| scheme + 3);
         let rest = if end < path.len() { "…" } else { "" };
-        return Err(Error::Invalid(format!(
-            "expected a local directory or `s3://BUCKET/PREFIX`, got `{}{rest}`",
-            &path[..end]
-        )));
+        return Err(Error::Invalid(
+            format!("expected a local directory or `s3://BUCKET/PREFIX`, got `{}{rest}`", &path[..end])
+                .into(),
+        ));
     }
     Ok(Arc::new(directory::Directory::new(env, path)))
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig};
@@ -31,14 +32,16 @@ impl S3 {
         let is_name = |of: char| of.is_ascii_alphanumeric() || ".-_".contains(of);
         if bucket.is_empty() || !bucket.chars().all(is_name) || prefix.starts_with('/') {
             // The URL may contain credentials, so the message does not quote it.
-            return Err(Error::Invalid("the URL has no valid bucket; write `s3://BUCKET/PREFIX`".into()));
+            return Err(Error::Invalid(
+                "the URL has no valid bucket".with_hint("write `s3://BUCKET/PREFIX`"),
+            ));
         }
         // The library would panic when it puts such a value into a header.
         for name in ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"] {
             if std::env::var(name).is_ok_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic())) {
-                return Err(Error::Invalid(format!(
-                    "{name} contains a space, a line break or another invalid character"
-                )));
+                return Err(Error::Invalid(
+                    format!("{name} contains a space, a line break or another invalid character").into(),
+                ));
             }
         }
         let builder = AmazonS3Builder::from_env()
@@ -54,14 +57,15 @@ impl S3 {
                 .is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
         {
             return Err(Error::Invalid(
-                "AWS_ENDPOINT_URL is invalid; write a URL such as `https://host:9000`".into(),
+                "AWS_ENDPOINT_URL is invalid".with_hint("write a URL such as `https://host:9000`"),
             ));
         }
         let location = format!("s3://{path}");
         let store = builder.build().map_err(|error| {
-            Error::Invalid(format!(
-                "cannot use `{location}`: {error}; check the variables that start with AWS_"
-            ))
+            Error::Invalid(
+                format!("cannot use `{location}`: {error}")
+                    .with_hint("check the variables that start with AWS_"),
+            )
         })?;
         Ok(S3 {
             location,
@@ -72,11 +76,12 @@ impl S3 {
 
     fn path(&self, key: &str) -> Result<Path> {
         Path::parse(format!("{}{key}", self.prefix))
-            .map_err(|error| Error::Invalid(format!("cannot use `{}`: {error}", self.location)))
+            .map_err(|error| Error::Invalid(format!("cannot use `{}`: {error}", self.location).into()))
     }
 
     fn error(&self, key: &str, error: &object_store::Error) -> Error {
-        let about = |problem: &str| format!("cannot access `{}/{key}`: {problem}", self.location);
+        let about =
+            |problem: Explanation| problem.context(&format!("cannot access `{}/{key}`", self.location));
         let mut cause: &(dyn StdError + 'static) = error;
         while let Some(source) = cause.source() {
             cause = source;
@@ -84,7 +89,8 @@ impl S3 {
         // The library only provides the body of an answer as part of its message.
         let text = cause.to_string();
         match (cause.downcast_ref::<Error>(), error, element(&text, "Code")) {
-            (Some(Error::Unavailable(_)), ..) => Error::Unavailable(about(&text)),
+            (Some(Error::Unavailable(reason)), ..) => Error::Unavailable(about(reason.clone())),
+            (Some(own), ..) => Error::Failed(about(own.explain())),
             (_, object_store::Error::AlreadyExists { .. }, _) => Error::Exists { key: key.to_owned() },
             (_, object_store::Error::NotFound { .. }, None | Some("NoSuchKey")) => {
                 Error::Missing { key: key.to_owned() }
@@ -92,9 +98,9 @@ impl S3 {
             (.., Some(code)) => {
                 // The rest of the body may repeat the headers of the request, with a session token.
                 let message = element(&text, "Message").unwrap_or_default().trim_end_matches('.');
-                Error::Failed(about(&format!("{message} ({code}); {}", hint(code))))
+                Error::Failed(about(format!("{message} ({code})").with_hint(hint(code))))
             }
-            _ => Error::Failed(about(text.lines().next().unwrap_or_default())),
+            _ => Error::Failed(about(text.lines().next().unwrap_or_default().into())),
         }
     }
 }

@@ -72,7 +72,7 @@ fn invalid_locations_are_rejected_without_quoting_secrets() {
     for location in ["", "file://", "gs://bucket", "s3://", "s3:///prefix", "s3://key:secret@bucket/prefix"] {
         let error = bucket_at(&Env::real(), location).err();
         assert!(
-            matches!(&error, Some(Error::Invalid(text)) if !text.contains("secret")),
+            matches!(&error, Some(Error::Invalid(text)) if !text.to_string().contains("secret")),
             "{location}: {error:?}"
         );
     }
@@ -103,7 +103,10 @@ fn a_full_disk_is_reported_and_its_space_is_freed() {
         let bucket = bucket_at(&env, "/backup").unwrap();
         env.disk().set_capacity(1000);
         let error = bucket.create("x", &[vec![0; 2000].into()]).await.unwrap_err();
-        assert!(matches!(&error, Error::Failed(text) if text.contains("free some space")), "{error}");
+        assert!(
+            matches!(&error, Error::Failed(text) if text.to_string().contains("free some space")),
+            "{error}"
+        );
         bucket.create("x", &[vec![0; 900].into()]).await.unwrap();
     });
 }

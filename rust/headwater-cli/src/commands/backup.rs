@@ -197,7 +197,10 @@ impl Check {
             format!("{found} found ({checked})\n{}", check.backup.as_ref().map(contents).unwrap_or_default())
         });
         shown.await?;
-        problems.iter().take(PROBLEMS_MAX).for_each(|problem| Failure::new(printable(problem, &[])).print());
+        problems
+            .iter()
+            .take(PROBLEMS_MAX)
+            .for_each(|problem| Failure::new(problem.clone().map_text(&|text| printable(text, &[]))).print());
         if problems.len() > PROBLEMS_MAX {
             print_error(&format!("{} more", problems.len() - PROBLEMS_MAX), Some("`--json` lists all"));
         }

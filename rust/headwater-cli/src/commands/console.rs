@@ -59,10 +59,10 @@ impl Console {
             http.serve_cluster(&session.env, cluster, self.login, self.certificate.as_deref()).await?;
         session.print(format!("console and REST API at {}\n", server.link())).await?;
         if let Some(admin) = admin
-            && let Err(Failure::Failed { message, .. }) =
+            && let Err(Failure::Failed { reason, .. }) =
                 session.unless_interrupted(self.client.check_reachable(session, admin.client())).await
         {
-            print_to_stderr(&format!("warning: {message}"));
+            print_to_stderr(&format!("warning: {reason}"));
         }
         session.interrupt.cancelled().await;
         server.stop().await;

@@ -16,6 +16,7 @@ use headwater_client::{
     BatchReport, ClientError, DeliverySink, ProduceError, ProduceRecord, Producer, TopicHandle,
 };
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_record::{Compression, RecordHeader};
 
 use crate::client_flags::ClientFlags;
@@ -283,8 +284,8 @@ impl Writer<'_> {
 /// Prefixes the message of a failure with the line number.
 fn at_line(line: u64, failure: Failure) -> Failure {
     match failure {
-        Failure::Failed { message, hint } => {
-            Failure::Failed { message: format!("line {line}: {message}"), hint }
+        Failure::Failed { reason, hint } => {
+            Failure::Failed { reason: reason.context(&format!("line {line}")), hint }
         }
         other => other,
     }

@@ -83,7 +83,11 @@ impl Repair {
         let repaired = !rows.is_empty() && !self.dry_run && (self.yes || confirm(session, &rows).await);
         let summary = format!("repaired {}", counted(segments.len() as u64, "segment"));
         if repaired {
-            session.env.blocking(move || directory.skip_damage(segments)).await.map_err(Failure::new)?;
+            session
+                .env
+                .blocking(move || directory.skip_damage(segments))
+                .await
+                .map_err(|error| Failure::new(error.to_string()))?;
         }
         if self.json {
             session.print(table::json(&Report { repaired, damage: &rows })).await?;
@@ -102,9 +106,9 @@ fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<Plan, Fail
         OpenDirError::Lock(LockError::Held { holder, .. }) => {
             Failure::new(format!("`{}` is in use by {holder}", path.display())).hint("stop the server first")
         }
-        error => Failure::new(error),
+        error => Failure::new(error.to_string()),
     })?;
-    let found = directory.partitions().map_err(Failure::new)?;
+    let found = directory.partitions().map_err(|error| Failure::new(error.to_string()))?;
     let mut partitions: Vec<TopicPartition> = found.into_iter().map(|found| found.topic_partition).collect();
     if let Some(name) = names.iter().find(|name| partitions.iter().all(|found| found.to_string() != **name)) {
         return Err(Failure::new(format!("there is no partition `{name}` in `{}`", path.display())));
@@ -112,7 +116,7 @@ fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<Plan, Fail
     partitions.retain(|partition| names.is_empty() || names.contains(&partition.to_string()));
     let (mut segments, mut rows) = (Vec::new(), Vec::new());
     for partition in partitions {
-        for segment in directory.inspect(&partition).map_err(Failure::new)? {
+        for segment in directory.inspect(&partition).map_err(|error| Failure::new(error.to_string()))? {
             rows.extend(segment.holes().iter().map(|hole| Row {
                 topic: partition.topic.to_string(),
                 partition: partition.partition,

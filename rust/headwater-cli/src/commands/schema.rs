@@ -189,7 +189,7 @@ impl Schema {
 
 impl From<headwater_registry::Error> for Failure {
     fn from(error: headwater_registry::Error) -> Self {
-        Self::new(printable(&error.message, &[]))
+        Self::new(error.reason.map_text(&|text| printable(text, &[])))
     }
 }
 
@@ -267,7 +267,7 @@ fn reference(text: &str) -> Result<(String, Subject, VersionId), String> {
     let numbered =
         place.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
     let (subject, version) = numbered.unwrap_or((&place, VersionId::default()));
-    Ok((name, subject.parse::<Subject>().map_err(|error| error.message)?, version))
+    Ok((name, subject.parse::<Subject>().map_err(|error| error.to_string())?, version))
 }
 
 fn lines(settings: &Settings) -> String {

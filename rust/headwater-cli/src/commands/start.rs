@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_broker::config::{PLAINTEXT, settings_without_file};
-use headwater_broker::{Broker, BrokerConfig, Listener, StartError};
+use headwater_broker::{Broker, BrokerConfig, BrokerFailure, Listener, StartError};
 use headwater_client::config::properties;
 use headwater_env::real::private;
 use headwater_env::{Disk, OpenMode, crashsafe};
+use headwater_error::Explain;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -228,8 +229,9 @@ impl Server {
                 .hint("the next start recovers it")
         })?;
         tracing::info!("stopped");
-        let stopped =
-            |failure| Failure::new(format!("{}: the server has stopped: {failure}", data.display()));
+        let stopped = |failure: BrokerFailure| {
+            Failure::new(failure.context(&format!("{}: the server has stopped", data.display())))
+        };
         failure.map(stopped).map_or(Ok(()), Err)
     }
 }
@@ -247,7 +249,9 @@ fn start_failure(error: &StartError, data: &Path) -> Failure {
     let failure = match error {
         StartError::Config(_) => Failure::usage(error),
         // These concern the whole node, and name no file.
-        StartError::Join(_) | StartError::Register(_) => Failure::new(format!("{}: {error}", data.display())),
+        StartError::Join(_) | StartError::Register(_) => {
+            Failure::new(error.context(&data.display().to_string()))
+        }
         _ => Failure::new(error),
     };
     match error.hint() {
@@ -275,7 +279,7 @@ mod tests {
 
     fn reason(arguments: &[&str]) -> String {
         match prepare(arguments) {
-            Err(Failure::Usage { message, .. }) => message,
+            Err(Failure::Usage { reason, .. }) => reason.to_string(),
             other => format!("{other:?}"),
         }
     }

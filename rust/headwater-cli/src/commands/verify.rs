@@ -109,7 +109,7 @@ fn lock(directory: &Path) -> Result<DirLock, Failure> {
             Failure::new(format!("`{}` is in use by {holder}", directory.display()))
                 .hint("only the directory of a stopped server can be checked")
         }
-        LockError::Io { .. } => Failure::new(error),
+        LockError::Io { .. } => Failure::new(error.to_string()),
     })
 }
 

@@ -139,7 +139,7 @@ impl Admin {
         for name in self.share_offsets_once(group).await?.keys() {
             if topics.contains(&*name.topic) && !named.contains(name) {
                 let message =
-                    format!("a share group can only delete the offsets of whole topics; also name {name}");
+                    format!("a share group can only delete the offsets of whole topics, so also name {name}");
                 check(group, ErrorCode::InvalidRequest.code(), Some(&message))?;
             }
         }

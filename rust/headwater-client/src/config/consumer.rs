@@ -1,5 +1,7 @@
 //! Settings of the consumer.
 
+use headwater_error::{Explain, Explanation};
+
 use super::value::{
     BUDGET, BYTES, COUNT, FLAG, FLAG_IF_SET, MILLISECONDS, TEXT, TEXT_IF_SET, TIMEOUT, Value,
 };
@@ -246,22 +248,26 @@ impl ConsumerConfig {
     /// Checks that the settings agree with each other.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.client.validate()?;
-        let conflict = |message: String| Err(ConfigError::Conflict(message));
+        let conflict = |message: Explanation| Err(ConfigError::Conflict(message));
         if self.group_protocol == GroupProtocol::Classic && self.group_remote_assignor.is_some() {
             return conflict("group.remote.assignor needs group.protocol=consumer".into());
         }
         if self.group_protocol == GroupProtocol::Consumer
             && let Some((name, replacement)) = self.changed_classic_setting()
         {
-            return conflict(format!(
-                "{name} does not apply to group.protocol=consumer; set {replacement} instead"
-            ));
+            return conflict(
+                format!("{name} does not apply to group.protocol=consumer")
+                    .with_hint(&format!("set {replacement} instead")),
+            );
         }
         if self.heartbeat_interval_ms >= self.session_timeout_ms {
-            return conflict(format!(
-                "heartbeat.interval.ms={} must be below session.timeout.ms={}",
-                self.heartbeat_interval_ms, self.session_timeout_ms
-            ));
+            return conflict(
+                format!(
+                    "heartbeat.interval.ms={} must be below session.timeout.ms={}",
+                    self.heartbeat_interval_ms, self.session_timeout_ms
+                )
+                .into(),
+            );
         }
         if self.group_id.is_none() && self.enable_auto_commit == Some(true) {
             return conflict("enable.auto.commit=true needs a group.id".into());

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use headwater_env::{Disk, crashsafe};
+use headwater_error::{Explain, Explanation};
 use headwater_security::SecuritySettings;
 
 use super::{AdminConfig, ConfigError, ConfigKey, ConsumerConfig, ProducerConfig, canonical, properties};
@@ -30,7 +31,7 @@ impl ConfigFile {
     pub fn read(disk: &Disk, path: &Path) -> Result<Self, ConfigError> {
         let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
         let bytes =
-            crashsafe::read_file(disk, path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
+            crashsafe::read_file(disk, path, FILE_BYTES_MAX).map_err(|error| failed(error.explain()))?;
         Self::from_bytes(bytes, path)
     }
 
@@ -42,7 +43,7 @@ impl ConfigFile {
         Self::parse(&text, path).map_err(failed)
     }
 
-    fn parse(text: &str, path: &Path) -> Result<Self, String> {
+    fn parse(text: &str, path: &Path) -> Result<Self, Explanation> {
         let known = [ProducerConfig::keys(), ConsumerConfig::keys(), AdminConfig::keys()].concat();
         let (mut file, mut ignored) = (Self::default(), Vec::new());
         for (name, value) in properties::parse(text.trim_start_matches('\u{feff}'))? {
@@ -52,10 +53,12 @@ impl ConfigFile {
             } else if is_about_security(&key) || known.iter().any(|known| known.name == key) {
                 file.settings.push((key, value));
             } else if key == "config.providers" {
-                return Err("`config.providers` is not supported; replace each `${…}` with its value".into());
+                return Err(
+                    "`config.providers` is not supported".with_hint("replace each `${…}` with its value")
+                );
             } else if ["ssl.", "sasl.", "security."].iter().any(|prefix| key.starts_with(prefix)) {
                 let nearest = super::nearest(&key, SecuritySettings::names());
-                return Err(ConfigError::Unknown { key, nearest }.to_string());
+                return Err(ConfigError::Unknown { key, nearest }.explain());
             } else if name.contains('.')
                 && name.bytes().all(|byte| byte.is_ascii_lowercase() || b".-".contains(&byte))
             {
@@ -92,7 +95,7 @@ impl std::fmt::Debug for ConfigFile {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<ConfigFile, String> {
+    fn parse(text: &str) -> Result<ConfigFile, Explanation> {
         ConfigFile::parse(text, Path::new("f"))
     }
 
@@ -112,8 +115,8 @@ mod tests {
 
     #[test]
     fn unknown_security_settings_are_errors() {
-        let error = parse("security.protocl=SSL").unwrap_err();
+        let error = parse("security.protocl=SSL").unwrap_err().to_string();
         assert_eq!(error, "unknown setting security.protocl; did you mean security.protocol?");
-        assert!(parse("config.providers=env").unwrap_err().contains("not supported"));
+        assert!(parse("config.providers=env").unwrap_err().message().contains("not supported"));
     }
 }

@@ -5,6 +5,8 @@
 //! Settings that only exist in Headwater start with `headwater.`. An unknown key is an error that suggests the closest
 //! known key.
 
+use headwater_error::{Explain, Explanation};
+
 mod admin;
 mod client;
 mod consumer;
@@ -25,7 +27,7 @@ pub use share::ShareConsumerConfig;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// No setting has this name.
-    #[error("unknown setting {key}{}", hint(.nearest))]
+    #[error("{}", self.explain())]
     Unknown {
         /// The key as given.
         key: String,
@@ -44,22 +46,33 @@ pub enum ConfigError {
     },
     /// Two settings contradict each other, or a value is not supported.
     #[error("{0}")]
-    Conflict(String),
+    Conflict(Explanation),
     /// A security setting is unusable, or a file that it names.
     #[error(transparent)]
     Security(#[from] headwater_security::SettingsError),
     /// A [`ConfigFile`] is unusable.
-    #[error("cannot use `{}`: {reason}", path.display())]
+    #[error("{}", self.explain())]
     File {
         /// The file.
         path: std::path::PathBuf,
         /// Why.
-        reason: String,
+        reason: Explanation,
     },
 }
 
-fn hint(nearest: &Option<String>) -> String {
-    nearest.as_ref().map(|key| format!("; did you mean {key}?")).unwrap_or_default()
+impl Explain for ConfigError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Unknown { key, nearest } => Explanation::new(
+                format!("unknown setting {key}"),
+                nearest.as_ref().map(|key| format!("did you mean {key}?")),
+            ),
+            Self::Conflict(error) => error.explain(),
+            Self::Security(error) => error.explain(),
+            Self::File { path, reason } => reason.context(&format!("cannot use `{}`", path.display())),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 /// One documented setting, for reference pages and `--help`.

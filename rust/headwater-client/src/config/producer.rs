@@ -110,17 +110,20 @@ impl ProducerConfig {
             self.validate_idempotence("enable.idempotence=true")?;
         }
         if self.delivery_timeout_ms < self.linger_ms.saturating_add(self.client.request_timeout_ms) {
-            return Err(ConfigError::Conflict(format!(
-                "delivery.timeout.ms={} must be at least linger.ms + request.timeout.ms = {}",
-                self.delivery_timeout_ms,
-                self.linger_ms.saturating_add(self.client.request_timeout_ms)
-            )));
+            return Err(ConfigError::Conflict(
+                format!(
+                    "delivery.timeout.ms={} must be at least linger.ms + request.timeout.ms = {}",
+                    self.delivery_timeout_ms,
+                    self.linger_ms.saturating_add(self.client.request_timeout_ms)
+                )
+                .into(),
+            ));
         }
         Ok(())
     }
 
     fn validate_idempotence(&self, required_by: &str) -> Result<(), ConfigError> {
-        let need = |what: &str| Err(ConfigError::Conflict(format!("{required_by} needs {what}")));
+        let need = |what: &str| Err(ConfigError::Conflict(format!("{required_by} needs {what}").into()));
         if self.enable_idempotence == Some(false) {
             return need("enable.idempotence=true");
         }

@@ -1,5 +1,7 @@
 //! Settings of the share consumer. Locks, delivery limits and the isolation level are configs of the group.
 
+use headwater_error::Explain;
+
 use super::consumer::RESET;
 use super::value::{BYTES, FLAG, TEXT, TIMEOUT};
 use super::{AutoOffsetReset, ClientConfig, ConfigError, settings};
@@ -38,8 +40,9 @@ impl ShareConsumerConfig {
             return Err(ConfigError::Conflict("a share consumer needs a group".into()));
         }
         if self.auto_offset_reset == AutoOffsetReset::None {
-            let conflict = "share groups do not support auto.offset.reset=none; use earliest or latest";
-            return Err(ConfigError::Conflict(conflict.into()));
+            let conflict =
+                "share groups do not support auto.offset.reset=none".with_hint("use earliest or latest");
+            return Err(ConfigError::Conflict(conflict));
         }
         self.client.validate()
     }

@@ -381,7 +381,11 @@ impl Fetcher {
         let (call, abort) = abortable(call);
         self.pending.push(Box::pin(async move {
             match call.await {
-                Ok(outcome) => Event::Fetched { node, requested, outcome },
+                Ok(outcome) => {
+                    let outcome =
+                        outcome.map_err(|error: ClientError| error.in_fetch_of(&mut requested.keys()));
+                    Event::Fetched { node, requested, outcome }
+                }
                 Err(Aborted) => Event::Cancelled,
             }
         }));

@@ -38,6 +38,7 @@ pub(crate) use group::read_group_bytes;
 pub(crate) use group::{assignment_bytes, assignment_of};
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
@@ -157,7 +158,7 @@ impl Consumer {
             // The regex error spans several lines; only the last one contains the reason.
             let error = error.to_string();
             let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            ClientError::Misuse(format!("invalid regular expression {pattern:?}: {reason}"))
+            ClientError::Misuse(format!("invalid regular expression {pattern:?}: {reason}").into())
         })?;
         self.subscribe_to(Subscription::Pattern(Pattern { regex, matching: BTreeSet::new() }))
     }
@@ -167,7 +168,7 @@ impl Consumer {
         let shared = self.shared();
         if shared.config.group_id.is_none() {
             return Err(ClientError::Misuse(
-                "subscribing needs a group.id; without one, assign topics or partitions".into(),
+                "subscribing needs a group.id".with_hint("without one, assign topics or partitions"),
             ));
         }
         let now = shared.client.env().now();
@@ -431,7 +432,7 @@ impl Consumer {
     pub fn seek_within(&self, partition: &TopicPartition, range: Range<i64>) -> Result<(), ClientError> {
         let offset = range.start;
         if offset < 0 {
-            return Err(ClientError::Misuse(format!("cannot seek to the negative offset {offset}")));
+            return Err(ClientError::Misuse(format!("cannot seek to the negative offset {offset}").into()));
         }
         self.open()?;
         if !self.shared().state().seek(partition, Position::At(offset), Some(range.end)) {
@@ -469,7 +470,7 @@ impl Consumer {
             true => "poll until the group assigns it",
             false => "assign it first",
         };
-        ClientError::Misuse(format!("{partition} is not assigned to this consumer: {hint}"))
+        ClientError::Misuse(format!("{partition} is not assigned to this consumer: {hint}").into())
     }
 
     /// Returns no records of these partitions until they are resumed. Does not affect the group membership.

@@ -36,9 +36,9 @@ impl Consumer {
         times: &HashMap<TopicPartition, i64>,
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndTimestamp>>, ClientError> {
         if let Some((partition, time)) = times.iter().find(|(_, time)| **time < 0) {
-            return Err(ClientError::Misuse(format!(
-                "{partition}: a timestamp cannot be negative, got {time}"
-            )));
+            return Err(ClientError::Misuse(
+                format!("{partition}: a timestamp cannot be negative, got {time}").into(),
+            ));
         }
         self.list(
             times.iter().map(|(partition, time)| (partition.clone(), *time)).collect(),

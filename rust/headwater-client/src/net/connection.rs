@@ -137,6 +137,7 @@ impl Shared {
         encoded.map(|frame| (id, frame.into_chunks())).map_err(|error| ClientError::Unsupported {
             node: self.node.clone(),
             feature: format!("this {} request in version {version}: {error}", request.api().name()),
+            hint: None,
         })
     }
 
@@ -369,8 +370,11 @@ impl Connection {
 
     fn common_version(&self, api: ApiKey, oldest: i16, newest: i16) -> Result<i16, ClientError> {
         let offered = self.versions.get(&(api as i16)).cloned();
-        let unsupported =
-            |what: String| ClientError::Unsupported { node: self.shared.node.clone(), feature: what };
+        let unsupported = |what: String| ClientError::Unsupported {
+            node: self.shared.node.clone(),
+            feature: what,
+            hint: None,
+        };
         let name = api.name();
         let (oldest_there, newest_there) = offered.ok_or_else(|| unsupported(name.to_owned()))?.into_inner();
         let version = newest.min(newest_there);

@@ -10,6 +10,7 @@ use std::io;
 
 use headwater_env::Env;
 use headwater_env::net::{self, MemoryConnection, MemoryNetwork};
+use headwater_error::{Explain, Explanation};
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_record::Recycler;
 use headwater_security::{ClientSecurity, Tls};
@@ -179,9 +180,9 @@ impl Connector {
                 .await
                 .is_ok()
         {
-            let reason = "this port does not use TLS; choose another port, or set `security.protocol` to PLAINTEXT or \
-                          SASL_PLAINTEXT";
-            return Err(mismatch(address, reason.into()));
+            let reason = "this port does not use TLS"
+                .with_hint("choose another port, or set `security.protocol` to PLAINTEXT or SASL_PLAINTEXT");
+            return Err(mismatch(address, reason));
         }
         Err(ClientError::Unreachable {
             node: address.to_string(),
@@ -193,7 +194,7 @@ impl Connector {
     fn explain(&self, address: &Address, error: &io::Error) -> Option<ClientError> {
         let reason = match &self.security.tls {
             Some(tls) => tls.explain(error)?,
-            None => error.get_ref()?.downcast_ref::<SpeaksTls>()?.to_string(),
+            None => error.get_ref()?.downcast_ref::<SpeaksTls>()?.explain(),
         };
         Some(mismatch(address, reason))
     }
@@ -203,7 +204,7 @@ fn unreachable(address: &Address, error: &io::Error) -> ClientError {
     ClientError::Unreachable { node: address.to_string(), reason: error.to_string() }
 }
 
-fn mismatch(address: &Address, reason: String) -> ClientError {
+fn mismatch(address: &Address, reason: Explanation) -> ClientError {
     ClientError::Authentication { node: address.to_string(), reason, code: None }
 }
 

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest, SaslHandshakeResponse};
 use headwater_security::{LoginError, Sasl};
@@ -85,8 +86,8 @@ impl Session {
         match ErrorCode::from_wire(offer.error_code) {
             ErrorCode::None => {}
             code @ ErrorCode::UnsupportedSaslMechanism => {
-                let reason =
-                    format!("it does not offer {mechanism}; set `sasl.mechanism` to {}", mechanisms(&offer));
+                let reason = format!("it does not offer {mechanism}")
+                    .with_hint(&format!("set `sasl.mechanism` to {}", mechanisms(&offer)));
                 return Err(rejected(&node, code, reason));
             }
             ErrorCode::IllegalSaslState => return Err(without_sasl(&node)),
@@ -99,7 +100,8 @@ impl Session {
             let code = ErrorCode::from_wire(answer.error_code);
             if code != ErrorCode::None {
                 let why = answer.error_message.as_deref().unwrap_or(code.message());
-                let reason = format!("it rejected the {mechanism} login ({why}); {}", self.sasl.remedy());
+                let reason =
+                    format!("it rejected the {mechanism} login ({why})").with_hint(self.sasl.remedy());
                 return Err(rejected(&node, code, reason));
             }
             let lifetime_ms = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
@@ -121,11 +123,11 @@ pub(super) async fn check_not_required(
     if offer.error_code != ErrorCode::UnsupportedSaslMechanism.code() || offer.mechanisms.is_empty() {
         return Ok(());
     }
-    let reason = format!(
-        "it requires a SASL login; set `security.protocol` to SASL_SSL (SASL_PLAINTEXT without TLS), and \
+    let reason = "it requires a SASL login".with_hint(&format!(
+        "set `security.protocol` to SASL_SSL (SASL_PLAINTEXT without TLS), and \
          `sasl.mechanism` to {}",
         mechanisms(&offer)
-    );
+    ));
     Err(rejected(connection.node(), ErrorCode::IllegalSaslState, reason))
 }
 
@@ -134,11 +136,11 @@ fn mechanisms(offer: &SaslHandshakeResponse) -> String {
 }
 
 fn without_sasl(node: &str) -> ClientError {
-    let reason =
-        "this port does not use SASL; set `security.protocol` to SSL or PLAINTEXT, or choose another port";
-    rejected(node, ErrorCode::IllegalSaslState, reason.into())
+    let reason = "this port does not use SASL"
+        .with_hint("set `security.protocol` to SSL or PLAINTEXT, or choose another port");
+    rejected(node, ErrorCode::IllegalSaslState, reason)
 }
 
-fn rejected(node: &str, code: ErrorCode, reason: String) -> ClientError {
+fn rejected(node: &str, code: ErrorCode, reason: Explanation) -> ClientError {
     ClientError::Authentication { node: node.to_owned(), reason, code: Some(code) }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use headwater_env::net::{Frame, LocalStream, MemoryReceiver, MemorySender, TcpStream};
+use headwater_error::{Explain, Explanation};
 use headwater_protocol::frame::length_prefix;
 use headwater_record::Recycler;
 use headwater_security::TlsStream;
@@ -204,8 +205,14 @@ fn join(mut frame: Frame, recycler: &Recycler) -> Bytes {
 
 /// The broker has answered the first request with a TLS record.
 #[derive(Debug, thiserror::Error)]
-#[error("this port uses TLS; set `security.protocol` to SSL or SASL_SSL")]
+#[error("{}", self.explain())]
 pub(super) struct SpeaksTls;
+
+impl Explain for SpeaksTls {
+    fn explain(&self) -> Explanation {
+        "this port uses TLS".with_hint("set `security.protocol` to SSL or SASL_SSL")
+    }
+}
 
 pub(crate) struct TcpReader {
     source: Source,

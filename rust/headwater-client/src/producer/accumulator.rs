@@ -260,7 +260,7 @@ impl Accumulator {
         };
         let size = BatchBuilder::record_size_max(record.key, record.value, record.headers);
         if size + BATCH_OVERHEAD > self.config.max_request_size.min(self.config.buffer_memory) {
-            return Err(self.too_large(size + BATCH_OVERHEAD));
+            return Err(self.too_large(topic, size + BATCH_OVERHEAD));
         }
         let (partition, sticky) = match (record.partition, record.key) {
             (Some(partition), _) => (partition, false),
@@ -455,15 +455,17 @@ impl Accumulator {
         !self.incomplete.lock().batches.values().all(|completion| completion.is_complete())
     }
 
-    fn too_large(&self, size: usize) -> ProduceError {
+    fn too_large(&self, topic: &Topic, size: usize) -> ProduceError {
         if self.config.buffer_memory < self.config.max_request_size {
             return ProduceError::RecordTooLarge {
+                topic: topic.name.clone(),
                 size,
                 limit: self.config.buffer_memory,
                 setting: "buffer.memory",
             };
         }
         ProduceError::RecordTooLarge {
+            topic: topic.name.clone(),
             size,
             limit: self.config.max_request_size,
             setting: "max.request.size",

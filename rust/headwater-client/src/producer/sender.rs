@@ -419,7 +419,7 @@ impl Sender {
             Ok(sealed) => Some(sealed),
             Err(failure) => {
                 let (batch, error) = *failure;
-                let error = ClientError::Misuse(format!("a batch could not be encoded: {error}"));
+                let error = ClientError::Misuse(format!("a batch could not be encoded: {error}").into());
                 self.transaction_failed(&error, false);
                 self.unclaimed.add(unclaimed, &error);
                 let result = DeliveryResult::Failed(error.clone());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use headwater_error::Explain;
 use headwater_protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
@@ -71,11 +72,13 @@ async fn warn_if_unassigned(shared: &Shared) {
         failed_checks =
             if has_topic && shared.state.lock().assignment.is_empty() { failed_checks + 1 } else { 0 };
     }
-    shared.state.lock().warnings.insert(format!(
-        "no records yet, still waiting: share group `{}` has assigned no partitions; `headwater doctor` looks for the \
-         cause",
-        shared.config.group_id
-    ));
+    shared.state.lock().warnings.insert(
+        format!(
+            "no records yet, still waiting: share group `{}` has assigned no partitions",
+            shared.config.group_id
+        )
+        .with_hint("`headwater doctor` looks for the cause"),
+    );
 }
 
 async fn send_heartbeats(shared: &Shared) {
@@ -167,11 +170,16 @@ async fn prepare(shared: &Shared) -> Result<(), ClientError> {
     let start = config.start();
     match set_start(&admin, group, &start).await {
         Err(error) if error.is_authorization() || error.is(ErrorCode::PolicyViolation) => {
-            shared.state.lock().warnings.insert(format!(
-                "the new share group `{group}` skips the waiting records unless its config `{START}` is set, which \
-                 this user may not do; an administrator can run `headwater config alter --group {group} -c \
-                 {START}={start}` before the first worker starts, or `headwater group reset` later"
-            ));
+            shared.state.lock().warnings.insert(
+                format!(
+                    "the new share group `{group}` skips the waiting records unless its config `{START}` \
+                     is set, which this user may not do"
+                )
+                .with_hint(&format!(
+                    "an administrator can run `headwater config alter --group {group} -c {START}={start}` \
+                     before the first worker starts, or `headwater group reset` later"
+                )),
+            );
             Ok(())
         }
         outcome => outcome,

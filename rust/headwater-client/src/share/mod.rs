@@ -25,6 +25,7 @@ use std::time::Duration;
 pub use acquired::ShareRecord;
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{TopicPartition, Uuid};
@@ -74,7 +75,7 @@ struct State {
     ready: VecDeque<ShareRecord>,
     /// The error for the next poll.
     error: Option<ClientError>,
-    warnings: BTreeSet<String>,
+    warnings: BTreeSet<Explanation>,
     is_drained: bool,
     /// One token per session task, which is cancelled when the task ends.
     sessions: Vec<CancellationToken>,
@@ -154,7 +155,7 @@ impl ShareConsumer {
     }
 
     /// Returns the sentences that the user should see, and forgets them.
-    pub fn take_warnings(&self) -> Vec<String> {
+    pub fn take_warnings(&self) -> Vec<Explanation> {
         std::mem::take(&mut self.shared.state.lock().warnings).into_iter().collect()
     }
 
@@ -214,7 +215,7 @@ impl Shared {
     fn report(&self, error: ClientError) {
         tracing::debug!(group = self.config.group_id, %error, "share group request failed");
         if error.is(ErrorCode::ShareSessionLimitReached) {
-            self.state.lock().warnings.insert(format!("no records yet, still retrying: {error}"));
+            self.state.lock().warnings.insert(error.context("no records yet, still retrying"));
         } else if !error.retriable() {
             self.state.lock().error = Some(error);
             self.changed.notify_one();

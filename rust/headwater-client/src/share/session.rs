@@ -114,7 +114,7 @@ pub(super) fn check_version(connection: &Connection) -> Result<(), ClientError> 
         return Ok(());
     }
     let feature = "share groups with renewable locks, which Apache Kafka has since 4.2".into();
-    Err(ClientError::Unsupported { node: connection.node().to_owned(), feature })
+    Err(ClientError::Unsupported { node: connection.node().to_owned(), feature, hint: None })
 }
 
 impl Session {

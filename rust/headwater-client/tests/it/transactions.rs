@@ -76,7 +76,10 @@ async fn calls_in_the_wrong_order_name_the_missing_call() {
     let record = ProduceRecord { value: Some(b"1"), ..Default::default() };
     let fails_with = |outcome: Result<(), ClientError>, words: &str| {
         let error = outcome.unwrap_err();
-        assert!(matches!(&error, ClientError::Misuse(text) if text.contains(words)), "{error}, not {words}");
+        assert!(
+            matches!(&error, ClientError::Misuse(text) if text.to_string().contains(words)),
+            "{error}, not {words}"
+        );
     };
     fails_with(producer.begin_transaction(), "call init_transactions() first");
     fails_with(producer.send(&handle, &record).await.map(drop), "call init_transactions() first");
@@ -176,7 +179,9 @@ async fn cancelled_calls_can_be_repeated() {
             cancel_after(&mut Box::pin(producer.commit_transaction(None)), u64::from(number)).await;
             match producer.commit_transaction(None).await {
                 Ok(()) => {}
-                Err(ClientError::Misuse(text)) => assert!(text.contains("no transaction is open"), "{text}"),
+                Err(ClientError::Misuse(text)) => {
+                    assert!(text.to_string().contains("no transaction is open"), "{text}")
+                }
                 Err(error) => panic!("{error}"),
             }
         } else {

@@ -83,7 +83,7 @@ pub(crate) fn alter(
     let not_a_mirror = || TopicError::InvalidRequest(format!("`{}` is not a mirror", topic.name));
     let copied = || {
         let mirror = known.ok_or_else(not_a_mirror)?;
-        let checked = mirror.check_copier(request.generation);
+        let checked = mirror.check_copier(request.generation).map_err(String::from);
         checked.map(|()| mirror).map_err(|reason| TopicError::Mirror(PRODUCER_FENCED, reason))
     };
     match (&request.change, known.map(|mirror| (mirror.state, mirror))) {

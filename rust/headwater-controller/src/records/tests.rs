@@ -3,7 +3,7 @@
 use headwater_access::{
     Acl, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind, Verifier,
 };
-use headwater_mirror::{Aborted, Gap, MirrorState, Origin, Promotion, Report, Source};
+use headwater_mirror::{Aborted, Gap, MirrorState, Origin, Promotion, Report, Source, StopKind, Stopped};
 use headwater_record::Uuid;
 use proptest::collection::vec;
 use proptest::option;
@@ -257,8 +257,9 @@ fn the_format_of_a_mirror_does_not_change() {
         caught_up_ms: Some(4),
         forgotten: 5,
         report: Some(Report { source_end: 6, time_ms: 7 }),
-        stopped: Some("s".into()),
+        stopped: Some(Stopped { kind: StopKind::Truncated, message: "s".into(), hint: Some("h".into()) }),
         gaps: vec![Gap { offsets: 8..9, reason: "g".into() }],
+        has_merged_gaps: true,
         is_clearing: false,
         promotion_epoch: 10,
         promotion: Some(Promotion { end: 11, barrier: 12, aborted_count: 13, aborted }),
@@ -282,7 +283,7 @@ fn the_format_of_a_mirror_does_not_change() {
         }],
     };
     let golden = [
-        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 125, 0, 1, b't'][..],
+        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 130, 0, 1, b't'][..],
         &[7; 16],
         &[1, b'c', 1, b'u'],
         &[8; 16],
@@ -290,8 +291,8 @@ fn the_format_of_a_mirror_does_not_change() {
         &[9; 16],
         &[1, 1, 1, b'k', 1, b'v', 1],
         &[
-            1, 2, 1, 4, 6, 1, 8, 10, 1, 12, 14, 1, 1, b's', 1, 16, 18, 1, b'g', 0, 20, 1, 22, 24, 13, 1, 28,
-            30,
+            1, 2, 1, 4, 6, 1, 8, 10, 1, 12, 14, 1, 3, 1, b's', 1, 1, b'h', 1, 16, 18, 1, b'g', 1, 0, 20, 1,
+            22, 24, 13, 1, 28, 30,
         ],
         &[1, 22],
         &[b'A'; 22],

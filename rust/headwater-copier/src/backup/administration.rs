@@ -10,6 +10,7 @@ use headwater_client::admin::{
     Acl, AclFilter, ConfigChange, ConfigEntry, ConfigResource, QuotaChanges, QuotaEntity,
 };
 use headwater_client::{Admin, ClientError, ErrorCode, counted};
+use headwater_error::Explain;
 use headwater_registry::{Registry, Request};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -58,7 +59,7 @@ pub(super) async fn save(admin: &Admin, state: &mut State, job: &Job) -> Result<
                     error.code(),
                     Some(ErrorCode::SecurityDisabled | ErrorCode::UnsupportedVersion)
                 ) => {}
-            Err(error) => job.warn(format!("cannot back up {what}: {error}")),
+            Err(error) => job.warn(error.context(&format!("cannot back up {what}"))),
         }
         Ok(())
     };
@@ -101,7 +102,7 @@ async fn group_settings(admin: &Admin, job: &Job) -> Reply<Value> {
                     all[group] = settings
                 }
                 (resource, Err(error)) => {
-                    job.warn(format!("cannot back up the settings of {resource}: {error}"))
+                    job.warn(error.context(&format!("cannot back up the settings of {resource}")))
                 }
                 _ => {}
             }
@@ -114,7 +115,7 @@ pub(super) async fn save_compatibility(registry: &Registry, state: &mut State, j
     match compatibility(registry).await {
         Ok(level) => state.cluster.extend(level.is_string().then(|| (COMPATIBILITY.into(), level))),
         Err(error) if error.is_temporary() => return Err(error),
-        Err(error) => job.warn(format!("cannot back up the registry's compatibility level: {error}")),
+        Err(error) => job.warn(error.context("cannot back up the registry's compatibility level")),
     }
     Ok(())
 }
@@ -166,11 +167,14 @@ async fn restore_acls(admin: &Admin, state: &State, job: &Job) -> Result<usize> 
     for part in acls.chunks(ITEMS_MAX) {
         for (acl, reply) in admin.create_acls(part).await.map_err(Error::Target)? {
             if reply.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)) {
-                job.warn(format!(
-                    "cannot restore {}, because the cluster has no authorizer, so anyone can use its topics; set \
-                     `authorizer.class.name` and run the restore again",
-                    counted(acls.len(), "ACL")
-                ));
+                job.warn(
+                    format!(
+                        "cannot restore {}, because the cluster has no authorizer, so \
+                         anyone can use its topics",
+                        counted(acls.len(), "ACL")
+                    )
+                    .with_hint("set `authorizer.class.name` and run the restore again"),
+                );
                 return Ok(0);
             }
             count += usize::from(is_applied(&format!("the ACL `{acl}`"), reply, job)?);
@@ -185,10 +189,10 @@ async fn warn_of_users(admin: &Admin, state: &State, job: &Job) {
         items(state, USERS).iter().filter_map(Value::as_str).filter(|name| !existing.contains_key(*name)),
     );
     if !missing.is_empty() {
-        job.warn(format!(
-            "a backup has no credentials, so these users are missing: {}; create them with `headwater user`",
-            missing.join(", ")
-        ));
+        job.warn(
+            format!("a backup has no credentials, so these users are missing: {}", missing.join(", "))
+                .with_hint("create them with `headwater user`"),
+        );
     }
 }
 
@@ -196,14 +200,17 @@ async fn warn_of_users(admin: &Admin, state: &State, job: &Job) {
 fn is_applied(what: &str, reply: Reply<()>, job: &Job) -> Result<bool> {
     match reply {
         Err(error) if error.retriable() || error.is_authorization() => Err(Error::Target(error)),
-        reply => Ok(reply.inspect_err(|error| job.warn(format!("cannot restore {what}: {error}"))).is_ok()),
+        reply => {
+            Ok(reply.inspect_err(|error| job.warn(error.context(&format!("cannot restore {what}")))).is_ok())
+        }
     }
 }
 
 fn unknown(kind: &str, item: &Value) -> Error {
-    Error::Conflict(format!(
-        "the topics are restored, but this version does not know the {kind} {item}; upgrade Headwater"
-    ))
+    Error::Conflict(
+        format!("the topics are restored, but this version does not know the {kind} {item}")
+            .with_hint("upgrade Headwater"),
+    )
 }
 
 fn write_settings(entries: Vec<ConfigEntry>) -> Value {

@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_bucket::{Note, State};
 use headwater_client::OffsetAndMetadata;
+use headwater_client::mirror::{StopKind, Stopped};
+use headwater_error::{Explain, Explanation};
 use headwater_record::{TopicPartition, Uuid};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::error::stop_reason;
 use crate::error::{Error, Result};
 use crate::schemas::Schemas;
 use crate::selection::Selection;
@@ -21,12 +25,22 @@ pub(crate) fn replaced(object: &str) -> String {
 }
 
 /// Returns why partitions of the selected, existing topics have stopped.
-pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<String> {
+pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<Explanation> {
     let topics =
         state.topics.iter().filter(|(_, topic)| topic.deleted_ms.is_none() && selection.matches(&topic.name));
     let partitions =
         topics.flat_map(|(id, topic)| (0..topic.partitions.len() as i32).map(move |index| (*id, index)));
-    partitions.filter_map(|(id, index)| Note::Stopped.text(state, id, index)).map(str::to_owned).collect()
+    partitions.filter_map(|(id, index)| stop(state, id, index)).map(|stop| stop_reason(&stop)).collect()
+}
+
+/// Returns why a partition has stopped. An unreadable entry counts as a truncation, so that it stays stopped.
+pub(crate) fn stop(state: &State, topic: Uuid, partition: i32) -> Option<Stopped> {
+    let entry = Note::Stopped.get(state, topic, partition)?;
+    Some(Stopped::deserialize(entry).unwrap_or_else(|_| {
+        let name = state.topics.get(&topic).map_or("", |topic| &topic.name);
+        let message = format!("{name}-{partition}: stopped for an unknown reason: {entry}");
+        Stopped::new(StopKind::Truncated, &message.with_hint("copy the topic again with `--recopy`"))
+    }))
 }
 
 /// Stores the offsets that `groups` have in `topics`.
@@ -72,8 +86,11 @@ pub(crate) fn read_groups(
     for (group, entry) in under(state, groups_prefix(id)) {
         let offsets: Option<Vec<_>> =
             entry["offsets"].as_object().and_then(|offsets| offsets.iter().map(read).collect());
-        let invalid =
-            || Error::Conflict(format!("manifest {} has invalid offsets of group `{group}`", state.number));
+        let invalid = || {
+            Error::Conflict(
+                format!("manifest {} has invalid offsets of group `{group}`", state.number).into(),
+            )
+        };
         let known = groups.entry(group.to_owned()).or_default();
         known.is_share = entry["share"] == true;
         known.offsets.extend(offsets.ok_or_else(invalid)?);

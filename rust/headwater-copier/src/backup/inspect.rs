@@ -1,11 +1,12 @@
 //! Describes and checks a backup. Both only read the bucket, and work while the backup is written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use headwater_bucket::{At, Backup, Bucket, Error, Note, Object, Span, State, StoredLog};
+use headwater_bucket::{At, Backup, Bucket, Error, Object, Span, State, StoredLog};
+use headwater_error::{Explain, Explanation};
 use headwater_record::{Uuid, batches};
 use serde::Serialize;
 
@@ -88,7 +89,10 @@ pub struct BackupCheck {
     /// The newest state, unless its manifests are damaged.
     pub backup: Option<BackupDescription>,
     /// What is damaged or missing. An intact backup has no problems.
-    pub problems: Vec<String>,
+    pub problems: Vec<Explanation>,
+    /// The errors in `problems`, and their causes, so that each is reported once.
+    #[serde(skip)]
+    reported: BTreeSet<Explanation>,
     /// The number of objects that no manifest lists. They are being written, or the next run deletes them.
     pub strays: usize,
 }
@@ -123,7 +127,7 @@ fn describe_topic(state: &State, id: Uuid) -> StoredTopic {
         end: stored.end,
         gaps: stored.gaps.iter().map(|gap| gap.offsets.clone()).collect(),
         open_transactions: stored.open.len(),
-        stopped: Note::Stopped.text(state, id, partition).map(str::to_owned),
+        stopped: entries::stop(state, id, partition).map(|stop| stop.reason().into()),
     });
     StoredTopic {
         topic: topic.name.clone(),
@@ -162,9 +166,7 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
         let Some(state) = check.unless_damaged(backup.state(At::Latest).await)? else { return Ok(check) };
         check.backup = Some(BackupDescription::of(backup.location(), &cluster_id, &state));
         if !state.is_complete() {
-            job.warn(
-                "the last round is still running or was interrupted, so the backup lacks records".into(),
-            );
+            job.warn("the last round is still running or was interrupted, so the backup lacks records");
         }
         check.problems.extend(entries::stopped(&state, &Selection::of(&["*"])));
         let logs = Vec::from_iter(state.topics.keys().flat_map(|id| state.logs(*id)));
@@ -172,10 +174,10 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
         // A writer creates a manifest before its first object. It may have started during this check.
         let generation = sizes.keys().filter_map(|key| Object::generation_of(key)).max();
         if generation > Some(state.number) && generation > backup.manifests().await?.pop() {
-            check.problems.push(format!(
-                "the manifests after {} are missing, and with them the newest records",
-                state.number
-            ));
+            check.problems.push(
+                format!("the manifests after {} are missing, and with them the newest records", state.number)
+                    .into(),
+            );
         }
         check.listing(&state, &logs, &sizes, job);
         if is_full {
@@ -196,10 +198,20 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
 }
 
 impl BackupCheck {
+    fn report(&mut self, damage: Error) {
+        if self.reported.insert(damage.explain()) {
+            self.problems.push(damage.explain());
+        }
+        if let Error::Records { cause, .. } = damage {
+            self.reported.insert(cause.explain());
+        }
+    }
+
     async fn manifests(&mut self, backup: &Backup, is_full: bool) -> Result<()> {
         let numbers = backup.manifests().await?;
         for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
-            self.problems.push(format!("the manifests between {} and {} are missing", pair[0], pair[1]));
+            self.problems
+                .push(format!("the manifests between {} and {} are missing", pair[0], pair[1]).into());
         }
         if !is_full {
             return Ok(());
@@ -238,9 +250,11 @@ impl BackupCheck {
                 ));
             }
             for offsets in log.holes() {
-                self.problems.push(Error::Gap { partition: partition.clone(), offsets }.to_string());
+                self.report(Error::Gap { partition: partition.clone(), offsets });
             }
-            self.problems.extend(log.spans().filter_map(|(object, span)| unlisted(log, object, span, sizes)));
+            log.spans()
+                .filter_map(|(object, span)| unlisted(log, object, span, sizes))
+                .for_each(|damage| self.report(damage));
         }
     }
 
@@ -289,10 +303,7 @@ impl BackupCheck {
                 | Error::Records { .. }
                 | Error::Gap { .. }),
             ) => {
-                let problem = damage.to_string();
-                if !self.problems.iter().any(|known| known.ends_with(&problem)) {
-                    self.problems.push(problem);
-                }
+                self.report(damage);
                 Ok(None)
             }
             other => Ok(Some(other?)),
@@ -311,7 +322,7 @@ pub(super) fn unlisted(
     object: &Object,
     span: &Span,
     sizes: &BTreeMap<String, u64>,
-) -> Option<String> {
+) -> Option<Error> {
     let key = object.key.clone();
     let cause = Box::new(match sizes.get(&key) {
         Some(size) if *size == object.size => return None,
@@ -320,7 +331,5 @@ pub(super) fn unlisted(
         }
         None => Error::Missing { key },
     });
-    Some(
-        Error::Records { partition: log.partition.clone(), offsets: span.offsets.clone(), cause }.to_string(),
-    )
+    Some(Error::Records { partition: log.partition.clone(), offsets: span.offsets.clone(), cause })
 }

@@ -23,6 +23,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_bucket::{At, Bucket, Partition, State, Writer};
 use headwater_client::{Admin, Origin, counted};
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::Registry;
@@ -117,7 +118,7 @@ struct Run<'a> {
     writer: Writer,
     schemas: Schemas,
     /// For each topic with objects that were missing or had another size at the start: one key, and the problem.
-    damaged: BTreeMap<Uuid, (String, String)>,
+    damaged: BTreeMap<Uuid, (String, headwater_bucket::Error)>,
     /// When the last attempt to copy a topic again has failed.
     failed_recopies: BTreeMap<Uuid, Instant>,
     /// The state of the next manifest.
@@ -212,7 +213,9 @@ impl<'a> Run<'a> {
                     [first, others @ ..] => {
                         others.iter().for_each(|reason| job.warn(reason.clone()));
                         let count = counted(stopped.len(), "partition");
-                        Err(Error::Incomplete(format!("{count} lack records, among them {first}")))
+                        Err(Error::Incomplete(
+                            first.clone().between(&format!("{count} lack records, among them "), ""),
+                        ))
                     }
                 };
             }
@@ -224,11 +227,13 @@ impl<'a> Run<'a> {
     }
 
     /// Returns why the backup lacks records, without the losses that the user accepts.
-    fn problems(&mut self) -> Vec<String> {
+    fn problems(&mut self) -> Vec<Explanation> {
         let mut problems = entries::stopped(&self.next, &self.options.topics);
         self.damaged.retain(|_, (key, _)| self.next.objects.contains_key(key));
         for (_, problem) in self.damaged.values() {
-            let problem = format!("{problem}; put the object back, or copy the topic again with `--recopy`");
+            let problem = problem
+                .with_hint("put the object back, or copy the topic again with `--recopy`")
+                .mentions("recopy", None);
             if self.options.accepts_loss { self.job.warn(problem) } else { problems.push(problem) }
         }
         problems
@@ -244,9 +249,13 @@ impl<'a> Run<'a> {
             self.copy_records(&plan).await?;
             let Some(topic) = self.overtaken.take().filter(|_| self.is_complete) else { break plan };
             if repeats == REPEATS_MAX {
-                self.job.warn(format!(
-                    "topic `{topic}` is compacted faster than it is backed up, so keys that change often may be missing; raise its `min.compaction.lag.ms`"
-                ));
+                self.job.warn(
+                    format!(
+                        "topic `{topic}` is compacted faster than it is backed up, so keys that change often \
+                         may be missing"
+                    )
+                    .with_hint("raise its `min.compaction.lag.ms`"),
+                );
                 break plan;
             }
             repeats += 1;
@@ -272,7 +281,10 @@ impl<'a> Run<'a> {
         // After the ranges, so that the origins cover all records of the round.
         self.update_origins(&topics).await?;
         if self.next.time_ms.saturating_sub(time_ms) > CLOCK_SKEW_MS_MAX {
-            self.job.warn("the backup has a time in the future, so a clock is or was wrong; select its states by manifest, not by time".into());
+            self.job.warn(
+                "the backup has a time in the future, so a clock is or was wrong"
+                    .with_hint("select its states by manifest, not by time"),
+            );
         }
         self.next.time_ms = self.next.time_ms.max(time_ms);
         // During an outage, a group may only be unlisted because its coordinator is down.
@@ -352,7 +364,10 @@ impl<'a> Run<'a> {
             }
             if self.options.topics.matches(name) {
                 stored.deleted_ms = Some(env.wall_ms());
-                self.job.warn(format!("the cluster no longer lists topic `{name}` with the id {id}: it stays in the backup until it expires"));
+                self.job.warn(format!(
+                    "the cluster no longer lists topic `{name}` with the id {id}: \
+                         it stays in the backup until it expires"
+                ));
             } else {
                 stored.unselected = true;
                 self.job.warn(format!("topic `{name}` is not selected: it stays in the backup as it is"));

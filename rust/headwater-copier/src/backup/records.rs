@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_bucket::{Note, OBJECT_BYTES, Object, ObjectBuilder, Partition};
+use headwater_client::mirror::StopKind;
 use headwater_env::TaskHandle;
+use headwater_error::Explain;
 use headwater_record::{
     BatchHeader, CURRENT_MAGIC, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TopicPartition,
     Uuid, without_records,
@@ -16,7 +18,7 @@ use headwater_record::{
 
 use super::entries;
 use super::{Plan, Run, retention};
-use crate::error::{Cause, Error, Result, Stop, TRUNCATED};
+use crate::error::{Cause, Error, Result, Stop};
 use crate::reader::{Event, Read, Reader};
 use crate::source::{Position, SourceTopic};
 
@@ -180,8 +182,8 @@ impl Run<'_> {
         for (&id, topic) in plan.topics.iter().filter(|(id, _)| recopied.is_none_or(|only| only == **id)) {
             for partition in topic.partition_names() {
                 // Once the log has grown again, a truncation may no longer be visible.
-                let reason = Note::Stopped.text(&self.next, id, partition.partition);
-                if !transfer.is_recopy && reason.is_some_and(|reason| reason.contains(TRUNCATED)) {
+                let stop = entries::stop(&self.next, id, partition.partition);
+                if !transfer.is_recopy && stop.is_some_and(|stop| stop.kind == StopKind::Truncated) {
                     transfer.stopped.insert(id);
                 } else if let Some(range) = plan.ranges.get(&partition) {
                     let mut position =
@@ -291,8 +293,8 @@ impl Run<'_> {
             return transfer.reader.assign(stop.partition, Position { is_new: false, ..position });
         }
         let gap = if resume.is_some() { "accept the gap with `--on-data-loss warn`, or " } else { "" };
-        let (reason, index) =
-            (format!("{stop}; {gap}copy the topic again with `--recopy`"), stop.partition.partition);
+        let (stored, index) =
+            (stop.stored(&format!("{gap}copy the topic again with `--recopy`")), stop.partition.partition);
         match stop.cause {
             // The next round finds out what has become of the topic.
             Cause::Deleted | Cause::Recreated => {
@@ -302,7 +304,7 @@ impl Run<'_> {
             Cause::Tombstones => _ = transfer.outdated.insert(id, stop),
             _ => _ = transfer.stopped.insert(id),
         }
-        Note::Stopped.set(&mut self.next, id, index, Some(reason.into()));
+        Note::Stopped.set(&mut self.next, id, index, Some(serde_json::json!(stored)));
     }
 
     /// Starts the uploads that are due. With `all`, uploads everything and waits for it.
@@ -333,11 +335,9 @@ impl Run<'_> {
 
     async fn finish_upload(&mut self, uploads: &mut VecDeque<Upload>) -> Result<()> {
         let Some(mut upload) = uploads.pop_front() else { return Ok(()) };
-        let object = (&mut upload.task).await.map_err(|error| Error::Conflict(error.to_string()))?;
-        self.next.add(
-            object
-                .map_err(|error| headwater_bucket::Error::Failed(format!("{}: {error}", self.unsaved())))?,
-        );
+        let object = (&mut upload.task).await.map_err(|error| Error::Conflict(error.to_string().into()))?;
+        self.next
+            .add(object.map_err(|error| headwater_bucket::Error::Failed(error.context(&self.unsaved())))?);
         Ok(())
     }
 

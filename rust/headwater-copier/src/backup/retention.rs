@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use headwater_bucket::{At, Error, Note, State, Topic};
+use headwater_error::Explain;
 use headwater_record::Uuid;
 
 use super::entries;
@@ -59,7 +60,7 @@ impl Run<'_> {
         for (index, log) in self.next.logs(id).iter().enumerate() {
             // While a partition is offline or has stopped, its backup may be all that is left of it.
             let Some(range) = plan.ranges.get(&log.partition) else { continue };
-            if Note::Stopped.text(&self.next, id, log.partition.partition).is_some() {
+            if Note::Stopped.get(&self.next, id, log.partition.partition).is_some() {
                 continue;
             }
             let Some((_, last)) = log.spans().take_while(|(object, _)| object.created_ms < limit_ms).last()
@@ -75,11 +76,14 @@ impl Run<'_> {
             let earlier = stored.epochs.partition_point(|(_, first)| *first < start);
             stored.epochs.drain(..earlier.saturating_sub(1));
             if start > range.start {
-                self.job.warn(format!(
-                    "records of topic `{}` have expired in the backup, although the cluster still has them; make the \
-                     retention of the backup longer than that of the topic",
-                    log.partition.topic
-                ));
+                self.job.warn(
+                    format!(
+                        "records of topic `{}` have expired in the backup, although \
+                         the cluster still has them",
+                        log.partition.topic
+                    )
+                    .with_hint("make the retention of the backup longer than that of the topic"),
+                );
             }
         }
     }
@@ -116,7 +120,7 @@ impl Run<'_> {
             Ok(oldest) => self.writer.delete_manifests_before(oldest.number).await?,
             // The backup is younger.
             Err(Error::Invalid(_)) => {}
-            Err(error) => self.job.warn(format!("cannot delete old manifests: {error}")),
+            Err(error) => self.job.warn(error.context("cannot delete old manifests")),
         }
         Ok(())
     }

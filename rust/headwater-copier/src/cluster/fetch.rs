@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use headwater_client::admin::OffsetSpec;
 use headwater_client::{ClientError, ErrorCode, IsolationLevel};
+use headwater_error::Explain;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use headwater_record::{TopicPartition, batches};
 
@@ -109,9 +110,8 @@ impl ClusterSource {
         }
         if !has_ids {
             self.job.warn(
-                "the source has no topic ids, so a recreated or truncated topic may go unnoticed; Kafka has them \
-                 since 2.8"
-                    .into(),
+                "the source has no topic ids, so a recreated or truncated topic may go unnoticed"
+                    .with_hint("Kafka has them since 2.8"),
             );
         } else if version < TOPIC_IDS_SINCE {
             self.check_topics(request, &mut outcomes).await?;

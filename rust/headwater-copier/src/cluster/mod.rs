@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::admin::{ConfigEntry, ConfigResource, OffsetSpec};
 use headwater_client::{Admin, ClientError, ErrorCode, IsolationLevel};
+use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use headwater_registry::Registry;
 use tokio::sync::OnceCell;
@@ -82,10 +83,10 @@ impl ClusterSource {
     }
 
     fn unknown_settings(&self, topic: &str) -> Settings {
-        self.job.warn(format!(
-            "the source denies reading the settings of `{topic}`, so its copy keeps all records; allow \
-             DescribeConfigs on the topic"
-        ));
+        self.job.warn(
+            format!("the source denies reading the settings of `{topic}`, so its copy keeps all records")
+                .with_hint("allow DescribeConfigs on the topic"),
+        );
         let unlimited = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
         unlimited.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
@@ -109,17 +110,20 @@ impl ClusterSource {
             for (outcome, name) in join_all(calls).await.into_iter().zip(names) {
                 match outcome {
                     Ok(offsets) => {
-                        let committed = offsets.into_iter().filter_map(|(partition, one)| Some((partition, one?)));
-                        let mut group = SourceGroup { is_share: shared.contains(name), offsets: committed.collect() };
+                        let committed =
+                            offsets.into_iter().filter_map(|(partition, one)| Some((partition, one?)));
+                        let mut group =
+                            SourceGroup { is_share: shared.contains(name), offsets: committed.collect() };
                         if group.is_share {
                             // Without the lag, the group only gets more records again.
                             Box::pin(self.skip_finished(name, &mut group.offsets)).await.ok();
                         }
                         found.insert(name.clone(), group);
                     }
-                    Err(error) if error.is_authorization() => self.job.warn(format!(
-                        "the source denies reading the offsets of the group `{name}`; allow Describe on the group"
-                    )),
+                    Err(error) if error.is_authorization() => self.job.warn(
+                        format!("the source denies reading the offsets of the group `{name}`")
+                            .with_hint("allow Describe on the group"),
+                    ),
                     Err(error) if error.is(ErrorCode::GroupIdNotFound) => {}
                     Err(error) => return Err(Error::Source(error)),
                 }
@@ -224,11 +228,14 @@ fn copied_settings(entries: Vec<ConfigEntry>) -> Settings {
 pub(crate) fn check_found(selection: &Selection, found: &[SourceTopic], job: &Job) -> Result<()> {
     if let Some(name) = selection.names().find(|name| found.iter().all(|topic| topic.name != *name)) {
         let hint = if name.starts_with('_') { "internal topics are never copied" } else { "check its name" };
-        return Err(Error::UnknownTopic(format!("the source has no topic `{name}` to copy; {hint}")));
+        return Err(Error::UnknownTopic(format!("the source has no topic `{name}` to copy").with_hint(hint)));
     }
     for pattern in selection.include.iter().filter(|pattern| pattern.contains('*')) {
         if !found.iter().any(|topic| matches(pattern, &topic.name)) {
-            job.warn(format!("no topic matches `{pattern}`; only `*` is special, and stands for any text"));
+            job.warn(
+                format!("no topic matches `{pattern}`")
+                    .with_hint("only `*` is special, and stands for any text"),
+            );
         }
     }
     Ok(())

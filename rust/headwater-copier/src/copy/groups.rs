@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use headwater_client::admin::GroupType;
 use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
+use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
@@ -77,11 +78,13 @@ impl Groups {
             }
             match group.commit(context, &name, wanted, reversed).await {
                 Err(error) if error.retriable() => outcome = Err(Error::Target(error)),
-                Err(error) => job.warn(format!("the offsets of the group `{name}` are not copied: {error}")),
-                Ok(()) if group.is_in_use => job.warn(format!(
-                    "the group `{name}` has been used in the target, so its offsets are not copied; to copy them, \
-                     delete it there and start again"
-                )),
+                Err(error) => {
+                    job.warn(error.context(&format!("the offsets of the group `{name}` are not copied")))
+                }
+                Ok(()) if group.is_in_use => job.warn(
+                    format!("the group `{name}` has been used in the target, so its offsets are not copied")
+                        .with_hint("to copy them, delete it there and start again"),
+                ),
                 Ok(()) => {}
             }
         }
@@ -139,10 +142,13 @@ impl Group {
         // Either a consumer has committed in the target, or the group was reset in the source since the last run.
         if !ahead.is_empty() {
             wanted.retain(|partition, _| !ahead.contains(partition));
-            context.job.warn(format!(
-                "the group `{name}` has higher offsets in the target than in the source, so these stay as they are; to \
-                 copy the lower ones, delete the group in the target"
-            ));
+            context.job.warn(
+                format!(
+                    "the group `{name}` has higher offsets in the target than in the source, so these \
+                     stay as they are"
+                )
+                .with_hint("to copy the lower ones, delete the group in the target"),
+            );
         }
         self.is_uncertain = true;
         let outcomes = if self.is_share {

@@ -18,6 +18,7 @@ use groups::Groups;
 use headwater_client::mirror::{Change, MirrorDescription, MirrorState};
 use headwater_client::{Admin, ErrorCode, Origin};
 use headwater_env::sync::Mutex;
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use headwater_record::TopicPartition;
 use headwater_registry::Registry;
@@ -192,7 +193,7 @@ struct Rounds<'a> {
     topics: BTreeMap<String, Topic>,
     promoted: BTreeSet<String>,
     /// Topics that a following job cannot copy, with the reason. They must not end the copy of the others.
-    refused: BTreeMap<String, String>,
+    refused: BTreeMap<String, Explanation>,
     subjects: Subjects,
     groups: Groups,
     registry: Registry,
@@ -297,10 +298,10 @@ impl<'a> Rounds<'a> {
                 // This is the remedy for a source that was deleted or recreated.
                 None if context.job.follows() && has_stopped() => deleted.push(name.clone()),
                 None => {
-                    return Err(Error::Conflict(format!(
-                        "`{}` was deleted in the target; run again for a new copy",
-                        own.topic
-                    )));
+                    return Err(Error::Conflict(
+                        format!("`{}` was deleted in the target", own.topic)
+                            .with_hint("run again for a new copy"),
+                    ));
                 }
                 Some(found) if found.state != MirrorState::Mirroring && context.job.follows() => {
                     promoted.push(name.clone())
@@ -360,18 +361,18 @@ impl<'a> Rounds<'a> {
                 && matches!(mirror.state, MirrorState::Promoting | MirrorState::Promoted)
                 && mirror.source == ids.origin(&topic)
             {
-                job.warn(format!(
-                    "`{}` is already a writable copy, and gets no more records; for a new copy, delete it or choose \
-                     another name",
-                    mirror.topic
-                ));
+                job.warn(
+                    format!("`{}` is already a writable copy, and gets no more records", mirror.topic)
+                        .with_hint("for a new copy, delete it or choose another name"),
+                );
                 self.promoted.insert(name);
                 continue;
             }
             if circular.contains(&name) {
-                job.warn(format!(
-                    "`{name}` is left out, because it is a mirror that would be copied in a circle; name it to copy it"
-                ));
+                job.warn(
+                    format!("`{name}` is left out, because it is a mirror that would be copied in a circle")
+                        .with_hint("name it to copy it"),
+                );
                 continue;
             }
             // A recreated topic must not keep a restarted mirror from copying the others.
@@ -381,7 +382,7 @@ impl<'a> Rounds<'a> {
                 Ok(topic) => drop(self.topics.insert(name, topic)),
                 Err(Error::Conflict(reason)) if is_restart => drop(self.refused.insert(name, reason)),
                 Err(error) if is_first || error.is_temporary() => return Err(error),
-                Err(error) => drop(self.refused.insert(name, error.to_string())),
+                Err(error) => drop(self.refused.insert(name, error.explain())),
             }
         }
         if is_first {
@@ -496,18 +497,21 @@ async fn check_start(context: &Context<'_>, found: &[SourceTopic]) -> Result<Clu
     let Context { source, target, options, job, .. } = context;
     check_found(&options.topics, found, job)?;
     if found.is_empty() && source.admin().is_some() && !(job.follows() && options.topics.has_patterns()) {
-        return Err(Error::Invalid("no topic is selected; give names, or patterns such as `orders*`".into()));
+        return Err(Error::Invalid(
+            "no topic is selected".with_hint("give names, or patterns such as `orders*`"),
+        ));
     }
     if let Some(name) = options.rename.keys().find(|name| !options.topics.matches(name)) {
-        return Err(Error::Invalid(format!("cannot rename `{name}`, because it is not selected")));
+        return Err(Error::Invalid(format!("cannot rename `{name}`, because it is not selected").into()));
     }
     let mut names = BTreeSet::new();
     if let Some(name) = found.iter().find_map(|topic| names.replace(options.target_name(&topic.name))) {
-        return Err(Error::Invalid(format!("two topics would get the name `{name}`")));
+        return Err(Error::Invalid(format!("two topics would get the name `{name}`").into()));
     }
     if !target.has_mirrors().await.map_err(Error::Target)? {
         return Err(Error::Invalid(
-            "the target cannot keep offsets, which only Headwater can; check that source and target are not swapped".into(),
+            "the target cannot keep offsets, which only Headwater can"
+                .with_hint("check that source and target are not swapped"),
         ));
     }
     Ok(ClusterIds {

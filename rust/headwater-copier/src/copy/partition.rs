@@ -12,13 +12,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_client::mirror::{Append, Appended, Change, Mirror, PartitionChange};
+use headwater_client::mirror::{Append, Appended, Change, Mirror, PartitionChange, StopKind};
+use headwater_error::{Explain, Explanation};
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
 use super::Context;
 use super::topic::Topic;
-use crate::error::{Cause, Error, Result, Stop, TRUNCATED};
+use crate::error::{Cause, Error, Result, Stop, stop_reason};
 use crate::options::Bound;
 use crate::source::{Each, Position};
 
@@ -29,7 +30,7 @@ pub(super) enum Phase {
     Detached,
     Ready(Position),
     Copying,
-    Stopped(String),
+    Stopped(Explanation),
 }
 
 /// What a partition must reach for the job to have caught up.
@@ -67,7 +68,7 @@ impl Partition {
         let phase = match mirror.partition(index).and_then(|stored| stored.stopped.as_ref()) {
             Some(_) if context.options.recopies => Phase::ToClear,
             // Other causes are found again if they still apply. New records in the source can hide this one.
-            Some(reason) if reason.contains(TRUNCATED) => Phase::Stopped(reason.clone()),
+            Some(stop) if stop.kind == StopKind::Truncated => Phase::Stopped(stop_reason(stop)),
             _ => Phase::Detached,
         };
         Self {
@@ -176,14 +177,16 @@ fn offsets(
 
 fn checked_start(context: &Context<'_>, name: &TopicPartition, start: i64, log: &Range<i64>) -> Result<i64> {
     if start > log.end {
-        return Err(Error::Invalid(format!("{name} ends at offset {}, before the start {start}", log.end)));
+        return Err(Error::Invalid(
+            format!("{name} ends at offset {}, before the start {start}", log.end).into(),
+        ));
     }
     if start < log.start {
         let stop = Stop { partition: name.clone(), offsets: start..log.start, cause: Cause::Removed };
         if !context.options.accepts_loss {
-            return Err(Error::Incomplete(format!("{stop}; choose a later start")));
+            return Err(Error::Incomplete(stop.with_hint("choose a later start")));
         }
-        context.job.warn(stop.to_string());
+        context.job.warn(stop.explain());
     }
     Ok(start.max(log.start))
 }

@@ -12,13 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange};
+use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange, StopKind, Stopped};
 use headwater_client::{ClientError, ErrorCode};
+use headwater_error::{Explain, Explanation};
 use headwater_record::{BatchHeader, TopicPartition, batches};
 
 use super::Context;
 use super::partition::{Goal, Partition, Phase, progress};
-use crate::error::{Cause, Error, Result, Stop};
+use crate::error::{Cause, Error, Result, Stop, stop_reason};
 use crate::reader::{Event, Read, Reader};
 use crate::source::Position;
 use crate::status::describe;
@@ -115,7 +116,7 @@ impl Pump<'_> {
                 match (&stored, event) {
                     (Err(error), _) => self.detach(&name, Some(error.clone()))?,
                     (_, Event::Stopped { stop, resume: Some(position) }) => {
-                        context.job.warn(format!("{stop}; the gap is recorded, and the copy continues"));
+                        context.job.warn(stop.with_hint("the gap is recorded, and the copy continues"));
                         self.reader.assign(name, position);
                     }
                     (_, Event::Stopped { stop, resume: None }) => self.stop(&name, with_remedy(&stop)),
@@ -137,12 +138,10 @@ impl Pump<'_> {
                     self.appended(&name, &read, log)
                 }
                 Some(Err(ClientError::Rejected { code: ErrorCode::InvalidRecord, message, .. })) => {
-                    let reason = format!(
-                        "{name}: the target rejects the copy: {}; run again with `--recopy`, if necessary with a later \
-                         start",
-                        message.unwrap_or_default()
-                    );
-                    Box::pin(self.store_stop(&name, reason)).await?;
+                    let reason = Explanation::received(&message.unwrap_or_default())
+                        .context(&format!("{name}: the target rejects the copy"))
+                        .with_hint("run again with `--recopy`, if necessary with a later start");
+                    Box::pin(self.store_stop(&name, Stopped::new(StopKind::Rejected, &reason))).await?;
                 }
                 outcome => self.detach(&name, outcome.and_then(|outcome| outcome.err()))?,
             }
@@ -183,12 +182,12 @@ impl Pump<'_> {
         match described.get(topic).and_then(|one| *one.logs.get(partition.target.partition as usize)?) {
             Some(log) if log.last_stable == log.end => return Ok(true),
             Some(log) if log.high_watermark == log.end => {
-                let reason = format!(
-                    "{stop}; this gap cannot be accepted, because the outcome of the transaction at offset {} may be \
+                let hint = format!(
+                    "this gap cannot be accepted, because the outcome of the transaction at offset {} may be \
                      lost; run again with `--recopy` to replace the partition",
                     log.last_stable
                 );
-                self.store_stop(&stop.partition, reason).await?;
+                self.store_stop(&stop.partition, stop.stored(&hint)).await?;
             }
             _ => self.detach(&stop.partition, None)?,
         }
@@ -254,9 +253,9 @@ impl Pump<'_> {
         }
     }
 
-    async fn store_stop(&mut self, name: &TopicPartition, reason: String) -> Result<()> {
+    async fn store_stop(&mut self, name: &TopicPartition, reason: Stopped) -> Result<()> {
         let Some(partition) = self.context.partition(name) else { return Ok(()) };
-        let changes = vec![(name.partition, PartitionChange::Stop { reason: reason.clone() })];
+        let changes = vec![(name.partition, PartitionChange::Stop(reason.clone()))];
         let stored = self.context.target.alter_mirror(&partition.mirror, Change::Partitions(changes)).await;
         match stored {
             Ok(_) => self.stop(name, reason),
@@ -265,9 +264,9 @@ impl Pump<'_> {
         Ok(())
     }
 
-    fn stop(&mut self, name: &TopicPartition, reason: String) {
+    fn stop(&mut self, name: &TopicPartition, reason: Stopped) {
         self.reader.remove(name);
-        self.context.change(name, &mut |partition| partition.phase = Phase::Stopped(reason.clone()));
+        self.context.change(name, &mut |partition| partition.phase = Phase::Stopped(stop_reason(&reason)));
         self.context.job.unblocked(&name.to_string());
         self.context.job.wake();
     }
@@ -289,7 +288,7 @@ fn changes(Step { name, partition, event }: &Step) -> Vec<PartitionChange> {
     let read = match event {
         Event::Read(read) => read,
         Event::Stopped { stop, resume: None } => {
-            return vec![PartitionChange::Stop { reason: with_remedy(stop) }];
+            return vec![PartitionChange::Stop(with_remedy(stop))];
         }
         Event::Stopped { stop, resume: Some(position) } => {
             let gap = Gap { offsets: stop.offsets.clone(), reason: stop.to_string() };
@@ -330,7 +329,7 @@ fn append(partition: &Partition, read: &Read) -> Append {
     }
 }
 
-fn with_remedy(stop: &Stop) -> String {
+fn with_remedy(stop: &Stop) -> Stopped {
     let remedy = match stop.cause {
         Cause::Recreated | Cause::Deleted => "delete the copy, or keep it with a forced promotion",
         Cause::Unreadable(_) if stop.is_gap() => "run again with `--on-data-loss warn` to accept the gap",
@@ -340,5 +339,5 @@ fn with_remedy(stop: &Stop) -> String {
             "run again with `--on-data-loss warn` to accept the gap, or with `--recopy` to replace the partition"
         }
     };
-    format!("{stop}; {remedy}")
+    stop.stored(remedy)
 }

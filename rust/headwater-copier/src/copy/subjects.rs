@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_error::Explain;
 use headwater_registry::Registry;
 use serde_json::{Value, json};
 
@@ -70,11 +71,13 @@ impl Subjects {
             && let Ok(target) = get(&self.target, &["config"], None).await
             && source[LEVEL] != target[LEVEL]
         {
-            job.warn(format!(
-                "the default compatibility level is {} in the source's registry, but {} in the target's; `headwater \
-                 schema compatibility` changes it",
-                source[LEVEL], target[LEVEL]
-            ));
+            job.warn(
+                format!(
+                    "the default compatibility level is {} in the source's registry, but {} in the target's",
+                    source[LEVEL], target[LEVEL]
+                )
+                .with_hint("`headwater schema compatibility` changes it"),
+            );
         }
     }
 
@@ -93,9 +96,9 @@ impl Subjects {
             if is_changed && (own.contains(subject) || !existing.configs.contains_key(subject)) {
                 match call(&self.target, "PUT", &["config", subject], None, config.clone()).await {
                     Err(error) if error.is_temporary() => return Err(error),
-                    Err(error) => {
-                        job.warn(format!("the settings of the subject `{subject}` are not copied: {error}"))
-                    }
+                    Err(error) => job.warn(
+                        error.context(&format!("the settings of the subject `{subject}` are not copied")),
+                    ),
                     Ok(_) => {}
                 }
             }
@@ -115,11 +118,17 @@ impl Subjects {
                 body["version"] = json!(number);
                 match call(&self.target, "POST", &["subjects", subject, "versions"], None, body).await {
                     Err(Error::Registry(error)) if error.status() == 422 => {
-                        return Err(Error::Conflict(format!(
-                            "cannot copy version {number} of the subject `{subject}` with the id {} ({error}); use a \
-                             target without other schemas, or copy without schemas and keep the source's registry",
-                            version["id"]
-                        )));
+                        return Err(Error::Conflict(
+                            format!(
+                                "cannot copy version {number} of the subject `{subject}` with \
+                                 the id {} ({error})",
+                                version["id"]
+                            )
+                            .with_hint(
+                                "use a target without other schemas, or copy without schemas \
+                                 and keep the source's registry",
+                            ),
+                        ));
                     }
                     outcome => outcome?,
                 };
@@ -156,11 +165,13 @@ pub(crate) async fn warn_of_missing(registry: &Registry, topics: impl Iterator<I
     // The topics are already writable, so a registry that does not answer must not fail the promotion.
     let Ok(Value::Array(listed)) = get(registry, &["subjects"], None).await else { return };
     for topic in topics.filter(|topic| subjects_of(topic).iter().any(|own| listed.contains(&json!(own)))) {
-        job.warn(format!(
-            "`{topic}` may lack schemas that the source registered in the last {} s of the copy; read its newest \
-             records before you register others, which would get the same ids",
-            ROUND_INTERVAL.as_secs()
-        ));
+        job.warn(
+            format!(
+                "`{topic}` may lack schemas that the source registered in the last {} s of the copy",
+                ROUND_INTERVAL.as_secs()
+            )
+            .with_hint("read its newest records before you register others, which would get the same ids"),
+        );
     }
 }
 

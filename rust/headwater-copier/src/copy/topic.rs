@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic};
 use headwater_client::mirror::{Change, Mirror, MirrorDescription, MirrorState, Source, Start};
 use headwater_client::{Admin, ClientError, ErrorCode};
+use headwater_error::{Explain, Explanation};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::Instant;
@@ -170,7 +171,7 @@ impl Topic {
                 Err(error) if error.retriable() || context.options.topic_config.contains_key(key) => {
                     return Err(error);
                 }
-                Err(error) => context.job.warn(format!("the setting `{key}` is not copied: {error}")),
+                Err(error) => context.job.warn(error.context(&format!("the setting `{key}` is not copied"))),
                 Ok(()) => {}
             }
         }
@@ -211,17 +212,19 @@ fn check_existing(context: &Context<'_>, origin: &Source, existing: &MirrorDescr
         .filter_map(|(index, log)| Some(format!("{index}:{}", log.as_ref()?.end)));
     Err(Error::Conflict(if (&source.cluster_id, &source.topic) != (&origin.cluster_id, &origin.topic) {
         format!(
-            "`{topic}` is a copy of `{}` in the cluster {}, not of `{}` in {}; check the source, or choose another name",
+            "`{topic}` is a copy of `{}` in the cluster {}, not of `{}` in {}",
             source.topic, source.cluster_id, origin.topic, origin.cluster_id
         )
+        .with_hint("check the source, or choose another name")
     } else if source.topic_id != origin.topic_id {
         format!(
-            "the source of `{topic}` was recreated when the copy was at the offsets {}; delete the copy, or choose \
-             another name",
+            "the source of `{topic}` was recreated when the copy was at the offsets {}",
             Vec::from_iter(ends).join(",")
         )
+        .with_hint("delete the copy, or choose another name")
     } else if *is_continuous && context.promotes() {
-        format!("`{topic}` is a mirror, which a clone would end; promote it, or choose another name")
+        format!("`{topic}` is a mirror, which a clone would end")
+            .with_hint("promote it, or choose another name")
     } else {
         return Ok(());
     }))
@@ -251,18 +254,20 @@ async fn is_reversal(
     for ((index, end), log) in (0..).zip(ends).zip(logs) {
         let copied_from = promoted.partition(index).and_then(|one| one.start).unwrap_or(0);
         if log.map_or(0, |log| log.start) < copied_from {
-            return Err(Error::Conflict(format!(
-                "the records of {}-{index} before offset {copied_from} were never copied, and a mirror would delete \
-                 them; save and delete them first",
-                mirror.topic
-            )));
+            return Err(Error::Conflict(
+                format!(
+                    "the records of {}-{index} before offset {copied_from} were never copied, and a \
+                     mirror would delete them",
+                    mirror.topic
+                )
+                .with_hint("save and delete them first"),
+            ));
         }
         if promoted.partition(index).and_then(|one| Some(one.promotion.as_ref()?.end)) != Some(end) {
-            return Err(Error::Conflict(format!(
-                "{}-{index} ends at offset {end}, and its copy was not promoted there; complete a planned promotion, \
-                 or delete the topic and copy it again",
-                mirror.topic
-            )));
+            return Err(Error::Conflict(
+                format!("{}-{index} ends at offset {end}, and its copy was not promoted there", mirror.topic)
+                    .with_hint("complete a planned promotion, or delete the topic and copy it again"),
+            ));
         }
     }
     Ok(true)
@@ -286,7 +291,9 @@ async fn start_mirror(context: &Context<'_>, mut topic: NewTopic, start: Start) 
     }
     outcome.map_err(|error| match error {
         ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, message: Some(reason), .. } => {
-            Error::Conflict(reason.replace("another name", "another name with `--prefix` or `--rename`"))
+            let hint = "delete it, or copy under another name with `--prefix` or `--rename`";
+            let reason = Explanation::received(&reason).message().with_hint(hint);
+            Error::Conflict(reason.mentions("prefix", None).mentions("rename", None))
         }
         error => Error::Target(error),
     })

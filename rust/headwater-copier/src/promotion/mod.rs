@@ -9,6 +9,7 @@ use std::time::Duration;
 use headwater_client::admin::ConfigChange;
 use headwater_client::mirror::{Change, Mirror, MirrorState, MirrorStatus, PLANNED_NOTE};
 use headwater_client::{Admin, counted};
+use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_registry::Registry;
 
@@ -49,7 +50,7 @@ pub async fn promote(
     mirrors.retain(|_, one| one.mirror.state != MirrorState::ReadOnly);
     if mirrors.is_empty() {
         return Err(Error::Invalid(
-            "no mirror is selected; `headwater mirror status` lists the mirrors".into(),
+            "no mirror is selected".with_hint("`headwater mirror status` lists the mirrors"),
         ));
     }
     let changes =
@@ -91,9 +92,10 @@ pub async fn unlock(admin: &Admin, topics: &Selection) -> Result<Vec<String>> {
     let mut locked = admin.describe_mirrors(None).await.map_err(Error::Target)?;
     locked.retain(|name, one| topics.matches(name) && one.mirror.state == MirrorState::ReadOnly);
     if let Some(name) = topics.names().find(|name| !locked.contains_key(*name)) {
-        return Err(Error::Invalid(format!(
-            "`{name}` is not the read-only source of a promotion; a mirror becomes writable when it is promoted"
-        )));
+        return Err(Error::Invalid(
+            format!("`{name}` is not the read-only source of a promotion")
+                .with_hint("a mirror becomes writable when it is promoted"),
+        ));
     }
     for name in locked.keys() {
         admin.make_writable(name).await.map_err(Error::Target)?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use headwater_client::admin::OffsetSpec;
 use headwater_client::mirror::MirrorState;
 use headwater_client::{Admin, IsolationLevel};
+use headwater_error::Explain;
 use headwater_record::TopicPartition;
 
 use super::Plan;
@@ -58,9 +59,10 @@ pub(super) async fn drain(
             let mirror = current.get(&options.target_name(&topic));
             let is_promoted = mirror.is_some_and(|one| one.mirror.state != MirrorState::Mirroring);
             if !is_promoted && plan.source.make_writable(&topic).await.is_err() {
-                job.warn(format!(
-                    "`{topic}` may still be read-only in the source; `headwater mirror unlock` undoes that"
-                ));
+                job.warn(
+                    format!("`{topic}` may still be read-only in the source")
+                        .with_hint("`headwater mirror unlock` undoes that"),
+                );
             }
         }
     }
@@ -81,9 +83,10 @@ pub(super) async fn warn_of_uncopied(
     for topic in source.list_topics(false).await.map_err(Error::Source)? {
         let name = topic.name;
         if topics.matches(&name) && !known.contains(&name) && name != headwater_registry::TOPIC {
-            job.warn(format!(
-                "`{name}` has no mirror, so it stays in the source; `headwater clone` copies it"
-            ));
+            job.warn(
+                format!("`{name}` has no mirror, so it stays in the source")
+                    .with_hint("`headwater clone` copies it"),
+            );
         }
     }
     Ok(())
@@ -96,15 +99,17 @@ fn options_of(plan: &Plan, mirrors: &Mirrors, given: &Options) -> Result<Options
     for (name, description) in mirrors {
         let (memo, source) = (Memo::of(&description.mirror).unwrap_or_default(), &description.mirror.source);
         if memo.has_external_registry && !memo.skips_schemas && plan.registry.is_none() {
-            return Err(Error::Invalid(format!(
-                "the schemas of `{name}` come from a separate registry; name it with `--schema-registry`"
-            )));
+            return Err(Error::Invalid(
+                format!("the schemas of `{name}` come from a separate registry")
+                    .with_hint("name it with `--schema-registry`")
+                    .mentions("schema-registry", None),
+            ));
         }
         if let Some(other) = options.rename.insert(source.topic.clone(), name.clone()) {
-            return Err(Error::Invalid(format!(
-                "`{other}` and `{name}` both copy `{}`; promote one at a time",
-                source.topic
-            )));
+            return Err(Error::Invalid(
+                format!("`{other}` and `{name}` both copy `{}`", source.topic)
+                    .with_hint("promote one at a time"),
+            ));
         }
         options.topics.include.push(source.topic.clone());
         options.skips_schemas &= memo.skips_schemas;
@@ -122,16 +127,17 @@ async fn check_source(source: &Admin, topics: &[&str], mirrors: &Mirrors) -> Res
     for (name, description) in mirrors {
         let origin = &description.mirror.source;
         if origin.cluster_id != id {
-            return Err(Error::Conflict(format!(
-                "`{name}` is a mirror of the cluster {}, not of {id}; check the address of the source",
-                origin.cluster_id
-            )));
+            return Err(Error::Conflict(
+                format!("`{name}` is a mirror of the cluster {}, not of {id}", origin.cluster_id)
+                    .with_hint("check the address of the source"),
+            ));
         }
         let topic = described.remove(&origin.topic).transpose().map_err(Error::Source)?;
         if topic.is_none_or(|topic| topic.topic_id != origin.topic_id) {
-            return Err(Error::Conflict(format!(
-                "the source of `{name}` was recreated; only a forced promotion is possible"
-            )));
+            return Err(Error::Conflict(
+                format!("the source of `{name}` was recreated")
+                    .with_hint("only a forced promotion is possible"),
+            ));
         }
     }
     Ok(())
@@ -157,9 +163,9 @@ async fn lock(source: &Admin, topics: &[&str], locked: &mut Vec<String>, job: &J
             Ok(_) => {}
             Err(error) if error.retriable() => return Err(Error::Source(error)),
             Err(error) => {
-                job.warn(format!(
-                    "`{topic}` stays writable in the source, and the mirror cannot be reversed: {error}"
-                ));
+                job.warn(error.context(&format!(
+                    "`{topic}` stays writable in the source, and the mirror cannot be reversed"
+                )));
                 locked.retain(|other| other != topic);
                 is_complete = false;
             }
@@ -183,10 +189,10 @@ async fn stable_ends(source: &Admin, topics: &[&str]) -> Result<Ends> {
         for (name, found) in source.list_offsets(&specs, isolation).await.map_err(Error::Source)? {
             let offset = found.map_err(Error::Source)?.map_or(0, |found| found.offset);
             if offset < *ends.entry(name.clone()).or_insert(offset) {
-                return Err(Error::Conflict(format!(
-                    "{name} has an open transaction at offset {offset} in the source; stop its producer, and wait \
-                     until the transaction has ended"
-                )));
+                return Err(Error::Conflict(
+                    format!("{name} has an open transaction at offset {offset} in the source")
+                        .with_hint("stop its producer, and wait until the transaction has ended"),
+                ));
             }
         }
     }
@@ -195,10 +201,13 @@ async fn stable_ends(source: &Admin, topics: &[&str]) -> Result<Ends> {
 
 fn check_unmoved(before: &Ends, after: &Ends) -> Result<()> {
     match after.iter().find(|(name, end)| before.get(name) != Some(end)) {
-        Some((name, end)) => Err(Error::Conflict(format!(
-            "the source still receives records: {name} has moved from offset {} to {end}; stop its producers first",
-            before.get(name).unwrap_or(&0)
-        ))),
+        Some((name, end)) => Err(Error::Conflict(
+            format!(
+                "the source still receives records: {name} has moved from offset {} to {end}",
+                before.get(name).unwrap_or(&0)
+            )
+            .with_hint("stop its producers first"),
+        )),
         None => Ok(()),
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use headwater_client::admin::OffsetSpec;
 use headwater_client::mirror::Mirror;
 use headwater_client::{Admin, ClientError, IsolationLevel};
+use headwater_error::Explain;
 use headwater_record::TopicPartition;
 
 use crate::copy::topic::{Memo, settings_of};
@@ -40,14 +41,21 @@ pub(super) async fn check(target: &Admin, mirror: &Mirror, options: &Options, jo
             Err(error) => return Err(Error::Target(error)),
         };
         if options.protects_expired && !memo.overrides.contains_key(key) {
-            return Err(Error::Conflict(format!(
-                "{problem} once it is writable, so it stays read-only; run again with `--topic-config {key}=-1` to \
-                 keep them, or with `--topic-config {key}={limit}` to accept that"
-            )));
+            return Err(Error::Conflict(
+                format!("{problem} once it is writable, so it stays read-only")
+                    .with_hint(&format!(
+                        "run again with `--topic-config {key}=-1` to keep them, or with `--topic-config \
+                         {key}={limit}` to accept that"
+                    ))
+                    .mentions("topic-config", Some(&format!("{key}=-1")))
+                    .mentions("topic-config", Some(&format!("{key}={limit}"))),
+            ));
         }
-        job.warn(format!(
-            "{problem} within minutes; to keep them, set it to -1 now, or use `--topic-config {key}=-1`"
-        ));
+        job.warn(
+            format!("{problem} within minutes")
+                .with_hint(&format!("to keep them, set it to -1 now, or use `--topic-config {key}=-1`"))
+                .mentions("topic-config", Some(&format!("{key}=-1"))),
+        );
     }
     Ok(())
 }

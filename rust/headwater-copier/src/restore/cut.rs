@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_bucket::{At, Backup, Note, Partition, State, StoredLog, Topic};
+use headwater_error::Explain;
 use headwater_record::{Uuid, batches};
 
 use crate::backup::retention::{MANIFESTS_PER_BASE, may_be_compacted};
@@ -48,11 +49,17 @@ impl Cut {
                 continue;
             }
             if known.is_some_and(|topic| topic.deleted_ms.is_some()) && !selection.include.contains(name) {
-                job.warn(format!("leaving out topic `{name}`, which was deleted; name it to restore it"));
+                job.warn(
+                    format!("leaving out topic `{name}`, which was deleted")
+                        .with_hint("name it to restore it"),
+                );
                 continue;
             }
             if topic.unselected {
-                job.warn(format!("the last round of the backup has left out topic `{name}`, so its newer records are missing"));
+                job.warn(format!(
+                    "the last round of the backup has left out topic `{name}`, so \
+                         its newer records are missing"
+                ));
             }
             let mut logs = state.logs(id);
             for (index, log) in logs.iter_mut().enumerate() {
@@ -64,12 +71,14 @@ impl Cut {
                     log.state.end = end_at(backup, log, from, time_ms).await?;
                     if let Some(gap) = log.state.gaps.iter().find(|gap| gap.offsets.start == log.state.end) {
                         job.warn(format!(
-                            "{}: records from before the requested time may be missing, because the backup has a gap at {}",
-                            log.partition, offsets_text(&gap.offsets)
+                            "{}: records from before the requested time may be missing, \
+                                 because the backup has a gap at {}",
+                            log.partition,
+                            offsets_text(&gap.offsets)
                         ));
                     }
                 }
-                if Note::Stopped.text(&state, id, log.partition.partition).is_some() {
+                if Note::Stopped.get(&state, id, log.partition.partition).is_some() {
                     job.warn(format!(
                         "{}: the backup had stopped at offset {}",
                         log.partition, log.state.end
@@ -121,11 +130,8 @@ async fn around(backup: &Backup, time_ms: i64, job: &Job) -> Result<(BTreeMap<Uu
     }
     state.set_complete(later.is_complete());
     if is_before_first_round {
-        job.warn(
-            "the requested time is before the oldest round of the backup: groups get no offsets, settings are those of \
-             that round, and records that the cluster had removed by then are missing"
-                .into(),
-        );
+        job.warn("the requested time is before the oldest round of the backup: groups get no offsets, settings are those of \
+             that round, and records that the cluster had removed by then are missing");
         (state.number, state.time_ms) = (later.number, later.time_ms);
         state.cluster.extend(later.cluster.into_iter().filter(|(key, _)| !key.contains('/')));
     }
@@ -147,12 +153,7 @@ fn extend(state: &mut State, later: &State) {
             known.unselected = topic.unselected;
             continued.insert(Some(*id));
             for partition in 0..topic.partitions.len() as i32 {
-                Note::Stopped.set(
-                    state,
-                    *id,
-                    partition,
-                    Note::Stopped.text(later, *id, partition).map(Into::into),
-                );
+                Note::Stopped.set(state, *id, partition, Note::Stopped.get(later, *id, partition).cloned());
             }
         }
     }
@@ -183,7 +184,9 @@ fn skip_expired(
         let problem =
             format!("{}: the retention of the backup has removed {}", log.partition, offsets_text(&expired));
         if may_be_compacted(topic) {
-            return Err(Error::Conflict(format!("{problem}, so keys would be missing; choose a later time")));
+            return Err(Error::Conflict(
+                format!("{problem}, so keys would be missing").with_hint("choose a later time"),
+            ));
         }
         job.warn(problem);
         log.state.start = expired.end;

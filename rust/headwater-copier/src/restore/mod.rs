@@ -8,6 +8,7 @@ use std::sync::Arc;
 use headwater_bucket::{At, Bucket};
 use headwater_client::Admin;
 use headwater_client::mirror::MirrorState;
+use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_record::TopicPartition;
 use serde::Serialize;
@@ -54,7 +55,10 @@ pub async fn restore(
 ) -> Result<RestoreReport> {
     let is_whole = options.topics.include.is_empty();
     if is_whole && !(options.rename.is_empty() && options.prefix.is_empty()) {
-        return Err(Error::Invalid("a whole cluster keeps its names, because its ACLs refer to them; name the topics, or select all with `*`".into()));
+        return Err(Error::Invalid(
+            "a whole cluster keeps its names, because its ACLs refer to them"
+                .with_hint("name the topics, or select all with `*`"),
+        ));
     }
     let mut options = Options { protects_expired: true, ..options.clone() };
     for selection in [&mut options.topics, &mut options.groups]
@@ -74,9 +78,10 @@ pub async fn restore(
     if missing.is_some() || (cut.topics.is_empty() && !is_empty_cluster) {
         let which = missing.map_or("to restore".into(), |name| format!("`{name}`"));
         let when = if at == At::Latest { "" } else { " at that time" };
-        return Err(Error::UnknownTopic(format!(
-            "the backup has no topic {which}{when}; `headwater backup describe` lists its topics"
-        )));
+        return Err(Error::UnknownTopic(
+            format!("the backup has no topic {which}{when}")
+                .with_hint("`headwater backup describe` lists its topics"),
+        ));
     }
     unless_stopped(job, check_target(target, &cut, &options, job)).await?;
     for topic in cut.topics.keys().filter(|_| !is_whole) {
@@ -131,8 +136,14 @@ async fn check_target(target: &Admin, cut: &Cut, options: &Options, job: &Job) -
 }
 
 fn other_end(partition: &TopicPartition, restored: i64, wanted: i64) -> Error {
-    Error::Conflict(format!(
-        "{partition} is already restored up to offset {restored}, but this state of the backup ends at {wanted}; \
-         continue with the manifest of the first run, leave the topic out, delete it, or choose another name"
-    ))
+    Error::Conflict(
+        format!(
+            "{partition} is already restored up to offset {restored}, but this state of the \
+             backup ends at {wanted}"
+        )
+        .with_hint(
+            "continue with the manifest of the first run, leave the topic out, delete it, or \
+             choose another name",
+        ),
+    )
 }

@@ -10,6 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use headwater_bucket::{Backup, Error as BucketError, LogReader, Note, StoredLog};
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_record::{TopicPartition, Uuid, batches, crc32c};
 use headwater_registry::Registry;
 
@@ -46,7 +47,9 @@ impl BackupSource {
         let topic = self.cut.topics.get(&*partition.topic);
         let found = topic.and_then(|(id, logs)| Some((*id, logs.get(partition.partition as usize)?)));
         found.ok_or_else(|| {
-            Error::Conflict(format!("the backup has no partition {partition}; restore under another name"))
+            Error::Conflict(
+                format!("the backup has no partition {partition}").with_hint("restore under another name"),
+            )
         })
     }
 }

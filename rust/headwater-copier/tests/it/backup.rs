@@ -15,7 +15,7 @@ use headwater_copier::{
 use headwater_env::sim::{self, SimEnv};
 use tokio::time::sleep;
 
-use crate::support::{COMPACTED, Cluster, assert_same, only, send, until};
+use crate::support::{COMPACTED, Cluster, assert_same, lines, only, send, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -42,14 +42,14 @@ impl Sites {
         let job = Job::new(&self.env, false);
         let outcome =
             backup(&self.source.admin, None, Arc::new(self.bucket.clone()), &self.options, &job).await;
-        self.warnings = job.take_warnings().join("\n");
+        self.warnings = lines(&job.take_warnings());
         outcome
     }
 
     async fn restore_with(&mut self, at: At, options: Options) -> Result<RestoreReport> {
         let job = Job::new(&self.env, false);
         let outcome = restore(Arc::new(self.bucket.clone()), at, &self.target.admin, &options, &job).await;
-        self.warnings = job.take_warnings().join("\n");
+        self.warnings = lines(&job.take_warnings());
         outcome
     }
 
@@ -207,7 +207,7 @@ fn records_that_the_cluster_removed_first_stop_their_partition_until_the_gap_is_
 
         sites.options.accepts_loss = true;
         assert_eq!(sites.back_up().await.unwrap().topics[0].partitions[0].gaps[0], 2..5);
-        assert_eq!(sites.check(true).await.problems, [""; 0]);
+        assert_eq!(sites.check(true).await.problems, []);
         assert_says(&sites.restore().await.unwrap_err(), "t-0: cannot read offsets 2 to 4");
         sites.restore_with(At::Latest, Options { accepts_loss: true, ..Options::default() }).await.unwrap();
         assert_eq!(sites.target.offsets("t", 0).await, [0, 1, 5]);
@@ -253,7 +253,7 @@ fn damaged_and_missing_objects_are_named_by_checks_and_restores() {
             sites.bucket.replace(&key, content);
             let expected = format!("t-0: cannot read offsets 2 to 3: the object `{key}`");
             assert_eq!(sites.check(false).await.problems.is_empty(), is_listed);
-            assert_says(&sites.check(true).await.problems.concat(), &expected);
+            assert_says(&lines(&sites.check(true).await.problems), &expected);
             assert_says(&sites.restore().await.unwrap_err(), &expected);
             assert_eq!(sites.target.offsets("t", 0).await, [0, 1]);
         }
@@ -263,7 +263,7 @@ fn damaged_and_missing_objects_are_named_by_checks_and_restores() {
 
         let last = sites.keys("manifests").pop().unwrap();
         sites.bucket.replace(&last, Some("{".into()));
-        assert_says(&sites.check(false).await.problems.concat(), &last);
+        assert_says(&lines(&sites.check(false).await.problems), &last);
         assert_says(&sites.restore_as("older", At::Latest).await.unwrap_err(), &last);
         sites.restore_as("older", At::Manifest(3)).await.unwrap();
         assert_eq!(sites.target.offsets("older", 0).await, [0, 1, 2, 3]);

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use headwater_client::IsolationLevel::ReadCommitted;
+use headwater_client::mirror::{Change, PartitionChange, StopKind, Stopped};
 use headwater_copier::{Error, Job, Options, Plan, Report, Result, Selection, copy, promote, status};
 use headwater_env::TaskHandle;
 use headwater_env::sim::{self, SimEnv};
 use headwater_record::TopicPartition;
 use tokio::time::sleep;
 
-use crate::support::{COMPACTED, Cluster, assert_same, crash, only, send, until};
+use crate::support::{COMPACTED, Cluster, assert_same, crash, lines, only, send, until};
 
 fn everything() -> Options {
     let all = Selection::of(&["*"]);
@@ -70,7 +71,7 @@ impl Sites {
             observe: Duration::ZERO,
         });
         let report = promote(&self.target.admin, &Selection::of(&["t"]), plan, [].into(), &job).await?;
-        Ok((report, job.take_warnings().join("\n")))
+        Ok((report, lines(&job.take_warnings())))
     }
 }
 
@@ -133,7 +134,7 @@ fn a_group_never_passes_a_throttled_copy_and_is_left_alone_once_it_is_used() {
         source.commit("g", "t", 0, 50).await;
         mirror.catch_up().await;
         assert_eq!(target.committed("g", "t", 0).await, Some(7));
-        assert!(mirror.job.take_warnings().concat().contains("`g` has been used in the target"));
+        assert!(lines(&mirror.job.take_warnings()).contains("`g` has been used in the target"));
     });
 }
 
@@ -260,7 +261,7 @@ fn a_mirror_follows_topics_partitions_and_the_log_start_without_delay() {
         only(source.admin.create_partitions(&[("t".into(), 3.into())].into(), false).await);
         source.write("t", 2, 0..4).await;
         until("all is copied", async || mirror.job.progress().records == 6).await;
-        assert!(mirror.job.progress().stopped[0].contains("taken"));
+        assert!(mirror.job.progress().stopped[0].to_string().contains("taken"));
         source.delete_before("t", 2, 3).await;
         until("the start follows", async || target.range("t", 2).await == (3..4)).await;
         for topic in ["t", "new"] {
@@ -406,7 +407,7 @@ fn kills_second_copiers_lost_answers_and_outages_leave_an_exact_copy() {
                 }
             }
             mirror.catch_up().await;
-            assert_eq!(mirror.job.progress().stopped, [""; 0]);
+            assert_eq!(mirror.job.progress().stopped, []);
             sites.promote(true).await.unwrap();
             mirror.task.await.unwrap().unwrap();
             assert_same(&sites.source, &sites.target, "t").await;
@@ -494,7 +495,7 @@ fn a_recreated_topic_does_not_end_the_mirror_of_the_others() {
             }
             source.write("other", 0, 0..2).await;
             sleep(Duration::from_secs(20)).await;
-            assert!(mirror.job.progress().stopped[0].contains("recreated"));
+            assert!(mirror.job.progress().stopped[0].to_string().contains("recreated"));
             assert_same(source, target, "other").await;
             target.delete("t").await;
             mirror.catch_up().await;
@@ -538,7 +539,7 @@ fn a_later_run_only_rewinds_a_group_that_is_beyond_the_end() {
             (target.committed("g", "t", 0).await, target.committed("g", "t", 1).await),
             (Some(7), Some(0))
         );
-        assert!(mirror.job.take_warnings().concat().contains("`g` has higher offsets in the target"));
+        assert!(lines(&mirror.job.take_warnings()).contains("`g` has higher offsets in the target"));
         source.commit("g", "t", 0, 8).await;
         mirror.catch_up().await;
         assert_eq!(target.committed("g", "t", 0).await, Some(8));
@@ -580,7 +581,29 @@ fn a_group_is_not_written_into_a_share_group_of_its_name() {
         only(target.admin.alter_share_group_offsets("g", &offsets).await);
         let mut mirror = sites.mirror(env, everything());
         mirror.catch_up().await;
-        assert!(mirror.job.take_warnings().concat().contains("the target has a share group of that name"));
+        assert!(lines(&mirror.job.take_warnings()).contains("the target has a share group of that name"));
         assert_eq!(target.committed("g", "t", 0).await, None);
+    });
+}
+
+#[test]
+fn the_kind_of_a_stored_stop_decides_whether_it_lasts() {
+    sim::run(1, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        sites.source.write("t", 0, 0..3).await;
+        sites.copy(everything()).await.unwrap();
+        let copy_after = async |kind, message: &str| {
+            let mirrors = sites.target.admin.describe_mirrors(None).await.unwrap();
+            let stop = PartitionChange::Stop(Stopped::new(kind, &message.into()));
+            sites
+                .target
+                .admin
+                .alter_mirror(&mirrors["t"].mirror, Change::Partitions(vec![(0, stop)]))
+                .await
+                .unwrap();
+            sites.copy(everything()).await
+        };
+        copy_after(StopKind::Unreadable, "the source was truncated").await.unwrap();
+        assert_fails(copy_after(StopKind::Truncated, "other words").await, "other words");
     });
 }

@@ -11,6 +11,7 @@ use headwater_client::{
     Admin, AdminConfig, Bootstrap, IsolationLevel, ProduceRecord, Producer, ProducerConfig,
 };
 use headwater_env::sim::SimEnv;
+use headwater_error::Explanation;
 use headwater_record::{AbortedFilter, DecompressBuffer, TopicPartition, batches};
 use tokio::time::sleep;
 
@@ -241,4 +242,9 @@ pub(crate) fn only<K: Ord, T, E: std::fmt::Debug>(results: Result<BTreeMap<K, Re
 
 fn admin(machine: &SimEnv, addresses: &str) -> Admin {
     Admin::new(machine.clone().into(), Bootstrap::parse(addresses).unwrap(), AdminConfig::default()).unwrap()
+}
+
+/// Returns one line for each warning or problem.
+pub(crate) fn lines(reasons: &[Explanation]) -> String {
+    Vec::from_iter(reasons.iter().map(Explanation::to_string)).join("\n")
 }

@@ -1,6 +1,7 @@
 //! Decodes the keys and values of pages and tails: in the chosen formats, or else by the schemas that they name.
 
 use headwater_arrow::{BadRows, DecodeLimit, Decoding, Format, Part, Schemas, TextDecoder};
+use headwater_error::{Explain, Explanation};
 use headwater_record::RecordView;
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -16,14 +17,14 @@ const TEXT_BYTES_MAX: usize = 2 << 20;
 pub(super) struct Decoded {
     pub(super) key: Option<String>,
     pub(super) value: Option<String>,
-    pub(super) error: Option<String>,
+    pub(super) error: Option<Explanation>,
 }
 
 pub(super) struct Decoders {
     parts: [TextDecoder; 2],
     pub(super) bad_rows: BadRows,
     /// Why the registry has failed. It is not asked again for each record.
-    failure: Option<String>,
+    failure: Option<Explanation>,
 }
 
 /// Returns the registry, with the permissions of the caller.
@@ -75,9 +76,9 @@ impl Decoders {
                     *text = Some(String::from_utf8_lossy(&json).into_owned())
                 }
                 Ok(Some(Ok(_))) => {
-                    decoded.error = Some(format!("{name}: over {TEXT_BYTES_MAX} bytes as JSON"))
+                    decoded.error = Some(format!("{name}: over {TEXT_BYTES_MAX} bytes as JSON").into())
                 }
-                Ok(Some(Err(reason))) => decoded.error = Some(format!("{name}: {reason}")),
+                Ok(Some(Err(reason))) => decoded.error = Some(reason.context(name)),
                 Err(failure) => decoded.error = Some(self.failure.insert(failure).clone()),
             }
         }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use headwater_arrow::{Format, Part, TextEncoder};
 use headwater_client::json::JsonRecord;
+use headwater_error::Explain;
 use headwater_registry::VersionId;
 
 use super::decode;
@@ -34,7 +35,7 @@ pub(super) async fn encode(
         Vec::from_iter(records.iter_mut().map(|record| bytes(record, part).take().map(Cow::into_owned)));
     let all = texts.into_iter().enumerate().map(move |(index, text)| {
         text.map(|text| encoder.encode(&text)).transpose().map_err(|reason| {
-            Error::unprocessable(format!("the {name} of record {index}: {reason}"))
+            Error::unprocessable(reason.context(&format!("the {name} of record {index}")))
                 .hint("correct it, or choose another format")
         })
     });

@@ -19,6 +19,7 @@ use headwater_arrow::{BadRows, FieldFilter};
 use headwater_client::admin::Uncommitted;
 use headwater_client::json::LocatedRecord;
 use headwater_client::{ClientConfig, ConsumerConfig, FetchedPartition, IsolationLevel};
+use headwater_error::{Explain, Explanation};
 use headwater_record::RecordView;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -72,9 +73,13 @@ impl Search {
         }
         let filter = filter.filter(|text| !text.trim().is_empty()).map(str::parse).transpose();
         Ok(Self {
-            text: text.filter(|text| !text.is_empty()).map(Text::new).transpose().map_err(Error::invalid)?,
+            text: text
+                .filter(|text| !text.is_empty())
+                .map(Text::new)
+                .transpose()
+                .map_err(Error::malformed)?,
             place,
-            filter: filter.map_err(|reason| Error::invalid(format!("`filter` {reason}")))?,
+            filter: filter.map_err(|reason: Explanation| Error::invalid(reason.between("`filter` ", "")))?,
             decoders,
             uncommitted: BTreeMap::new(),
         })
@@ -119,8 +124,9 @@ impl Search {
             (&decoded, &self.decoders)
         {
             let (name, offset) = (fetched.topic_partition(), record.offset);
-            let error =
-                Error::unprocessable(format!("{name}: the record at offset {offset} is bad: {reason}"));
+            let error = Error::unprocessable(
+                reason.context(&format!("{name}: the record at offset {offset} is bad")),
+            );
             return Some(Err(error.hint("`bad_rows=column` keeps such a record, with the reason")));
         }
         let shown = decoded.as_ref().map_or(record, |Decoded { key, value, .. }| RecordView {

@@ -148,7 +148,7 @@ pub(crate) async fn read(
         scanned: page.scanned,
         warnings: page.warnings.and(selection.warnings),
     };
-    let unsent = Unsent { json: serde_json::to_vec(&answer).map_err(Error::invalid)?, _slot: slot };
+    let unsent = Unsent { json: serde_json::to_vec(&answer).map_err(Error::malformed)?, _slot: slot };
     Ok(([(CONTENT_TYPE, "application/json")], Body::from(Bytes::from_owner(unsent))).into_response())
 }
 

@@ -14,6 +14,7 @@ use headwater_client::json::JsonRecord;
 use headwater_client::{
     ClientError, ErrorCode, ProduceError, ProduceRecord, Producer, ProducerConfig, RecordHeader, TopicHandle,
 };
+use headwater_error::{Explain, Explanation};
 use headwater_record::Uuid;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -64,10 +65,10 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for RecordsVisitor<T> {
 impl<T> Records<T> {
     pub(crate) fn convert<'a>(
         self,
-        read: impl Fn(T) -> Result<JsonRecord<'a>, String>,
+        read: impl Fn(T) -> Result<JsonRecord<'a>, Explanation>,
     ) -> Result<Vec<JsonRecord<'a>>> {
         let read = |(index, record)| {
-            read(record).map_err(|why| Error::unprocessable(format!("record {index}: {why}")))
+            read(record).map_err(|why| Error::unprocessable(why.context(&format!("record {index}"))))
         };
         self.0.into_iter().enumerate().map(read).collect()
     }

@@ -71,7 +71,7 @@ impl Selection {
         let held = log_ranges(admin, names, &mut warnings).await?;
         for loss in losses(admin, described, start, &held).await? {
             if loss.kind != LossKind::Deleted || !start.is_shared() {
-                return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss));
+                return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss.to_string()));
             }
             warnings.add(loss);
         }
@@ -79,7 +79,7 @@ impl Selection {
             && let Some(loss) =
                 losses(admin, described, end, &held).await?.iter().find(|loss| loss.deleted.is_none())
         {
-            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss));
+            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss.to_string()));
         }
         let mut lookup = Lookup { admin, held, isolation, warnings };
         let visible = lookup.offsets(&ScanBound::LATEST, |held| held.end).await?;
@@ -167,7 +167,9 @@ async fn losses(
     }
     match resume(&checkpoint, &state) {
         Ok(resumed) => Ok(resumed.losses),
-        Err(error) => Err(Error::kafka(ErrorCode::OffsetOutOfRange, &error).hint(error.place.remedy())),
+        Err(error) => {
+            Err(Error::kafka(ErrorCode::OffsetOutOfRange, error.to_string()).hint(error.place.remedy()))
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use headwater_client::admin::{
     Acl, AclFilter, Features, QuotaEntity, ScramMechanism, UpgradeType, parse_scram_mechanism,
 };
+use headwater_error::Explain;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString};
 
@@ -91,7 +92,7 @@ pub(crate) fn read_mechanisms(names: &Bound<'_, PyAny>) -> PyResult<Vec<ScramMec
     let py = names.py();
     let names = one_or_many(names)?;
     if names.is_empty() {
-        return Err(misuse(py, "mechanisms is empty; leave it out for all"));
+        return Err(misuse(py, &"mechanisms is empty".with_hint("leave it out for all")));
     }
     names.iter().map(|name| parse_scram_mechanism(name).map_err(|why| misuse(py, &why))).collect()
 }

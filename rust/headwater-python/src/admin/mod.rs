@@ -12,6 +12,7 @@ use headwater_client::admin::{
 use headwater_client::{
     AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata,
 };
+use headwater_error::Explain;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
@@ -316,10 +317,8 @@ impl Admin {
                 code == Some(ErrorCode::UnknownMemberId)
             };
             if outcomes.values().any(is_busy) {
-                let message = format!(
-                    "group {group} has members, which own its offsets; close its consumers first \
-                 (Admin.describe_group() shows them)"
-                );
+                let message = format!("group {group} has members, which own its offsets")
+                    .with_hint("close its consumers first (Admin.describe_group() shows them)");
                 return Err(ExceptionClass::Broker.error(
                     py,
                     &message,
@@ -612,8 +611,8 @@ fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: ItemResults<K, T>) -> PyRes
         1 if count == 1 => Err(failed.remove(0).into_py_err(py)),
         errors => {
             let first = &failed[0];
-            let message = format!("{errors} of {count} failed, the first error: {first}");
-            let message = hints::with_hint(&message, hints::of_client(first).as_deref());
+            let message =
+                hints::of_client(first).context(&format!("{errors} of {count} failed, the first error"));
             let code = first.code().map(|code| code.name());
             Err(ExceptionClass::of_rejection(first).error(
                 py,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use headwater_cli::{HttpError, HttpOptions};
 use headwater_client::{AdminConfig, Bootstrap, ClientError};
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_http::{Server, StartError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -99,14 +100,14 @@ impl IntoPyErr for HttpError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         let (class, hint) = match self {
             Self::Listen(..) => {
-                (ExceptionClass::ConnectionFailed, "; choose another address, or port 0 for a free port")
+                (ExceptionClass::ConnectionFailed, Some("choose another address, or port 0 for a free port"))
             }
             Self::Start(StartError::Insecure { .. }) => (
                 ExceptionClass::Config,
-                "; listen on 127.0.0.1, create the broker with secure=True, or pass insecure=True",
+                Some("listen on 127.0.0.1, create the broker with secure=True, or pass insecure=True"),
             ),
-            _ => (ExceptionClass::Config, ""),
+            _ => (ExceptionClass::Config, None),
         };
-        class.error(py, &format!("{self}{hint}"), None, false, false)
+        class.error(py, &self.explain().and_hint(hint), None, false, false)
     }
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use headwater_broker::BrokerHandle;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_log::LOCK_FILE;
 use pyo3::prelude::*;
 
@@ -103,10 +104,10 @@ pub(crate) fn find(
     }
     if broker.arguments != *arguments {
         let message = format!(
-            "a broker in this process already uses {} with another listen or config; call stop() on that Broker \
-             first, or use another directory",
+            "a broker in this process already uses {} with another listen or config",
             directory.display()
-        );
+        )
+        .with_hint("call stop() on that Broker first, or use another directory");
         return Err(ExceptionClass::Storage.error(py, &message, None, true, true));
     }
     Ok(Some(broker))

@@ -16,6 +16,7 @@ use headwater_client::Bootstrap;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sync::Mutex;
 use headwater_env::{LockError, descriptors};
+use headwater_error::Explain;
 use headwater_log::{Log, OpenDirError, StorageError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -24,7 +25,7 @@ use crate::broker::console::ConsoleServer;
 use crate::broker::embedded::{Arguments, Embedded, Handle};
 use crate::broker::temporary::Temporary;
 use crate::convert::config::pairs;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, misuse, with_kind};
 use crate::hints;
 use crate::producer::open_producers;
 use crate::runtime::{OwnerProcess, env, runtime};
@@ -105,12 +106,18 @@ impl Prepared {
         let (mut settings, unknown) = BrokerConfig::from_properties(Some(directory.clone()), settings)
             .map_err(|error| error.into_py_err(py))?;
         if let Some(key) = unknown.first() {
-            let suggestion = match nearest_key(broker_keys(), key) {
-                Some(suggestion) => format!("did you mean {suggestion}?"),
-                None => "docs/configuration.md lists the settings of a broker".to_owned(),
+            let (kind, suggestion) = match nearest_key(broker_keys(), key) {
+                Some(suggestion) => ("misspelled_setting", format!("did you mean {suggestion}?")),
+                None => {
+                    ("unknown_setting", "docs/configuration.md lists the settings of a broker".to_owned())
+                }
             };
-            let message = format!("unknown setting {key}; {suggestion}");
-            return Err(ExceptionClass::Config.error(py, &message, None, false, false));
+            let message = format!("unknown setting {key}").with_hint(&suggestion);
+            return Err(with_kind(
+                py,
+                ExceptionClass::Config.error(py, &message, None, false, false),
+                Some(kind),
+            ));
         }
         if !has_listeners(&config) {
             settings.listen(listener.into_iter().collect());
@@ -327,7 +334,8 @@ impl Broker {
         let failure = handle.as_ref().and_then(Handle::failure);
         handle.filter(|_| failure.is_none()).ok_or_else(|| {
             let reason = failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
-            let message = format!("the broker is stopped{reason}; create a new Broker on the same directory");
+            let message = format!("the broker is stopped{reason}")
+                .with_hint("create a new Broker on the same directory");
             ExceptionClass::Closed.error(py, &message, None, false, true)
         })
     }
@@ -364,8 +372,7 @@ fn unknown_topic(py: Python<'_>, topic: &str, known: &[String]) -> PyErr {
         Ok(suggestion) => suggestion,
         Err(error) => return error,
     };
-    let message =
-        hints::with_hint(&format!("topic {topic:?} does not exist{suggestion}"), Some(hints::UNKNOWN_TOPIC));
+    let message = format!("topic {topic:?} does not exist{suggestion}").with_hint(hints::UNKNOWN_TOPIC);
     ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), true, false)
 }
 
@@ -378,19 +385,19 @@ fn listener(py: Python<'_>, address: &str) -> PyResult<Listener> {
 
 impl IntoPyErr for StartError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
-        let message = self.to_string();
+        let message = self.explain();
         match self {
             Self::Config(error) => error.into_py_err(py),
             Self::Listen { .. } => {
-                let message = format!("{message}; choose another address, or port 0 for a free port");
+                let message = message.with_hint("choose another address, or port 0 for a free port");
                 ExceptionClass::ConnectionFailed.error(py, &message, None, true, true)
             }
             Self::Directory(OpenDirError::Storage(StorageError::StorageFull { .. })) => {
-                let message = format!("{message}; free some disk space, or use another directory");
+                let message = message.with_hint("free some disk space, or use another directory");
                 ExceptionClass::Storage.error(py, &message, None, true, true)
             }
             Self::Directory(OpenDirError::Storage(_)) => {
-                let message = format!("{message}; data expects a directory that can be created and written");
+                let message = message.with_hint("data expects a directory that can be created and written");
                 ExceptionClass::Storage.error(py, &message, None, false, true)
             }
             Self::Directory(OpenDirError::Lock(LockError::Held { holder, .. })) => {
@@ -400,14 +407,14 @@ impl IntoPyErr for StartError {
                 };
                 ExceptionClass::Storage.error(
                     py,
-                    &format!("{message}; {hint}, or use another directory"),
+                    &message.with_hint(&format!("{hint}, or use another directory")),
                     None,
                     true,
                     true,
                 )
             }
             other => {
-                let message = other.hint().map_or(message.clone(), |hint| format!("{message}; {hint}"));
+                let message = message.and_hint(other.hint());
                 ExceptionClass::Storage.error(py, &message, None, false, true)
             }
         }
@@ -416,7 +423,7 @@ impl IntoPyErr for StartError {
 
 impl IntoPyErr for ConfigError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
-        ExceptionClass::Config.error(py, &self.to_string(), None, false, false)
+        ExceptionClass::Config.error(py, &self, None, false, false)
     }
 }
 

@@ -19,6 +19,7 @@ use std::time::Duration;
 use headwater_arrow::{DecodeLimit, Inferred};
 use headwater_client::{ClientError, ConsumerConfig, GroupMetadata, ReadAhead, RebalanceEvent};
 use headwater_env::sync::{Mutex, MutexGuard};
+use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
@@ -581,8 +582,9 @@ impl Consumer {
     pub(crate) fn for_transaction(&self, py: Python<'_>) -> PyResult<GroupMetadata> {
         self.require_group(py, "send_offsets_to_transaction()")?;
         if self.inner.config().auto_commit() {
-            let message = "the consumer auto-commits independently of the transaction; create it with enable_auto_commit=False";
-            return Err(misuse(py, message));
+            let message = "the consumer auto-commits independently of the transaction"
+                .with_hint("create it with enable_auto_commit=False");
+            return Err(misuse(py, &message));
         }
         self.inner.group_metadata().map_err(|error| error.into_py_err(py))
     }

@@ -11,6 +11,7 @@ use headwater_arrow::{
     decode_fetched,
 };
 use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
+use headwater_error::Explain;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple, PyType};
 use tokio::task::JoinHandle;
@@ -68,7 +69,8 @@ impl ArrowBatch {
             [] => capsule::array(py, &RecordBatch::new_empty(converted.schema)),
             [batch] => capsule::array(py, batch),
             more => {
-                let message = format!("{} batches do not fit one array; read the stream", more.len());
+                let message =
+                    format!("{} batches do not fit one array", more.len()).with_hint("read the stream");
                 Err(misuse(py, &message))
             }
         }

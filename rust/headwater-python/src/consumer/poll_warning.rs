@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use headwater_client::{Client, ClientError};
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use pyo3::exceptions::{PyException, PyRuntimeWarning};
 use pyo3::prelude::*;
 
@@ -83,10 +84,10 @@ impl PollWarning {
                     return Ok(());
                 }
                 let suggestion = hints::did_you_mean(py, &topic, &existing)?;
-                let hint = hints::UNKNOWN_TOPIC;
-                format!(
-                    "no records yet, still waiting: topic {topic:?} does not exist{suggestion}\nhint: {hint}"
-                )
+
+                format!("no records yet, still waiting: topic {topic:?} does not exist{suggestion}")
+                    .with_hint(hints::UNKNOWN_TOPIC)
+                    .to_lines()
             }
         };
         self.state.lock().last = Some(reason);
@@ -107,10 +108,7 @@ fn reason(client: &Client, missing_topics: Vec<Arc<str>>, waited: Duration) -> O
         && waited >= UNREACHABLE_AFTER
         && matches!(&*error, ClientError::Unreachable { .. })
     {
-        return Some(Reason::Unreachable(hints::with_hint(
-            &error.to_string(),
-            hints::of_client(&error).as_deref(),
-        )));
+        return Some(Reason::Unreachable(hints::of_client(&error).to_lines()));
     }
     let missing = missing_topics.into_iter().next();
     missing.filter(|_| waited >= MISSING_AFTER).map(Reason::MissingTopic)

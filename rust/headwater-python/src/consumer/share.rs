@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use headwater_client::{
     Acknowledgement, ClientError, ErrorCode, RecordLock, ShareConsumerConfig, ShareRecord, counted,
 };
+use headwater_error::Explain;
 use pyo3::exceptions::{PyException, PyRuntimeWarning};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -24,9 +25,9 @@ use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::duration::Timeout;
 use crate::convert::serializer::Serializer;
 use crate::convert::{target, tuples};
+use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::runtime::{OwnerProcess, env};
-use crate::{dropped, hints};
 
 /// Takes records from a share group; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
@@ -229,15 +230,13 @@ impl ShareConsumer {
         let mut warnings = self.inner.take_warnings();
         let forgotten = self.forgotten.swap(0, Ordering::Relaxed);
         if forgotten > 0 {
-            warnings.push(format!(
-                "released {} that the program dropped; call accept(), release() or reject() for each record",
-                counted(forgotten, "record")
-            ));
+            warnings.push(
+                format!("released {} that the program dropped", counted(forgotten, "record"))
+                    .with_hint("call accept(), release() or reject() for each record"),
+            );
         }
         let category = py.get_type::<PyRuntimeWarning>();
-        warnings
-            .iter()
-            .try_for_each(|text| PyErr::warn(py, &category, &CString::new(hints::with_hint(text, None))?, 1))
+        warnings.iter().try_for_each(|text| PyErr::warn(py, &category, &CString::new(text.to_lines())?, 1))
     }
 
     /// Creates the records of a poll. If a deserializer fails, its record is released, and the next poll gets the others.
@@ -268,9 +267,9 @@ impl ShareConsumer {
         match record.lock().get().filter(|lock| Arc::ptr_eq(&lock.forgotten, &self.forgotten)) {
             Some(lock) => Ok(&*lock.inner),
             None => {
-                let problem =
-                    "does not come from this consumer; pass the object that it returned, not a copy";
-                Err(misuse(py, &format!("{} {problem}", record.describe())))
+                let problem = "does not come from this consumer"
+                    .with_hint("pass the object that it returned, not a copy");
+                Err(misuse(py, &problem.between(&format!("{} ", record.describe()), "")))
             }
         }
     }
@@ -286,9 +285,12 @@ impl ShareConsumer {
             let locks =
                 records.iter().map(|record| this.lock_of(py, record.get())).collect::<PyResult<Vec<_>>>()?;
             if let Some(index) = locks.iter().position(|lock| !lock.allows(acknowledgement)) {
-                let problem =
-                    "was already accepted, released or rejected; decide once, and before you leave its loop";
-                return Err(misuse(py, &format!("{} {problem}", records[index].get().describe())));
+                let problem = "was already accepted, released or rejected"
+                    .with_hint("decide once, and before you leave its loop");
+                return Err(misuse(
+                    py,
+                    &problem.between(&format!("{} ", records[index].get().describe()), ""),
+                ));
             }
             let lost = this.style.wait(py, send(&locks, acknowledgement)).await?;
             let Some((index, error)) = lost.first() else { return Ok(true) };
@@ -349,7 +351,7 @@ impl IntoPyErr for PollError {
             _ => return self.0.into_py_err(py),
         };
         let code = self.0.code().map(|code| code.name());
-        class.error(py, &hints::with_hint(&self.0.to_string(), Some(hint)), code, false, false)
+        class.error(py, &self.0.with_hint(hint), code, false, false)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use headwater_error::{Explain, Explanation};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 
@@ -22,16 +23,11 @@ pub(crate) fn bytes_like<'a>(value: &'a Bound<'_, PyAny>, what: &str) -> PyResul
     let is_buffer = ["bytearray", "memoryview"].contains(&value.get_type().name()?.to_str()?);
     if !is_buffer {
         let kind = value.get_type().name()?;
-        let hint = match what {
-            "key" | "value" => {
-                format!(
-                    "; pass a {what}_serializer to the Producer, such as lambda x: json.dumps(x).encode()"
-                )
-            }
-            _ => String::new(),
-        };
+        let hint = matches!(what, "key" | "value").then(|| {
+            format!("pass a {what}_serializer to the Producer, such as lambda x: json.dumps(x).encode()")
+        });
         let expected = "bytes, bytearray, memoryview, str or None";
-        return Err(misuse(py, &format!("{what} expects {expected}, got {kind}{hint}")));
+        return Err(misuse(py, &Explanation::new(format!("{what} expects {expected}, got {kind}"), hint)));
     }
     let copied = py.get_type::<PyBytes>().call1((value,))?;
     Ok(Some(Cow::Owned(copied.cast::<PyBytes>()?.as_bytes().to_vec())))
@@ -45,9 +41,8 @@ pub(crate) fn check_serialized(made: &Bound<'_, PyAny>, serializer: &str) -> PyR
     let kind = made.get_type().name()?;
     Err(misuse(
         made.py(),
-        &format!(
-            "{serializer} returned {kind}, expected bytes; encode the result, for example with .encode()"
-        ),
+        &format!("{serializer} returned {kind}, expected bytes")
+            .with_hint("encode the result, for example with .encode()"),
     ))
 }
 

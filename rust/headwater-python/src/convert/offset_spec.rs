@@ -2,6 +2,7 @@
 
 use headwater_arrow::ScanBound;
 use headwater_client::admin::OffsetSpec;
+use headwater_error::Explain;
 use pyo3::prelude::*;
 
 use crate::errors::{invalid_argument, misuse};
@@ -23,7 +24,7 @@ pub(crate) fn read_offset_spec(what: &str, given: &Bound<'_, PyAny>) -> PyResult
             return Err(invalid_argument(
                 given.py(),
                 what,
-                &format!("expects {named} or a time, got {given:?}; {hint}"),
+                &format!("expects {named} or a time, got {given:?}").with_hint(hint),
             ));
         }
     })

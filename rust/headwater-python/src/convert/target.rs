@@ -1,6 +1,7 @@
 //! Reads `target` arguments: an embedded [`Broker`] or `"host:port,…"`.
 
 use headwater_client::Bootstrap;
+use headwater_error::Explain;
 use pyo3::prelude::*;
 use pyo3::types::PyString;
 
@@ -21,7 +22,7 @@ pub(crate) fn bootstrap(target: &Bound<'_, PyAny>) -> PyResult<Bootstrap> {
     }
     let kind = target.get_type().name()?;
     if kind.to_str()? == "Cluster" {
-        return Err(misuse(py, "target cannot be a Cluster; pass `cluster.bootstrap_servers`"));
+        return Err(misuse(py, &"target cannot be a Cluster".with_hint("pass `cluster.bootstrap_servers`")));
     }
     Err(misuse(
         py,
@@ -41,7 +42,7 @@ fn parse(py: Python<'_>, servers: &str) -> PyResult<Bootstrap> {
         "write host and port, such as \"localhost:9092\""
     };
     let invalid = || {
-        let message = format!("target expects a Broker or \"host:port,…\", got {servers:?}; {hint}");
+        let message = format!("target expects a Broker or \"host:port,…\", got {servers:?}").with_hint(hint);
         ExceptionClass::Config.error(py, &message, None, false, false)
     };
     if servers.contains('/') {

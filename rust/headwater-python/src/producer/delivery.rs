@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink, Producer, ReportedRecord};
 use headwater_env::sync::{Mutex, MutexGuard};
+use headwater_error::Explain;
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -317,8 +318,9 @@ fn reject_coroutine(result: Bound<'_, PyAny>) -> PyResult<()> {
         return Ok(());
     }
     result.call_method0("close")?;
-    let message = "`on_delivery` must not be a coroutine function; await the result of `send` instead";
-    Err(headwater_client::ClientError::Misuse(message.into()).into_py_err(result.py()))
+    let message =
+        "`on_delivery` must not be a coroutine function".with_hint("await the result of `send` instead");
+    Err(headwater_client::ClientError::Misuse(message).into_py_err(result.py()))
 }
 
 /// The pending delivery of a record sent with `Producer.send`.
@@ -365,7 +367,7 @@ impl Delivery {
     #[pyo3(signature = (timeout=None))]
     fn result(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<RecordMetadata> {
         if self.style.is_asyncio() && !self.done() {
-            return Err(misuse(py, "result() would block the event loop; use `await delivery`"));
+            return Err(misuse(py, &"result() would block the event loop".with_hint("use `await delivery`")));
         }
         self.is_claimed.store(true, Ordering::Relaxed);
         if let Some(result) = self.handle.peek() {
@@ -400,8 +402,9 @@ impl Delivery {
     fn __await__<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         static DELIVERED: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
         if !slf.get().style.is_asyncio() {
-            let message = "cannot await the delivery of a blocking producer; use headwater.aio.Producer";
-            return Err(misuse(slf.py(), message));
+            let message =
+                "cannot await the delivery of a blocking producer".with_hint("use headwater.aio.Producer");
+            return Err(misuse(slf.py(), &message));
         }
         DELIVERED.import(slf.py(), "headwater.aio._producer", "delivered")?.call1((slf,))
     }

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use headwater_arrow::send::SendColumns;
 use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, TopicHandle};
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_record::RecordHeader;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -633,8 +634,8 @@ impl Producer {
             None => Ok(()),
             Some((count, error)) => {
                 let code = error.code().map(|code| code.name());
-                let message = format!("{count} records were not delivered, the first error: {error}");
-                let message = hints::with_hint(&message, hints::of_client(&error).as_deref());
+                let message = hints::of_client(&error)
+                    .context(&format!("{count} records were not delivered, the first error"));
                 Err(ExceptionClass::of_rejection(&error).error(
                     py,
                     &message,

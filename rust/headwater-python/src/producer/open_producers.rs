@@ -13,6 +13,7 @@ use std::{process, ptr, thread};
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Producer};
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 
@@ -75,11 +76,10 @@ pub(crate) fn loss(producer: &Producer, reports: &Reports, sent: Result<(), Clie
     }
     let unclaimed = reports.take_unclaimed_failures(producer).map(|(_, error)| error);
     let error = sent.err().or(unclaimed).or(reports.take_unreported_error())?;
-    Some(format!(
-        "a producer was not closed, and some of its records were not delivered: {}; call close() or flush() to wait \
-         for them",
-        hints::with_hint(&error.to_string(), hints::local_cause(&error).as_deref())
-    ))
+    let reason = error
+        .context("a producer was not closed, and some of its records were not delivered")
+        .and_hint(hints::local_cause(&error).as_deref());
+    Some(reason.with_hint("call close() or flush() to wait for them").to_lines())
 }
 
 /// Issues a `RuntimeWarning` where no exception can be raised.

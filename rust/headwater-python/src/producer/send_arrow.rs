@@ -7,15 +7,18 @@ use std::time::Duration;
 
 use arrow_schema::ArrowError;
 use headwater_arrow::Schemas;
-use headwater_arrow::send::{RecordSink, RowProblem, SendColumns, SendError, ValueFormat, rows_before, send};
+use headwater_arrow::send::{
+    PlanError, RecordSink, RowProblem, SendColumns, SendError, ValueFormat, rows_before, send,
+};
 use headwater_client::{ClientError, ProduceError, ProduceRecord, Producer, TopicHandle};
 use headwater_env::Env;
+use headwater_error::Explain;
 use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse, with_kind};
 use crate::producer::delivery::Reports;
 use crate::runtime::{env, runtime};
 use crate::signals;
@@ -83,11 +86,16 @@ fn send_rows(
     let mut sink = Sink { producer, caller, env, attached };
     let sent = without_gil(py, || send(reader, columns, &mut sink));
     sent.map_err(|error| {
-        let message = error.to_string();
+        let message = error.explain();
         match error {
             SendError::Row { problem: RowProblem::NotRegistered { is_outage: true, .. }, .. } => {
                 ExceptionClass::ConnectionFailed.error(py, &message, None, true, false)
             }
+            SendError::Plan(PlanError::NoAvro(_))
+            | SendError::Row {
+                problem: RowProblem::NotRegistered { .. } | RowProblem::NoSchema(_), ..
+            } => signals::take_raised()
+                .unwrap_or_else(|| with_kind(py, misuse(py, &message), Some("unusable_schema"))),
             SendError::Plan(_) | SendError::Row { .. } => {
                 signals::take_raised().unwrap_or_else(|| misuse(py, &message))
             }
@@ -95,7 +103,7 @@ fn send_rows(
                 Some(raised) => {
                     in_context(py, raised.clone_ref(py), &format!("row {row}"), &rows_before(row))
                 }
-                None => unreadable(py, &message, &source.to_string()),
+                None => unreadable(py, message.message(), &source.to_string()),
             },
             SendError::Sink { row, source } => {
                 in_context(py, source, &format!("row {row}"), &rows_before(row))

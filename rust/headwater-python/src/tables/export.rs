@@ -252,8 +252,8 @@ impl IntoPyErr for ExportError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match &self {
             Self::Read(error) if let Some(error) = error.downcast_ref::<PyErr>() => error.clone_ref(py),
-            Self::Incompatible { .. } | Self::SameName(..) => misuse(py, &self.to_string()),
-            _ => ExceptionClass::Storage.error(py, &self.to_string(), None, false, false),
+            Self::Incompatible { .. } | Self::SameName(..) => misuse(py, &self),
+            _ => ExceptionClass::Storage.error(py, &self, None, false, false),
         }
     }
 }

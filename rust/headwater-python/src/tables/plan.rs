@@ -11,6 +11,7 @@ use headwater_arrow::{
     BatchLimits, BytesLayout, Coverage, Extent, FieldSource, Inferred, Needs, Part, PartitionExtent,
     Projection, Recognizer, ScanBound, ScanPlan, TableOptions,
 };
+use headwater_error::Explain;
 use pyo3::conversion::FromPyObjectOwned;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
@@ -349,7 +350,7 @@ impl Plan {
         if self.cluster.bind(py).is_instance_of::<Broker>() {
             let problem =
                 "a scan of a `Broker` cannot be pickled, because the broker belongs to this process";
-            return Err(misuse(py, &format!("{problem}; scan its address, `broker.bootstrap_servers`")));
+            return Err(misuse(py, &problem.with_hint("scan its address, `broker.bootstrap_servers`")));
         }
         let Extent { topic_id, skips_deleted, partitions, .. } = self.extent(py)?;
         let ranges = partitions.iter().map(|at| (at.partition, at.range.start, at.range.end, at.end_offset));

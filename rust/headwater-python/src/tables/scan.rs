@@ -4,6 +4,7 @@ use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
 use headwater_arrow::{DecodeError, ScanError, SourceError};
 use headwater_client::checkpoint::Behind;
+use headwater_error::{Explain, Explanation};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
@@ -62,9 +63,13 @@ impl RecordBatchReader for Stream {
     }
 }
 
-fn message(error: &ScanError) -> String {
-    let is_bad_value = matches!(error, ScanError::Decode(DecodeError::BadValue { .. }));
-    hints::with_hint(&error.to_string(), is_bad_value.then_some(hints::BAD_VALUE))
+fn message(error: &ScanError) -> Explanation {
+    match error {
+        ScanError::Decode(DecodeError::BadValue { .. }) => {
+            error.with_hint(hints::BAD_VALUE).mentions("bad_rows", Some("column"))
+        }
+        _ => error.explain(),
+    }
 }
 
 impl IntoPyErr for ScanError {
@@ -82,17 +87,17 @@ impl IntoPyErr for ScanError {
             }
             ScanError::DataLoss { ref losses, accepted_by } => {
                 let hint = format!("`on_data_loss=\"{accepted_by}\"` accepts this loss");
-                let message = hints::with_hint(&self.to_string(), Some(&hint));
+                let message = self.with_hint(&hint).mentions("on_data_loss", Some(&accepted_by.to_string()));
                 let error =
                     ExceptionClass::DataLoss.error(py, &message, Some("OFFSET_OUT_OF_RANGE"), false, true);
                 loss::with_kinds(py, error, losses)
             }
             ScanError::NotReached(error) => {
-                let message = hints::with_hint(&error.to_string(), Some(error.place.remedy()));
+                let message = error.to_string().with_hint(error.place.remedy());
                 ExceptionClass::Offset.error(py, &message, None, error.place != Behind::Backup, false)
             }
             error @ ScanError::Recreated { .. } => {
-                let message = hints::with_hint(&error.to_string(), Some("scan it again"));
+                let message = error.with_hint("scan it again");
                 ExceptionClass::Offset.error(py, &message, None, true, false)
             }
             ScanError::Decode(DecodeError::Registry(reason)) => signals::take_raised()

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use headwater_arrow::Schemas;
 use headwater_client::{Admin, AdminConfig, Client};
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use headwater_registry::Registry;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::convert::client_settings::merged;
 use crate::convert::config::text;
-use crate::errors::misuse;
+use crate::errors::{invalid_argument, misuse};
 use crate::runtime::{env, runtime};
 use crate::signals::python_interrupt;
 
@@ -48,9 +49,13 @@ pub(crate) fn at_url(given: &Bound<'_, PyAny>) -> PyResult<Schemas> {
 
 pub(crate) fn open(given: &Bound<'_, PyAny>) -> PyResult<Registry> {
     let mut settings = settings(given)?;
-    let url = settings.remove("url").ok_or_else(|| misuse(given.py(), "`schema_registry` has no \"url\""))?;
+    let url = settings
+        .remove("url")
+        .ok_or_else(|| invalid_argument(given.py(), "schema_registry", "has no \"url\""))?;
     let registry = Registry::at_url(&env()?, &url, &Vec::from_iter(settings));
-    registry.map_err(|error| misuse(given.py(), &format!("`schema_registry`: {error}")))
+    registry.map_err(|error| {
+        misuse(given.py(), &error.context("`schema_registry`").mentions("schema_registry", None))
+    })
 }
 
 fn cached(registry: Registry) -> PyResult<Schemas> {
@@ -63,7 +68,9 @@ fn settings(given: &Bound<'_, PyAny>) -> PyResult<Settings> {
         (_, Ok(settings)) => flattened(&settings),
         _ => Err(misuse(
             given.py(),
-            "`schema_registry` expects a URL, or a dict with \"url\" and other settings",
+            &"`schema_registry` expects a URL, or a dict with \"url\" and other settings"
+                .explain()
+                .mentions("schema_registry", None),
         )),
     }
 }

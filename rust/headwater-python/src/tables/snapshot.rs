@@ -10,6 +10,7 @@ use headwater_arrow::{ScanBound, Schemas};
 use headwater_bucket::{At, Backup, Bucket, Error, IDENTITY_KEY, State, bucket_at};
 use headwater_client::IsolationLevel;
 use headwater_env::Disk;
+use headwater_error::Explain;
 use headwater_registry::Registry;
 use pyo3::prelude::*;
 
@@ -158,12 +159,6 @@ impl IntoPyErr for Error {
         };
         let class =
             if matches!(self, Error::Invalid(_)) { ExceptionClass::Misuse } else { ExceptionClass::Storage };
-        class.error(
-            py,
-            &hints::with_hint(&self.to_string(), hint),
-            None,
-            matches!(self, Error::Unavailable(_)),
-            false,
-        )
+        class.error(py, &self.explain().and_hint(hint), None, matches!(self, Error::Unavailable(_)), false)
     }
 }

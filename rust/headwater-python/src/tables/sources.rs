@@ -9,6 +9,7 @@ use headwater_arrow::source::{
 };
 use headwater_arrow::{BytesLayout, DecodeLimit, Interrupt, Schemas};
 use headwater_client::{Admin, AdminConfig, Client, ClientConfig, ConsumerConfig, IsolationLevel};
+use headwater_error::Explain;
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
 use pyo3::types::PyString;
@@ -39,7 +40,10 @@ impl ReadConfig {
         let given = ClientSettings::read(target, Some(&merged(py, config, None)?), &AdminConfig::keys())?
             .for_reading();
         if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
-            return Err(misuse(py, "config has group.id, but a scan does not use a group; remove it"));
+            return Err(misuse(
+                py,
+                &"config has group.id, but a scan does not use a group".with_hint("remove it"),
+            ));
         }
         let mut settings: ConsumerConfig = given.parse(py, &SCAN_SETTINGS)?;
         if let Some(level) = isolation_level {
@@ -142,8 +146,7 @@ fn of_cluster(
     match found {
         Ok(Some(sources)) => Ok(sources),
         Ok(None) => {
-            let message =
-                hints::with_hint(&format!("topic {topic:?} does not exist"), Some(hints::UNKNOWN_TOPIC));
+            let message = format!("topic {topic:?} does not exist").with_hint(hints::UNKNOWN_TOPIC);
             Err(ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), true, false))
         }
         Err(error) => Err(error.into_py_err(py)),
@@ -189,6 +192,6 @@ impl IntoPyErr for StoppedDirError {
             }
             _ => None,
         };
-        ExceptionClass::Storage.error(py, &hints::with_hint(&self.to_string(), hint), code, false, false)
+        ExceptionClass::Storage.error(py, &self.to_string().explain().and_hint(hint), code, false, false)
     }
 }

@@ -10,6 +10,7 @@ use headwater_arrow::{
     BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, InferError, Inferred, Part,
     ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
+use headwater_error::Explain;
 use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
@@ -55,7 +56,11 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             (None, ..) => None,
             (_, None, sample) => Some(FieldSource::Records { sample }),
             (_, Some(_), Some(_)) => {
-                return Err(invalid_argument(py, "sample", "has no effect with `value_schema`"));
+                return Err(invalid_argument(
+                    py,
+                    "sample",
+                    &"has no effect with `value_schema`".explain().mentions("value_schema", None),
+                ));
             }
             (_, Some(schema), None) => Some(match schema.cast::<InferredSchema>() {
                 Ok(known) => known.get().source(),
@@ -80,7 +85,10 @@ impl<'a, 'py> TableArguments<'a, 'py> {
         } else if self.schema_registry.is_some() {
             return Err(misuse(
                 py,
-                "`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`",
+                &"`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`"
+                    .explain()
+                    .mentions("schema_registry", None)
+                    .mentions("value_format", Some("auto")),
             ));
         }
         Ok(TableOptions { columns: self.columns, fields, bad_rows, decoding })
@@ -88,7 +96,9 @@ impl<'a, 'py> TableArguments<'a, 'py> {
 }
 
 fn needs_format(py: Python<'_>, argument: &str, part: Part) -> PyErr {
-    invalid_argument(py, argument, &format!("needs `{}_format=\"json\"` or another format", part.name()))
+    let format = format!("{}_format", part.name());
+    let problem = format!("needs `{format}=\"json\"` or another format");
+    invalid_argument(py, argument, &problem.explain().mentions(&format, Some("json")))
 }
 
 /// Reads a format and a schema: an `.avsc` or `.proto`, column types, or a pair of both. Returns the types unread.
@@ -108,8 +118,9 @@ fn encoding<'py>(
         source = py.import("json")?.call_method1("dumps", (source,))?;
     }
     let definition = match source.extract::<std::path::PathBuf>() {
-        Ok(text) => Definition::read(env()?.disk(), format, &text.to_string_lossy())
-            .map_err(|reason| misuse(py, &format!("`{name}_schema`: {reason}")))?,
+        Ok(text) => Definition::read(env()?.disk(), format, &text.to_string_lossy()).map_err(|reason| {
+            misuse(py, &reason.context(&format!("`{name}_schema`")).mentions(&format!("{name}_schema"), None))
+        })?,
         Err(_) => None,
     };
     let types = if definition.is_some() { types } else { Some(schema.clone()) };
@@ -171,7 +182,7 @@ fn field(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Field> {
     let py = given.py();
     if let Ok(text) = given.cast::<PyString>() {
         let read = ValueSchema::parse_field(name, text.to_str()?);
-        return read.map_err(|error| misuse(py, &format!("value_schema, field {name:?}: {error}")));
+        return read.map_err(|error| misuse(py, &error.context(&format!("value_schema, field {name:?}"))));
     }
     if given.hasattr("__arrow_c_schema__")? {
         return Ok(Field::new(name, capsule::data_type_of(given)?, true));
@@ -212,7 +223,10 @@ impl InferredSchema {
         match &self.inferred {
             Some(inferred) => Ok(inferred.of_keys().schema(Coverage::Sample)),
             None if self.names() == ["key"] => Ok(self.schema.clone()),
-            None => Err(misuse(py, "key_schema got a schema of values; pass `Scan.key_schema` or a type")),
+            None => Err(misuse(
+                py,
+                &"key_schema got a schema of values".with_hint("pass `Scan.key_schema` or a type"),
+            )),
         }
     }
 
@@ -287,13 +301,13 @@ impl InferredSchema {
 
 impl IntoPyErr for ProjectionError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
-        misuse(py, &self.to_string())
+        misuse(py, &self)
     }
 }
 
 impl IntoPyErr for ValueSchemaError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
-        misuse(py, &self.to_string())
+        misuse(py, &self)
     }
 }
 
@@ -301,9 +315,7 @@ impl IntoPyErr for InferError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self {
             Self::Scan(error) => error.into_py_err(py),
-            error @ Self::TooMany => {
-                ExceptionClass::CorruptRecord.error(py, &error.to_string(), None, false, false)
-            }
+            error @ Self::TooMany => ExceptionClass::CorruptRecord.error(py, &error, None, false, false),
         }
     }
 }

@@ -10,6 +10,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use headwater_error::{Explain, Explanation};
 pub use permissions::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -20,8 +21,10 @@ use crate::records::Record;
 use crate::state::State;
 
 const SUBJECT_BYTES_MAX: usize = 1024;
-pub(crate) const FOREIGN: &str = "another schema registry has written to the topic `_schemas`; use its URL, or stop it \
-                                  and run `headwater schema mode --set READWRITE --force`";
+fn foreign() -> Explanation {
+    "another schema registry has written to the topic `_schemas`"
+        .with_hint("use its URL, or stop it and run `headwater schema mode --set READWRITE --force`")
+}
 /// The path of the call that fails if the registry accepts no schemas. HTTP does not serve it.
 pub(crate) const HEALTH: &str = "health";
 
@@ -67,7 +70,7 @@ pub(crate) fn decide(
     call.check_share(&decision.records)?;
     let takes_over = request.method == "PUT" && path == ["mode"] && request.flag("force");
     if state.is_foreign && !decision.records.is_empty() && !takes_over {
-        return Code::NotPermitted.fail(FOREIGN);
+        return Code::NotPermitted.fail(foreign());
     }
     Ok(decision)
 }
@@ -83,7 +86,7 @@ impl Call<'_> {
         // The subject of a setting, if any.
         let scope = path.get(1).copied().filter(|subject| !subject.is_empty());
         match (&*self.request.method, path) {
-            ("GET", [HEALTH]) if self.state.is_foreign => Code::NotPermitted.fail(FOREIGN),
+            ("GET", [HEALTH]) if self.state.is_foreign => Code::Foreign.fail(foreign()),
             ("GET", [HEALTH]) => self.check_room().and_then(reply),
             ("GET", ["contexts"]) => self.page(["."]),
             ("GET", ["schemas"]) => self.schemas(),
@@ -137,9 +140,10 @@ pub(crate) fn unqualified(subject: &str) -> &str {
 
 fn check_subject(subject: &str) -> Result<()> {
     if subject.starts_with(":.") {
-        return Code::InvalidSubject.fail(format_args!(
-            "`{subject}` names a context, and contexts are not supported; remove `:.NAME:`"
-        ));
+        return Code::InvalidSubject.fail(
+            format!("`{subject}` names a context, and contexts are not supported")
+                .with_hint("remove `:.NAME:`"),
+        );
     }
     if ["__GLOBAL", "__EMPTY"].contains(&subject) {
         return Code::InvalidSubject.fail(format_args!("the subject `{subject}` is reserved"));

@@ -5,6 +5,7 @@
 //! affects the subjects of others, such as choosing an id, needs `AlterConfigs` on `_schemas`.
 
 use headwater_access::Operation::{self, AlterConfigs, Delete, Read, Write};
+use headwater_error::Explain;
 
 use super::Call;
 use crate::TOPIC;
@@ -46,10 +47,12 @@ impl Call<'_> {
         let Some(caller) = self.caller.filter(|_| !self.may(operation, subject)) else { return Ok(()) };
         let (principal, topic) = (caller.principal(), topic_of(subject));
         caller.log_denial(operation, topic);
-        Code::Denied.fail(format_args!(
-            "this call of the schema registry needs the permission {operation:?} on the topic `{topic}`; ask an \
-             administrator to allow that for {principal}"
-        ))
+        Code::Denied.fail(
+            format!(
+                "this call of the schema registry needs the permission {operation:?} on the topic `{topic}`"
+            )
+            .with_hint(&format!("ask an administrator to allow that for {principal}")),
+        )
     }
 
     /// Returns the first version that the caller may read. A denial does not name the subjects.
@@ -59,11 +62,13 @@ impl Call<'_> {
             (None, None) => Code::UnknownSchema.fail(format_args!("Schema {id} not found")),
             (None, Some((first, caller))) => {
                 caller.log_denial(Read, topic_of(&first.subject));
-                Code::Denied.fail(format_args!(
-                    "schema {id} needs the permission Read on the topic of one of its subjects, or on `{TOPIC}`; ask \
-                     an administrator to allow that for {}",
-                    caller.principal()
-                ))
+                Code::Denied.fail(
+                    format!(
+                        "schema {id} needs the permission Read on the topic of one of \
+                         its subjects, or on `{TOPIC}`"
+                    )
+                    .with_hint(&format!("ask an administrator to allow that for {}", caller.principal())),
+                )
             }
         }
     }
@@ -98,18 +103,22 @@ impl Call<'_> {
         let (count, bytes) = self.state.usage.get(principal).copied().unwrap_or_default();
         let added: usize = records.iter().filter_map(|(_, value)| value.as_ref()).map(weight).sum();
         if count >= USER_RECORDS_MAX || bytes + added > USER_BYTES_MAX {
-            return Code::TooLarge.fail(format_args!(
-                "{principal} has used its share of the registry, {USER_RECORDS_MAX} versions and settings or {} MiB; \
-                 delete unused subjects permanently",
-                USER_BYTES_MAX >> 20
-            ));
+            return Code::TooLarge.fail(
+                format!(
+                    "{principal} has used its share of the registry, {USER_RECORDS_MAX} versions and \
+                     settings or {} MiB",
+                    USER_BYTES_MAX >> 20
+                )
+                .with_hint("delete unused subjects permanently"),
+            );
         }
         self.check_room()
     }
 
     pub(super) fn check_room(&self) -> Result<()> {
         if self.state.bytes > STATE_BYTES_MAX {
-            return Code::TooLarge.fail("the registry is full; delete unused subjects permanently");
+            return Code::TooLarge
+                .fail("the registry is full".with_hint("delete unused subjects permanently"));
         }
         Ok(())
     }

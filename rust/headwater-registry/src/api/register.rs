@@ -1,6 +1,7 @@
 //! The calls that receive a schema: register it, look it up, or check its compatibility.
 
 use headwater_access::Operation;
+use headwater_error::Explain;
 use headwater_schema::{Direction, Format, Schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -51,7 +52,9 @@ impl Call<'_> {
             self.problems(subject, &candidate, earlier)
         });
         let messages = match outcome {
-            Err(error) if error.is_invalid_schema() && self.request.flag("verbose") => vec![error.message],
+            Err(error) if error.is_invalid_schema() && self.request.flag("verbose") => {
+                vec![error.to_string()]
+            }
             outcome => outcome?,
         };
         match self.request.flag("verbose") {
@@ -154,9 +157,9 @@ impl Call<'_> {
     fn validate(&self, subject: &str, schema: &Schema) -> Result<()> {
         match schema.validate() {
             Err(_) if self.config(Some(subject))["validateNewSchemas"] == false => Ok(()),
-            Err(error) if schema.format() == Format::Avro => Code::InvalidSchema.fail(format_args!(
-                "Invalid schema: {error}; to accept it, set `validateNewSchemas` to false"
-            )),
+            Err(error) if schema.format() == Format::Avro => Code::InvalidSchema.fail(
+                error.context("Invalid schema").with_hint("to accept it, set `validateNewSchemas` to false"),
+            ),
             outcome => Ok(outcome?),
         }
     }
@@ -251,7 +254,7 @@ impl Call<'_> {
         {
             self.check_awaited()?;
             let old = self.state.parse(content).or_else(|error| {
-                Code::InvalidSchema.fail(format_args!("cannot compare with version {version}: {error}"))
+                Code::InvalidSchema.fail(error.context(&format!("cannot compare with version {version}")))
             })?;
             let problems =
                 directions.iter().flat_map(|direction| new.schema.problems(&old, *direction, is_lenient));

@@ -1,5 +1,6 @@
 //! Compatibility levels, other settings and modes. Those of a subject override those of the registry.
 
+use headwater_error::Explain;
 use serde_json::{Map, Value, json};
 
 use super::{Call, Decision, check_subject, contract, reply, write};
@@ -44,7 +45,7 @@ impl Call<'_> {
             changes.insert(name.clone(), value);
         }
         if changes.is_empty() {
-            return Code::InvalidLevel.fail("the request has no setting; send `compatibility`");
+            return Code::InvalidLevel.fail("the request has no setting".with_hint("send `compatibility`"));
         }
         self.check_writable(scope)?;
         stored["subject"] = scope.into();
@@ -91,7 +92,7 @@ impl Call<'_> {
             self.state.all().any(|one| !one.deleted && scope.is_none_or(|own| own == one.subject));
         if mode == "IMPORT" && mode != self.mode(scope) && has_schemas && !self.request.flag("force") {
             return Code::NotPermitted
-                .fail("Cannot import since found existing subjects; use `force` to keep them");
+                .fail("Cannot import since found existing subjects".with_hint("use `force` to keep them"));
         }
         let key = Key::Mode { subject: scope.map(str::to_owned) };
         write(vec![(key, Some(json!({"subject": scope, "mode": mode})))], json!({"mode": mode}))

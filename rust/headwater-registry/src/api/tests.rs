@@ -49,7 +49,7 @@ impl Registry {
     fn fails(&mut self, code: u32, call: &str, body: &Value) -> String {
         let error = self.send(call, body).unwrap_err();
         assert_eq!(error.code, code, "{error}");
-        error.message
+        error.to_string()
     }
 
     /// Registers `target` under the subject `name`, and returns `schema` with a reference to it.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_error::Explain;
 use serde_json::{Map, Value};
 
 use super::{Definition, Field, Kind, Named, Type, split_name};
@@ -68,9 +69,10 @@ impl Parser {
         let full_name = self.full_name(name, namespace)?;
         match self.indexes.get(&full_name).or_else(|| self.indexes.get(name)) {
             Some(index) => Ok(Kind::Named(*index)),
-            None => {
-                invalid(format!("unknown type `{name}`; define it before its first use, or add a reference"))
-            }
+            None => invalid(
+                format!("unknown type `{name}`")
+                    .with_hint("define it before its first use, or add a reference"),
+            ),
         }
     }
 
@@ -91,7 +93,9 @@ impl Parser {
         let (name, index) = (self.full_name(simple, namespace)?, self.named.len());
         let earlier = self.indexes.insert(name.clone(), index);
         if earlier.is_some_and(|earlier| earlier >= self.imported) || Kind::primitive(&name).is_some() {
-            return invalid(format!("the type `{name}` is already defined; refer to it by its name"));
+            return invalid(
+                format!("the type `{name}` is already defined").with_hint("refer to it by its name"),
+            );
         }
         let aliases = strings(json, "aliases")?;
         let aliases = aliases.iter().map(|alias| self.full_name(alias, namespace)).collect::<Result<_>>()?;
@@ -152,11 +156,11 @@ fn properties(json: &Value) -> Map<String, Value> {
 }
 
 fn required<'a>(json: &'a Value, key: &str) -> Result<&'a Value> {
-    json.get(key).ok_or_else(|| InvalidSchema(format!("`{key}` is missing")))
+    json.get(key).ok_or_else(|| InvalidSchema(format!("`{key}` is missing").into()))
 }
 
 fn string<'a>(json: &'a Value, key: &str) -> Result<&'a str> {
-    required(json, key)?.as_str().ok_or_else(|| InvalidSchema(format!("`{key}` must be a string")))
+    required(json, key)?.as_str().ok_or_else(|| InvalidSchema(format!("`{key}` must be a string").into()))
 }
 
 fn strings(json: &Value, key: &str) -> Result<Vec<String>> {
@@ -170,7 +174,10 @@ pub(super) fn check_name(name: &str) -> Result<()> {
     if starts_well && name.chars().all(|one| one.is_alphanumeric() || one == '_') {
         return Ok(());
     }
-    invalid(format!("invalid name `{name}`; use letters, digits and `_`, and do not start with a digit"))
+    invalid(
+        format!("invalid name `{name}`")
+            .with_hint("use letters, digits and `_`, and do not start with a digit"),
+    )
 }
 
 fn check_unique<'a>(what: &str, mut names: impl Iterator<Item = &'a str>) -> Result<()> {

@@ -1,5 +1,6 @@
 //! Checks a value against a schema. `format` is only an annotation. A keyword that cannot be checked is an error.
 
+use headwater_error::{Explain, Explanation};
 use regex::RegexBuilder;
 use serde_json::{Map, Value};
 
@@ -19,12 +20,12 @@ type Outcome = Result<(), String>;
 
 impl Schema {
     /// Returns why `value` is not valid. Subtracts its work, roughly in bytes, from `steps_left`.
-    pub fn check(&self, value: &Value, steps_left: &mut usize) -> Outcome {
+    pub fn check(&self, value: &Value, steps_left: &mut usize) -> Result<(), Explanation> {
         let mut checker = Checker { schema: self, steps_left, depth: 0, obstacle: None };
         let outcome = checker.check(self.root(), value);
-        checker
-            .obstacle
-            .map_or(outcome, |what| Err(format!("cannot check {what}; send the record with a Kafka client")))
+        checker.obstacle.map_or(outcome.map_err(Explanation::from), |what| {
+            Err(format!("cannot check {what}").with_hint("send the record with a Kafka client"))
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use headwater_error::Explain;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage, Value};
@@ -174,10 +175,10 @@ fn explain(error: &Error, missing: Option<String>) -> InvalidSchema {
     let reason = format!("{error:?}").trim_start_matches("default:").trim().to_owned();
     InvalidSchema(match missing {
         _ if reason.contains("found 'edition'") || reason.contains("syntax 'editions'") => {
-            "Protobuf editions are not supported; use the syntax `proto3` or `proto2`".to_owned()
+            "Protobuf editions are not supported".with_hint("use the syntax `proto3` or `proto2`")
         }
-        Some(name) => format!("import '{name}' not found; {reason}"),
-        None => reason,
+        Some(name) => format!("import '{name}' not found; {reason}").into(),
+        None => reason.into(),
     })
 }
 

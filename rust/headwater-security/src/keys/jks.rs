@@ -6,6 +6,7 @@
 //!  certificate: type (only in version 2), length, DER
 //! ```
 
+use headwater_error::Explanation;
 use pkcs8::der::Decode;
 use pkcs8::der::asn1::AnyRef;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
@@ -20,7 +21,7 @@ const CERTIFICATE_ENTRY: u32 = 2;
 type Hash = [u8; SHA1_OUTPUT_LEN];
 
 /// Reads a store. As in Java, its integrity is only checked if there is a password.
-pub(super) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, String> {
+pub(super) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, Explanation> {
     let damaged = || "the JKS store is damaged".to_owned();
     let (body, checksum) = bytes.split_last_chunk().ok_or_else(damaged)?;
     if passwords.store.value.is_some() && sha1(&[&utf16(passwords.store), PHRASE, body]) != *checksum {

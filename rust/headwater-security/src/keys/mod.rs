@@ -7,6 +7,7 @@ mod pkcs12;
 use std::path::Path;
 
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::files::Content;
@@ -40,10 +41,12 @@ impl<'a> Password<'a> {
     }
 
     /// Says why `what` could not be opened with this password.
-    fn failed(self, what: &str) -> String {
+    fn failed(self, what: &str) -> Explanation {
         match self.value {
-            Some(_) => format!("`{}` is not the password of {what}, or it is damaged", self.setting),
-            None => format!("{what} is protected by a password; set `{}`", self.setting),
+            Some(_) => format!("`{}` is not the password of {what}, or it is damaged", self.setting).into(),
+            None => {
+                format!("{what} is protected by a password").with_hint(&format!("set `{}`", self.setting))
+            }
         }
     }
 }
@@ -61,12 +64,13 @@ impl Store {
     pub(crate) fn of_file(env: &Env, path: &Given, passwords: Passwords<'_>) -> Result<Self, SettingsError> {
         // Reject PEM text in place of a path here. The error below prints the path, and would reveal the key.
         if path.value.contains("-----BEGIN") {
-            return Err(SettingsError(format!(
-                "`{}` expects the path of a file, not its content",
-                path.name
-            )));
+            return Err(SettingsError(
+                format!("`{}` expects the path of a file, not its content", path.name).into(),
+            ));
         }
-        let failed = |why| SettingsError(format!("cannot use `{}` ({}): {why}", path.value, path.name));
+        let failed = |why: Explanation| {
+            SettingsError(why.context(&format!("cannot use `{}` ({})", path.value, path.name)))
+        };
         match &*path.content.clone().unwrap_or_else(|| Content::read(env, Path::new(&path.value)).into()) {
             Content::File(bytes) => Self::decode(bytes, passwords).map_err(failed),
             Content::Directory(files) => {
@@ -77,23 +81,21 @@ impl Store {
                 }
                 Ok(all)
             }
-            Content::Unreadable(why) => Err(failed(why.clone())),
+            Content::Unreadable(why) => Err(failed(why.explain())),
         }
     }
 
     /// Reads the PEM text that a setting holds.
     pub(crate) fn of_text(text: &Given, passwords: Passwords<'_>) -> Result<Self, SettingsError> {
         pem::decode(text.value.as_bytes(), passwords.key)
-            .map_err(|why| SettingsError(format!("cannot use `{}`: {why}", text.name)))
+            .map_err(|why| SettingsError(why.context(&format!("cannot use `{}`", text.name))))
     }
 
-    pub(crate) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Self, Explanation> {
         match bytes {
             [0xfe, 0xed, 0xfe, 0xed, ..] => jks::decode(bytes, passwords),
-            [0xce, 0xce, 0xce, 0xce, ..] => {
-                Err("JCEKS is not supported; convert it with `keytool -importkeystore -deststoretype PKCS12`"
-                    .into())
-            }
+            [0xce, 0xce, 0xce, 0xce, ..] => Err("JCEKS is not supported"
+                .with_hint("convert it with `keytool -importkeystore -deststoretype PKCS12`")),
             // An ASN.1 sequence with a long length, which no text starts with.
             [0x30, 0x80..=0x84, ..] if x509_parser::parse_x509_certificate(bytes).is_ok() => {
                 Ok(Self { certificates: vec![bytes.to_vec().into()], ..Self::default() })

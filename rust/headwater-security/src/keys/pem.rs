@@ -2,15 +2,18 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use headwater_error::{Explain, Explanation};
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{Password, Store, pkcs12};
 
 /// Reads all sections, and skips the text around them. Without `key_password`, skips private keys.
-pub(super) fn decode(bytes: &[u8], key_password: Option<Password<'_>>) -> Result<Store, String> {
+pub(super) fn decode(bytes: &[u8], key_password: Option<Password<'_>>) -> Result<Store, Explanation> {
     let text = String::from_utf8_lossy(bytes);
     if !text.contains("-----BEGIN ") {
-        return Err("no `-----BEGIN` line found; expected PEM, or a file in the format PKCS12 or JKS".into());
+        return Err(
+            "no `-----BEGIN` line found".with_hint("expected PEM, or a file in the format PKCS12 or JKS")
+        );
     }
     let mut store = Store::default();
     for section in text.split("-----BEGIN ").skip(1) {
@@ -26,9 +29,8 @@ pub(super) fn decode(bytes: &[u8], key_password: Option<Password<'_>>) -> Result
             ("X509 CRL", _) => store.revocations.push(der()?.into()),
             (_, None) => {}
             _ if body.contains("Proc-Type:") => {
-                return Err("the key has OpenSSL's obsolete encryption (`Proc-Type`); convert it with \
-                            `openssl pkcs8 -topk8 -in OLD -out NEW`"
-                    .into());
+                return Err("the key has OpenSSL's obsolete encryption (`Proc-Type`)"
+                    .with_hint("convert it with `openssl pkcs8 -topk8 -in OLD -out NEW`"));
             }
             ("PRIVATE KEY", _) => store.keys.push(PrivateKeyDer::Pkcs8(der()?.into())),
             ("RSA PRIVATE KEY", _) => store.keys.push(PrivateKeyDer::Pkcs1(der()?.into())),

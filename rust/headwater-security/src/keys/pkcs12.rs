@@ -1,5 +1,6 @@
 //! PKCS12 (RFC 7292), and encrypted PKCS8 keys (RFC 5958).
 
+use headwater_error::{Explain, Explanation};
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
 use pkcs8::ObjectIdentifier;
@@ -13,12 +14,11 @@ const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.
 const SHROUDED_KEY_BAG: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
 
 /// Reads a store. As with `keytool`, its keys have the password of the store.
-pub(super) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, String> {
+pub(super) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, Explanation> {
     let archive = Pkcs12Archive::from_pkcs12(bytes, passwords.store.text()).map_err(|error| match error {
         Error::MacError(_) => passwords.store.failed("the store"),
-        other => {
-            format!("not a usable PKCS12 store ({other}); export it again with `openssl pkcs12 -export`")
-        }
+        other => format!("not a usable PKCS12 store ({other})")
+            .with_hint("export it again with `openssl pkcs12 -export`"),
     })?;
     let certificates = archive.certs.iter().map(|bag| bag.cert.as_der().to_vec().into()).collect();
     let keys = if passwords.key.is_some() { keys_of(&archive) } else { Vec::new() };
@@ -29,14 +29,15 @@ pub(super) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, St
 ///
 /// Keys for Java often use the ciphers of PKCS12, which the `pkcs8` crate lacks. So the key is wrapped in a store, whose
 /// reader has all ciphers and also limits the cost of the key derivation.
-pub(super) fn decrypt_key(der: &[u8], password: Password<'_>) -> Result<Vec<PrivateKeyDer<'static>>, String> {
+pub(super) fn decrypt_key(
+    der: &[u8],
+    password: Password<'_>,
+) -> Result<Vec<PrivateKeyDer<'static>>, Explanation> {
     let store = store_of(der).map_err(|error| error.to_string())?;
     match Pkcs12Archive::from_pkcs12(&store, password.text()) {
         Ok(archive) => Ok(keys_of(&archive)),
-        Err(Error::UnsupportedEncryptionScheme) => {
-            Err("the cipher of the key is not supported; convert it with `openssl pkcs8 -topk8 -v2 aes256`"
-                .into())
-        }
+        Err(Error::UnsupportedEncryptionScheme) => Err("the cipher of the key is not supported"
+            .with_hint("convert it with `openssl pkcs8 -topk8 -v2 aes256`")),
         Err(_) => Err(password.failed("the key")),
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use serde_json::Value;
 
 use super::{LoginError, Token};
@@ -31,7 +32,9 @@ impl Endpoint {
         let is_encoded = settings.flag("sasl.oauthbearer.header.urlencode")?.unwrap_or(false);
         let mut credential = |key: &str, option| match settings.take_either(key, option)? {
             Some(given) => Ok(if is_encoded { percent_encoded(&given.value) } else { given.value }),
-            None => Err(SettingsError(format!("`{}` needs client credentials; set `{key}`", url.name))),
+            None => Err(SettingsError(
+                format!("`{}` needs client credentials", url.name).with_hint(&format!("set `{key}`")),
+            )),
         };
         let id = credential("sasl.oauthbearer.client.id", "jaas.clientId")?;
         let secret = credential("sasl.oauthbearer.client.secret", "jaas.clientSecret")?;
@@ -58,7 +61,9 @@ impl Endpoint {
     ) -> Result<Api, SettingsError> {
         // The URL is not shown, because it may hold a password.
         let parts = Url::parse(&url.value).ok_or_else(|| {
-            SettingsError(format!("`{}` expects https://host[:port]/path, http://… or file:…", url.name))
+            SettingsError(
+                format!("`{}` expects https://host[:port]/path, http://… or file:…", url.name).into(),
+            )
         })?;
         headers.push(("accept", "application/json".into()));
         let tls = parts.is_https.then(|| Tls::for_token_endpoint(env, settings)).transpose()?;
@@ -78,33 +83,35 @@ impl Endpoint {
     }
 
     pub(super) async fn request(&self, env: &Env) -> Result<Token, LoginError> {
-        let about = |why| format!("no token from the OAuth endpoint {}: {why}", self.api.authority());
+        let about = |why: Explanation| {
+            why.context(&format!("no token from the OAuth endpoint {}", self.api.authority()))
+        };
         let asked_at_ms = env.wall_ms();
         match self.send(env).await {
             Ok(response) if response.status == 429 || response.status >= 500 => {
-                Err(LoginError::Unavailable(about(format!("HTTP status {}", response.status))))
+                Err(LoginError::Unavailable(about(format!("HTTP status {}", response.status).into()).into()))
             }
             Ok(response) => response.token(asked_at_ms).map_err(|why| LoginError::Failed(about(why))),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                Err(LoginError::Failed(about(error.to_string())))
+                Err(LoginError::Failed(about(error.explain())))
             }
-            Err(error) => Err(LoginError::Unavailable(about(error.to_string()))),
+            Err(error) => Err(LoginError::Unavailable(about(error.explain()).into())),
         }
     }
 }
 
 impl Response {
-    pub(crate) fn token(&self, now_ms: i64) -> Result<Token, String> {
+    pub(crate) fn token(&self, now_ms: i64) -> Result<Token, Explanation> {
         let json: Value = serde_json::from_slice(&self.body).unwrap_or_default();
         let (200, Some(value)) = (self.status, json["access_token"].as_str()) else {
             // Only the fields of RFC 6749, section 5.2: the rest may hold a token.
             let fields = ["error", "error_description"].into_iter().filter_map(|field| json[field].as_str());
             let explanation: String = fields.map(|text| format!(", {}", text.escape_debug())).collect();
             return Err(format!(
-                "HTTP status {} without `access_token`{explanation:.EXPLANATION_MAX$}; check the URL, the client id, \
-                 the secret and the scope",
+                "HTTP status {} without `access_token`{explanation:.EXPLANATION_MAX$}",
                 self.status
-            ));
+            )
+            .with_hint("check the URL, the client id, the secret and the scope"));
         };
         // Some providers send the number as a string.
         let lifetime = &json["expires_in"];
@@ -128,7 +135,7 @@ mod tests {
     #[test]
     fn errors_show_only_the_explanation() {
         let body = br#"{"error":"invalid_client","error_description":"no\nsuch client","id_token":"hidden"}"#;
-        let error = Response { status: 401, body: body.to_vec() }.token(0).err().unwrap();
+        let error = Response { status: 401, body: body.to_vec() }.token(0).err().unwrap().to_string();
         assert!(error.contains(r"401 without `access_token`, invalid_client, no\nsuch client;"), "{error}");
         assert!(!error.contains("hidden"));
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use oauth::Tokens;
 pub use oauth::{Token, TokenCallback};
@@ -23,7 +24,7 @@ pub(crate) const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-5
 pub enum LoginError {
     /// Report it: another attempt would fail too.
     #[error("{0}")]
-    Failed(String),
+    Failed(Explanation),
     /// Retry: the token endpoint does not answer at the moment.
     #[error("{0}")]
     Unavailable(String),
@@ -45,7 +46,10 @@ enum Credentials {
 impl Sasl {
     pub(crate) fn read(env: &Env, settings: &mut Unread) -> Result<Self, SettingsError> {
         let mechanism = settings.one_of("sasl.mechanism", &MECHANISMS)?.ok_or_else(|| {
-            SettingsError(format!("SASL needs `sasl.mechanism`; set it to one of {}", MECHANISMS.join(", ")))
+            SettingsError(
+                "SASL needs `sasl.mechanism`"
+                    .with_hint(&format!("set it to one of {}", MECHANISMS.join(", "))),
+            )
         })?;
         read_jaas(settings, mechanism)?;
         let credentials = match mechanism {
@@ -97,17 +101,17 @@ impl Sasl {
 pub(crate) fn read_jaas(settings: &mut Unread, mechanism: &str) -> Result<(), SettingsError> {
     let Some(config) = settings.take("sasl.jaas.config") else { return Ok(()) };
     let module = jaas::parse(&config.value)
-        .map_err(|why| SettingsError(format!("invalid `sasl.jaas.config`: {why}")))?;
+        .map_err(|why| SettingsError(format!("invalid `sasl.jaas.config`: {why}").into()))?;
     // Java accepts either password module for either mechanism. The package differs in shaded clients.
     let expected: &[&str] = match mechanism {
         "OAUTHBEARER" => &["OAuthBearerLoginModule"],
         _ => &["PlainLoginModule", "ScramLoginModule"],
     };
     if !expected.contains(&module.class.rsplit('.').next().unwrap_or_default()) {
-        return Err(SettingsError(format!(
-            "the login module in `sasl.jaas.config` does not fit `sasl.mechanism={mechanism}`; use Kafka's {}",
-            expected.join(" or ")
-        )));
+        return Err(SettingsError(
+            format!("the login module in `sasl.jaas.config` does not fit `sasl.mechanism={mechanism}`")
+                .with_hint(&format!("use Kafka's {}", expected.join(" or "))),
+        ));
     }
     for (option, value) in module.options {
         settings.add_jaas_option(&option, value);
@@ -119,17 +123,17 @@ fn read_password(
     settings: &mut Unread,
     scram: Option<scram::ScramMechanism>,
 ) -> Result<Credentials, SettingsError> {
-    let mut take = |part: &str| match settings
-        .take_either(&format!("sasl.{part}"), &format!("jaas.{part}"))?
-    {
-        Some(given) if given.value.contains('\0') => {
-            Err(SettingsError(format!("`{}` contains a NUL", given.name)))
-        }
-        Some(given) => Ok(given.value),
-        None => Err(SettingsError(format!(
-            "the {part} for SASL is missing; set `sasl.username` and `sasl.password`, or `sasl.jaas.config`"
-        ))),
-    };
+    let mut take =
+        |part: &str| match settings.take_either(&format!("sasl.{part}"), &format!("jaas.{part}"))? {
+            Some(given) if given.value.contains('\0') => {
+                Err(SettingsError(format!("`{}` contains a NUL", given.name).into()))
+            }
+            Some(given) => Ok(given.value),
+            None => Err(SettingsError(
+                format!("the {part} for SASL is missing")
+                    .with_hint("set `sasl.username` and `sasl.password`, or `sasl.jaas.config`"),
+            )),
+        };
     Ok(Credentials::Password { username: take("username")?, password: take("password")?, scram })
 }
 
@@ -159,7 +163,7 @@ impl Conversation {
             State::ScramStarted(started) => {
                 let challenge = answer.to_vec();
                 let proving = self.env.blocking(move || started.prove(&challenge));
-                let (proved, message) = proving.await.map_err(LoginError::Failed)?;
+                let (proved, message) = proving.await.map_err(|why| LoginError::Failed(why.into()))?;
                 (State::ScramProved(Box::new(proved)), message)
             }
             State::ScramProved(proved) => {
@@ -169,7 +173,7 @@ impl Conversation {
             // The client acknowledges the error, and the server then fails the login (RFC 7628, section 3.2.3).
             State::TokenSent => (State::TokenRejected(String::from_utf8_lossy(answer).into_owned()), vec![1]),
             State::TokenRejected(why) => {
-                return Err(LoginError::Failed(format!("it rejected the token: {why}")));
+                return Err(LoginError::Failed(format!("it rejected the token: {why}").into()));
             }
         };
         Ok(Some((Self { env: self.env, state }, message)))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use tokio::sync::Mutex;
 
 use super::LoginError;
@@ -96,10 +97,9 @@ impl Tokens {
         settings.one_of("sasl.oauthbearer.method", &["default", "oidc"])?;
         let source = match (settings.take_callback(), settings.take("sasl.oauthbearer.token.endpoint.url")) {
             (Some(callback), Some(url)) => {
-                return Err(SettingsError(format!(
-                    "both `{}` and `{}` are set; remove one",
-                    callback.name, url.name
-                )));
+                return Err(SettingsError(
+                    format!("both `{}` and `{}` are set", callback.name, url.name).with_hint("remove one"),
+                ));
             }
             (Some(callback), None) => Source::Callback(callback),
             (None, url) => {
@@ -154,7 +154,7 @@ impl Tokens {
                 // The thread keeps the lock if the login times out, so a callback that hangs occupies only one thread.
                 let (callback, clock) = (callback.clone(), env.clone());
                 let failed =
-                    move |why| LoginError::Failed(format!("no token from `{}`: {why}", callback.name));
+                    move |why| LoginError::Failed(format!("no token from `{}`: {why}", callback.name).into());
                 env.blocking(move || cache.update((callback.call)().map_err(failed), clock.wall_ms())).await
             }
         }
@@ -165,23 +165,24 @@ impl Tokens {
 fn check_handler(settings: &mut Unread) -> Result<(), SettingsError> {
     let known = [".OAuthBearerLoginCallbackHandler", ".OAuthBearerUnsecuredLoginCallbackHandler"];
     match settings.take("sasl.login.callback.handler.class") {
-        Some(class) if !known.iter().any(|name| class.value.ends_with(name)) => Err(SettingsError(format!(
-            "`{}` names the Java class `{}`, which cannot run here; remove it, and set \
-             `sasl.oauthbearer.token.endpoint.url` or pass a token callback",
-            class.name, class.value
-        ))),
+        Some(class) if !known.iter().any(|name| class.value.ends_with(name)) => Err(SettingsError(
+            format!("`{}` names the Java class `{}`, which cannot run here", class.name, class.value)
+                .with_hint(
+                    "remove it, and set `sasl.oauthbearer.token.endpoint.url` or pass a token callback",
+                ),
+        )),
         _ => Ok(()),
     }
 }
 
-fn check_extensions(extensions: &BTreeMap<String, String>) -> Result<(), String> {
+fn check_extensions(extensions: &BTreeMap<String, String>) -> Result<(), Explanation> {
     for (name, value) in extensions {
         let is_name =
             !name.is_empty() && name != "auth" && name.bytes().all(|byte| byte.is_ascii_alphabetic());
         if !is_name || !value.bytes().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) {
             return Err(format!(
                 "invalid SASL extension `{name}`: its name must be letters other than `auth`, its value ASCII text"
-            ));
+            ).into());
         }
     }
     Ok(())
@@ -207,8 +208,8 @@ fn unsecured(env: &Env, settings: &mut Unread) -> Result<TokenCallback, Settings
     let claims = settings.take_all("jaas.unsecuredLoginStringClaim_");
     if claims.is_empty() {
         return Err(SettingsError(
-            "OAUTHBEARER needs tokens; set `sasl.oauthbearer.token.endpoint.url`, or pass a token callback"
-                .into(),
+            "OAUTHBEARER needs tokens"
+                .with_hint("set `sasl.oauthbearer.token.endpoint.url`, or pass a token callback"),
         ));
     }
     let lifetime_seconds = match settings.take("jaas.unsecuredLoginLifetimeSeconds") {

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use headwater_error::{Explain, Explanation};
 use ring::{digest, hmac, pbkdf2};
 
 /// Fewer iterations would make the password easy to guess from the proof. Kafka allows at most 16,384.
@@ -124,13 +125,11 @@ impl Started {
 
 impl Proved {
     /// Checks, in constant time, that the server knows the password too.
-    pub(crate) fn verify(self, outcome: &[u8]) -> Result<(), String> {
+    pub(crate) fn verify(self, outcome: &[u8]) -> Result<(), Explanation> {
         let first = outcome.split(|byte| *byte == b',').next().unwrap_or_default();
         if let Some(error) = first.strip_prefix(b"e=") {
-            return Err(format!(
-                "it rejected the login ({}); check the user name and password",
-                error.escape_ascii()
-            ));
+            return Err(format!("it rejected the login ({})", error.escape_ascii())
+                .with_hint("check the user name and password"));
         }
         let signature = first.strip_prefix(b"v=").and_then(|text| BASE64_STANDARD.decode(text).ok());
         hmac::verify(&self.server_key, self.transcript.as_bytes(), &signature.unwrap_or_default())

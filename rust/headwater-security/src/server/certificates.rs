@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -60,10 +61,10 @@ pub struct CertificateSet {
 /// The outcome of a listener's handshake with itself.
 struct Trial {
     chain: Chain,
-    name: Result<(), String>,
-    trust: Result<(), String>,
+    name: Result<(), Explanation>,
+    trust: Result<(), Explanation>,
     /// Whether the listener accepts its own certificate from a client.
-    as_client: Result<(), String>,
+    as_client: Result<(), Explanation>,
 }
 
 impl Certificates {
@@ -183,7 +184,7 @@ impl CertificateSet {
     ///
     /// # Errors
     /// What is wrong, and what to do.
-    pub fn check(&self, host: Option<&str>, as_node: bool) -> Result<Chain, String> {
+    pub fn check(&self, host: Option<&str>, as_node: bool) -> Result<Chain, Explanation> {
         let Trial { chain, name, trust, as_client } = self.trial(host)?;
         if as_node {
             trust.and(as_client)?;
@@ -195,14 +196,16 @@ impl CertificateSet {
     ///
     /// # Errors
     /// Why it does not.
-    pub fn check_trusts(&self, chain: &Chain) -> Result<(), String> {
-        self.client.as_ref().map_err(ToString::to_string)?.parts().trust.check_chain(&chain.der(), self.now())
+    pub fn check_trusts(&self, chain: &Chain) -> Result<(), Explanation> {
+        self.client.as_ref().map_err(Explain::explain)?.parts().trust.check_chain(&chain.der(), self.now())
     }
 
-    fn check_replaces(&self, old: &Self, host: Option<&str>) -> Result<(), String> {
+    fn check_replaces(&self, old: &Self, host: Option<&str>) -> Result<(), Explanation> {
         let expiry = self.server.expiry();
         if expiry.valid_ms.end < self.env.wall_ms() && expiry != old.server.expiry() {
-            return Err(format!("`{}` in its chain expired on {}; renew it", expiry.subject, expiry.date));
+            return Err(
+                format!("`{}` in its chain expired on {}", expiry.subject, expiry.date).with_hint("renew it")
+            );
         }
         let after = self.trial(host)?;
         let Ok(before) = old.trial(host) else { return Ok(()) };
@@ -231,28 +234,27 @@ impl CertificateSet {
             return Ok(());
         }
         if !is_complete {
-            return Err(
-                "its chain lacks an intermediate certificate that it had before; use the full chain".into()
-            );
+            return Err("its chain lacks an intermediate certificate that it had before"
+                .with_hint("use the full chain"));
         }
-        Err("its certificate is from another CA, which clients may not trust; first add that CA to the trust stores, \
-             beside the old one, or else restart the node"
-            .into())
+        Err("its certificate is from another CA, which clients may not trust"
+            .with_hint("first add that CA to the trust stores, beside the old one, or else restart the node"))
     }
 
     /// Fails if no client at all could connect.
-    fn trial(&self, host: Option<&str>) -> Result<Trial, String> {
+    fn trial(&self, host: Option<&str>) -> Result<Trial, Explanation> {
         let name = host.and_then(|host| ServerName::try_from(host.to_owned()).ok());
         let (chain, outcome) = self.handshake(name.clone()).map_err(|error| error.to_string())?;
         let as_client = outcome
-            .map_err(|error| format!("a connection to itself fails, because {}", tls::explain(&error)));
+            .map_err(|error| tls::explain(&error).between("a connection to itself fails, because ", ""));
         let der = chain.der();
         let Some(own) = der.first() else { return Err(as_client.err().unwrap_or_default()) };
         let is_for_servers = parse_x509_certificate(own).is_ok_and(|(_, parsed)| {
             parsed.extended_key_usage().ok().flatten().is_none_or(|usage| usage.value.server_auth)
         });
         if !is_for_servers {
-            return Err("its certificate is not meant for servers; have it issued with the extended key usage `serverAuth`".into());
+            return Err("its certificate is not meant for servers"
+                .with_hint("have it issued with the extended key usage `serverAuth`"));
         }
         let checks_name = self.client.as_ref().map_or(true, |client| client.parts().trust.checks_name);
         let has_name = |name: &ServerName<'_>| {
@@ -261,10 +263,8 @@ impl CertificateSet {
                 .is_ok()
         };
         let name = match name.filter(|name| checks_name && !has_name(name)) {
-            Some(name) => Err(format!(
-                "its certificate is not valid for `{}`; have it issued with this subject alternative name",
-                name.to_str()
-            )),
+            Some(name) => Err(format!("its certificate is not valid for `{}`", name.to_str())
+                .with_hint("have it issued with this subject alternative name")),
             None => Ok(()),
         };
         Ok(Trial { name, trust: self.check_trusts(&chain), as_client, chain: chain.clone() })

@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_error::Explain;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -66,7 +67,8 @@ impl Validator {
         let number = |key| text(key).and_then(|value| value.parse::<i64>().ok()).unwrap_or_default();
         let url = get("jwks.endpoint.url").ok_or_else(|| {
             SettingsError(
-                "OAUTHBEARER only accepts signed tokens; set `sasl.oauthbearer.jwks.endpoint.url`".into(),
+                "OAUTHBEARER only accepts signed tokens"
+                    .with_hint("set `sasl.oauthbearer.jwks.endpoint.url`"),
             )
         })?;
         let source = match path_of(&url.value) {
@@ -75,7 +77,7 @@ impl Validator {
                     .map_err(|error| error.to_string())
                     .and_then(|bytes| parse_keys(&bytes));
                 keys.map_err(|why| {
-                    SettingsError(format!("cannot use `{}` ({}): {why}", url.value, url.name))
+                    SettingsError(format!("cannot use `{}` ({}): {why}", url.value, url.name).into())
                 })?;
                 Source::File(path)
             }

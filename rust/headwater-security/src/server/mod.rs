@@ -136,11 +136,11 @@ impl ListenerSettings {
             if !enabled.contains(&mechanism.as_str()) {
                 return Err(SettingsError(format!(
                     "`sasl.mechanism.inter.broker.protocol` is {mechanism}, which is not in `sasl.enabled.mechanisms`"
-                )));
+                ).into()));
             }
             if self.get_for(&mechanism, "sasl.jaas.config").is_none() {
                 let name = self.name_for(&mechanism, "sasl.jaas.config");
-                return Err(SettingsError(format!("set `{name}` to the login of this node")));
+                return Err(SettingsError(format!("set `{name}` to the login of this node").into()));
             }
             settings.put("sasl.mechanism", Given::new("sasl.mechanism.inter.broker.protocol", &mechanism));
             for key in [

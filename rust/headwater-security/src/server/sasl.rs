@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::Env;
+use headwater_error::Explain;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq;
 
@@ -91,7 +92,9 @@ pub enum Step {
 pub(super) fn mechanisms(listener: &ListenerSettings) -> Result<Vec<&'static str>, SettingsError> {
     let choices = MECHANISMS.join(", ");
     let given = listener.get("sasl.enabled.mechanisms").ok_or_else(|| {
-        SettingsError(format!("SASL needs `sasl.enabled.mechanisms`; set it to some of {choices}"))
+        SettingsError(
+            "SASL needs `sasl.enabled.mechanisms`".with_hint(&format!("set it to some of {choices}")),
+        )
     })?;
     let find = |name: &str| MECHANISMS.into_iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
     given
@@ -111,10 +114,10 @@ fn jaas_options(
         .contains(&class.rsplit('.').next().unwrap_or(class))
     {
         true => Ok(()),
-        false => Err(SettingsError(format!(
-            "`{setting}` names a Java class that cannot run here; use {}",
-            known.join(" or ")
-        ))),
+        false => Err(SettingsError(
+            format!("`{setting}` names a Java class that cannot run here")
+                .with_hint(&format!("use {}", known.join(" or "))),
+        )),
     };
     if let Some(handler) = listener.get_for(mechanism, "sasl.server.callback.handler.class") {
         let known = ["OAuthBearerValidatorCallbackHandler", "PlainServerCallbackHandler"];
@@ -122,7 +125,7 @@ fn jaas_options(
     }
     let Some(config) = listener.get_for(mechanism, "sasl.jaas.config") else { return Ok(BTreeMap::new()) };
     let module = jaas::parse(&config.value)
-        .map_err(|why| SettingsError(format!("invalid `{}`: {why}", config.name)))?;
+        .map_err(|why| SettingsError(format!("invalid `{}`: {why}", config.name).into()))?;
     check(&config.name, &module.class, &["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"])?;
     Ok(module.options.into_iter().collect())
 }

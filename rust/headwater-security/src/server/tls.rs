@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_env::net::TcpStream;
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -65,7 +66,8 @@ impl ServerTls {
         let identities = Identities::read(env, &mut settings, &provider)?;
         let expiry = first_expiry(identities.certificates()).ok_or_else(|| {
             SettingsError(
-                "TLS needs a certificate; set `ssl.keystore.location`, or run `headwater secure init`".into(),
+                "TLS needs a certificate"
+                    .with_hint("set `ssl.keystore.location`, or run `headwater secure init`"),
             )
         })?;
         let (client_auth, requires_certificate) = (listener.client_auth(), listener.requires_certificate());
@@ -75,10 +77,10 @@ impl ServerTls {
                 // Require a trust store. Java falls back to the system's CAs, and so accepts the certificate of any
                 // website.
                 let (store, _) = trust::read_store(env, &mut settings)?.ok_or_else(|| {
-                    SettingsError(format!(
-                        "`{}` needs the CA of the clients; set `ssl.truststore.location`",
-                        given.name
-                    ))
+                    SettingsError(
+                        format!("`{}` needs the CA of the clients", given.name)
+                            .with_hint("set `ssl.truststore.location`"),
+                    )
                 })?;
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(store.certificates.iter().cloned());
@@ -105,7 +107,7 @@ impl ServerTls {
         config.ignore_client_order = true;
         let rules = listener.get("ssl.principal.mapping.rules");
         let rules = MappingRules::parse(rules.as_ref().map_or("DEFAULT", |given| &given.value))
-            .map_err(|why| SettingsError(format!("invalid `ssl.principal.mapping.rules`: {why}")))?;
+            .map_err(|why| SettingsError(format!("invalid `ssl.principal.mapping.rules`: {why}").into()))?;
         let rules = (!listener.protocol.has_sasl()).then_some(rules);
         Ok(Self { acceptor: Arc::new(config).into(), verifier, rules, requires_certificate, expiry })
     }
@@ -142,7 +144,7 @@ impl ServerTls {
                     tokio::io::copy_buf(&mut rest, &mut tokio::io::sink()).await
                 };
                 drop(tokio::time::timeout(LINGER, linger).await);
-                return Err(denied(explain(cause)));
+                return Err(denied(explain(cause).to_string()));
             }
         };
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -171,7 +173,7 @@ fn first_expiry<'a>(certificates: impl Iterator<Item = &'a CertificateDer<'stati
 }
 
 /// Returns why a handshake has failed, for the server's log.
-pub(super) fn explain(error: &Error) -> String {
+pub(super) fn explain(error: &Error) -> Explanation {
     match error {
         Error::InvalidMessage(_) => "the client does not use TLS".into(),
         Error::NoCertificatesPresented => {
@@ -181,17 +183,20 @@ pub(super) fn explain(error: &Error) -> String {
             "the client's certificate is not signed by a CA in the trust store".into()
         }
         Error::InvalidCertificate(CertificateError::Revoked) => "the client's certificate is revoked".into(),
-        Error::InvalidCertificate(CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }) => {
-            "the client's certificate is only meant for servers; have it issued with the extended key usage `clientAuth`".into()
+        Error::InvalidCertificate(
+            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
+        ) => "the client's certificate is only meant for servers"
+            .with_hint("have it issued with the extended key usage `clientAuth`"),
+        Error::InvalidCertificate(CertificateError::Other(why)) => {
+            format!("the client's certificate {why}").into()
         }
-        Error::InvalidCertificate(CertificateError::Other(why)) => format!("the client's certificate {why}"),
         Error::AlertReceived(AlertDescription::UnknownCA) => {
             "the client does not trust this node's CA".into()
         }
         Error::AlertReceived(alert) => {
-            format!("the client has rejected the handshake or the certificate ({alert:?})")
+            format!("the client has rejected the handshake or the certificate ({alert:?})").into()
         }
-        other => other.to_string(),
+        other => other.to_string().into(),
     }
 }
 
@@ -221,7 +226,8 @@ impl ClientCertVerifier for Clients {
         let (_, parsed) = parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
         if parsed.version() != X509Version::V3 {
             return Err(trust::unsuitable(
-                "has X.509 version 1; issue it with an extension, such as `extendedKeyUsage=clientAuth`",
+                "has X.509 version 1"
+                    .with_hint("issue it with an extension, such as `extendedKeyUsage=clientAuth`"),
             ));
         }
         // As in Java, the trust store may hold the client's own certificate, such as a self-signed one.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
@@ -58,18 +59,19 @@ impl Identities {
             all.keys.extend(store.keys);
             all.certificates.extend(store.certificates);
         }
-        Self::of(all, provider, env.wall_ms() / 1000)
-            .map_err(|why| SettingsError(format!("no usable certificate in {}: {why}", names.join(" and "))))
+        Self::of(all, provider, env.wall_ms() / 1000).map_err(|why| {
+            SettingsError(why.context(&format!("no usable certificate in {}", names.join(" and "))))
+        })
     }
 
     /// Pairs the keys of a store with their certificates. Fails if no key is usable.
-    fn of(store: Store, provider: &CryptoProvider, now_seconds: i64) -> Result<Self, String> {
+    fn of(store: Store, provider: &CryptoProvider, now_seconds: i64) -> Result<Self, Explanation> {
         let parsed = store.certificates.iter().map(|der| Ok((der, parse_x509_certificate(der)?.1)));
         let certificates = parsed
             .collect::<Result<Vec<_>, x509_parser::nom::Err<x509_parser::error::X509Error>>>()
             .map_err(|_| "a certificate is damaged")?;
         let mut problem =
-            "there is no private key; set `ssl.key.location`, or use a key store that has one".to_owned();
+            "there is no private key".with_hint("set `ssl.key.location`, or use a key store that has one");
         let mut usable = Vec::new();
         for key in store.keys {
             match Identity::of(key, &certificates, provider, now_seconds) {
@@ -95,18 +97,22 @@ impl Identity {
         certificates: &[(&CertificateDer<'static>, X509Certificate<'_>)],
         provider: &CryptoProvider,
         now_seconds: i64,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Explanation> {
         let key = provider.key_provider.load_private_key(key).map_err(|_| {
-            "the type of the key is not supported; use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519"
+            "the type of the key is not supported"
+                .with_hint("use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519")
         })?;
         // Not `CertifiedKey::keys_match`, which rejects the X.509 version 1 certificates that Java brokers accept.
         let public_key = key.public_key();
         let own =
             certificates.iter().filter(|(_, parsed)| Some(parsed.public_key().raw) == public_key.as_deref());
-        let mut last = own.max_by_key(|(_, parsed)| parsed.validity().not_after.timestamp()).ok_or(
-            "no certificate belongs to the private key; set `ssl.certificate.location` to the one issued for this key",
-        )?;
-        super::trust::check_validity(&last.1, now_seconds).map_err(|why| format!("the certificate {why}"))?;
+        let mut last =
+            own.max_by_key(|(_, parsed)| parsed.validity().not_after.timestamp()).ok_or_else(|| {
+                "no certificate belongs to the private key"
+                    .with_hint("set `ssl.certificate.location` to the one issued for this key")
+            })?;
+        super::trust::check_validity(&last.1, now_seconds)
+            .map_err(|why| why.between("the certificate ", ""))?;
         let (mut chain, mut issuers) = (Vec::new(), Vec::new());
         loop {
             let issuer = last.1.issuer().as_raw();

@@ -10,6 +10,7 @@ use std::{fmt, io};
 use headwater_env::Env;
 use headwater_env::net::TcpStream;
 use headwater_env::sync::Mutex;
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use identity::Identities;
 use rustls::client::Resumption;
@@ -106,29 +107,35 @@ impl Tls {
 
     /// Returns the cause and the remedy of an error of the handshake or the first read, or `None` if another attempt
     /// may succeed.
-    pub fn explain(&self, error: &io::Error) -> Option<String> {
+    pub fn explain(&self, error: &io::Error) -> Option<Explanation> {
         use AlertDescription as Alert;
         Some(match error.get_ref()?.downcast_ref::<Error>()? {
             Error::InvalidCertificate(error) => self.parts().trust.explain(error),
-            Error::General(text) => text.clone(),
-            Error::InvalidMessage(_) => "it does not answer with TLS; check the port and the protocol".into(),
-            Error::PeerIncompatible(_) | Error::AlertReceived(Alert::ProtocolVersion | Alert::InsufficientSecurity) => {
-                "it has no TLS version or cipher suite in common with this client; check `ssl.enabled.protocols` and \
-                 `ssl.cipher.suites` on both sides"
-                    .into()
+            Error::General(text) => text.explain(),
+            Error::InvalidMessage(_) => {
+                "it does not answer with TLS".with_hint("check the port and the protocol")
             }
-            Error::AlertReceived(Alert::InternalError | Alert::CloseNotify | Alert::UserCanceled) => return None,
-            Error::AlertReceived(alert @ (Alert::HandshakeFailure | Alert::UnrecognisedName)) => format!(
-                "it rejected the TLS handshake ({alert:?}); check the host name, `ssl.cipher.suites`, and whether it \
-                 requires a client certificate"
-            ),
+            Error::PeerIncompatible(_)
+            | Error::AlertReceived(Alert::ProtocolVersion | Alert::InsufficientSecurity) => {
+                "it has no TLS version or cipher suite in common with this client"
+                    .with_hint("check `ssl.enabled.protocols` and `ssl.cipher.suites` on both sides")
+            }
+            Error::AlertReceived(Alert::InternalError | Alert::CloseNotify | Alert::UserCanceled) => {
+                return None;
+            }
+            Error::AlertReceived(alert @ (Alert::HandshakeFailure | Alert::UnrecognisedName)) => {
+                format!("it rejected the TLS handshake ({alert:?})").with_hint(
+                    "check the host name, `ssl.cipher.suites`, and whether it requires a client certificate",
+                )
+            }
             Error::AlertReceived(alert) if self.parts().has_identity => format!(
-                "it rejected the client certificate ({alert:?}); use one that is valid for client authentication and \
-                 signed by a CA that the server trusts"
+                "it rejected the client certificate ({alert:?})"
+            )
+            .with_hint(
+                "use one that is valid for client authentication and signed by a CA that the server trusts",
             ),
-            Error::AlertReceived(alert) => format!(
-                "it requires a client certificate ({alert:?}); set `ssl.keystore.location`, or \
-                 `ssl.certificate.location` and `ssl.key.location`"
+            Error::AlertReceived(alert) => format!("it requires a client certificate ({alert:?})").with_hint(
+                "set `ssl.keystore.location`, or `ssl.certificate.location` and `ssl.key.location`",
             ),
             _ => return None,
         })

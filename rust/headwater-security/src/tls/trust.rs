@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use headwater_env::Env;
+use headwater_error::{Explain, Explanation};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -25,13 +26,13 @@ pub(crate) struct Trust {
     certificates: Vec<CertificateDer<'static>>,
     pub(crate) checks_name: bool,
     /// The end of the sentence "its certificate is not signed by a CA".
-    unknown_issuer: String,
+    unknown_issuer: Explanation,
 }
 
 /// The end of the sentence "its certificate".
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Unsuitable(String);
+struct Unsuitable(Explanation);
 
 impl Trust {
     pub(super) fn in_brokers(
@@ -50,7 +51,7 @@ impl Trust {
             },
         };
         if settings.flag("enable.ssl.certificate.verification")? == Some(false) {
-            let (provider, unknown_issuer) = (Arc::clone(provider), String::new());
+            let (provider, unknown_issuer) = (Arc::clone(provider), Explanation::default());
             return Ok(Self {
                 provider,
                 chains: None,
@@ -112,39 +113,38 @@ impl Trust {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(store.certificates.iter().cloned());
         if roots.is_empty() {
-            return Err(SettingsError(format!("there is no certificate in {origin}; {remedy}")));
+            return Err(SettingsError(format!("there is no certificate in {origin}").with_hint(&remedy)));
         }
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider))
             .with_crls(store.revocations)
             .only_check_end_entity_revocation();
-        let chains = if needs_lists { chains } else { chains.allow_unknown_revocation_status() }
-            .build()
-            .map_err(|error| SettingsError(format!("cannot use the certificate revocation list: {error}")))?;
+        let chains =
+            if needs_lists { chains } else { chains.allow_unknown_revocation_status() }.build().map_err(
+                |error| SettingsError(format!("cannot use the certificate revocation list: {error}").into()),
+            )?;
         Ok(Self {
             provider: Arc::clone(provider),
             chains: Some(chains),
             certificates: store.certificates,
             checks_name: true,
-            unknown_issuer: format!("in {origin}; {remedy}"),
+            unknown_issuer: format!("is not signed by a CA in {origin}").with_hint(&remedy),
         })
     }
 
     /// Checks everything about a server's chain but its names.
-    pub(crate) fn check_chain(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), String> {
+    pub(crate) fn check_chain(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Explanation> {
         let (own, others) = chain.split_first().ok_or("it has no certificate")?;
         match self.verify_server_cert(own, others, &Ipv4Addr::UNSPECIFIED.into(), &[], now) {
             Ok(_) | Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => Ok(()),
             Err(Error::InvalidCertificate(error)) => Err(self.explain(&error)),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.to_string().into()),
         }
     }
 
-    pub(crate) fn explain(&self, error: &CertificateError) -> String {
+    pub(crate) fn explain(&self, error: &CertificateError) -> Explanation {
         use CertificateError as Problem;
         let problem = match error {
-            Problem::UnknownIssuer | Problem::BadSignature => {
-                format!("is not signed by a CA {}", self.unknown_issuer)
-            }
+            Problem::UnknownIssuer | Problem::BadSignature => self.unknown_issuer.clone(),
             Problem::NotValidForNameContext { expected, presented } => {
                 // rustls shows the names as `DnsName("a")` and `IpAddress(1.2.3.4)`.
                 let names = presented.iter().filter_map(|name| name.split(['(', ')']).nth(1));
@@ -152,22 +152,23 @@ impl Trust {
                 let (host, names) = (expected.to_str(), names.join(", "));
                 let found = if names.is_empty() { "none (the CN does not count)" } else { &names };
                 format!(
-                    "is not valid for `{host}`, its subject alternative names are: {}; connect to one of them, or have \
-                     it issued for this name",
+                    "is not valid for `{host}`, its subject alternative names are: {}",
                     found.escape_debug()
                 )
+                .with_hint("connect to one of them, or have it issued for this name")
             }
-            Problem::Revoked => "is revoked; the server needs a new one".into(),
+            Problem::Revoked => "is revoked".with_hint("the server needs a new one"),
             Problem::UnknownRevocationStatus => {
-                "has an issuer without a list in `ssl.crl.location`; add that list".into()
+                "has an issuer without a list in `ssl.crl.location`".with_hint("add that list")
             }
-            Problem::InvalidPurpose | Problem::InvalidPurposeContext { .. } => {
-                "is not meant for servers; have it issued with the extended key usage `serverAuth`".into()
+            Problem::InvalidPurpose | Problem::InvalidPurposeContext { .. } => "is not meant for servers"
+                .with_hint("have it issued with the extended key usage `serverAuth`"),
+            Problem::Other(OtherError(other)) if let Some(Unsuitable(why)) = other.downcast_ref() => {
+                why.clone()
             }
-            Problem::Other(OtherError(other)) if other.is::<Unsuitable>() => other.to_string(),
-            other => format!("chain is not valid ({other}); the server needs a new one"),
+            other => format!("chain is not valid ({other})").with_hint("the server needs a new one"),
         };
-        format!("its certificate {problem}")
+        problem.between("its certificate ", "")
     }
 }
 
@@ -194,19 +195,20 @@ fn system_store() -> Store {
 }
 
 /// Fails with the end of the sentence "the certificate" if it is not valid at this time.
-pub(crate) fn check_validity(certificate: &X509Certificate<'_>, now_seconds: i64) -> Result<(), String> {
+pub(crate) fn check_validity(certificate: &X509Certificate<'_>, now_seconds: i64) -> Result<(), Explanation> {
     let validity = certificate.validity();
     if now_seconds > validity.not_after.timestamp() {
-        return Err(format!("expired on {}; renew it", validity.not_after));
+        return Err(format!("expired on {}", validity.not_after).with_hint("renew it"));
     }
     if now_seconds < validity.not_before.timestamp() {
-        return Err(format!("is not valid before {}; check the clock of this machine", validity.not_before));
+        return Err(format!("is not valid before {}", validity.not_before)
+            .with_hint("check the clock of this machine"));
     }
     Ok(())
 }
 
-pub(crate) fn unsuitable(why: impl Into<String>) -> Error {
-    CertificateError::Other(OtherError(Arc::new(Unsuitable(why.into())))).into()
+pub(crate) fn unsuitable(why: Explanation) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Unsuitable(why)))).into()
 }
 
 impl ServerCertVerifier for Trust {
@@ -220,9 +222,9 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         let (_, parsed) = parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
         if parsed.version() != X509Version::V3 {
-            return Err(unsuitable(
-                "has X.509 version 1; have it issued with a subject alternative name (`openssl x509 -req -extfile`)",
-            ));
+            return Err(unsuitable("has X.509 version 1".with_hint(
+                "have it issued with a subject alternative name (`openssl x509 -req -extfile`)",
+            )));
         }
         let Some(chains) = &self.chains else { return Ok(ServerCertVerified::assertion()) };
         check_validity(&parsed, now.as_secs().cast_signed()).map_err(unsuitable)?;

@@ -6,6 +6,7 @@
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, StructArray};
 use arrow_schema::{DataType, Field, TimeUnit};
+use headwater_error::{Explain, Explanation};
 use headwater_schema::avro::{Definition, Kind, Schema, Type};
 use serde_json::{Value, json};
 
@@ -14,30 +15,29 @@ use crate::send::bytes::{is_bytes, is_text};
 use crate::typed::formats::{Logical, avro_logical};
 
 /// Returns the schema for a column, as the version that follows `latest`. The error says why there is none.
-pub(super) fn schema(array: &ArrayRef, latest: Option<&Schema>) -> Result<Schema, String> {
+pub(super) fn schema(array: &ArrayRef, latest: Option<&Schema>) -> Result<Schema, Explanation> {
     let mut json = type_of(array, "headwater", latest.map(|schema| (schema, &schema.root)))?;
     if let Some(latest) = latest.filter(|latest| matches!(latest.root.kind, Kind::Named(_)))
         && let Some(namespace) = json.get_mut("namespace")
     {
         *namespace = latest.type_name(&latest.root).rsplit_once('.').unwrap_or_default().0.into();
     }
-    Schema::parse(&json.to_string(), &[]).map_err(|error| error.to_string())
+    Schema::parse(&json.to_string(), &[]).map_err(|error| error.explain())
 }
 
 /// The type that the latest version has at the same position.
 type Earlier<'a> = Option<(&'a Schema, &'a Type)>;
 
 /// Returns the type of the values that are not null. `path` is the namespace of a named type, which makes it unique.
-fn type_of(array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, String> {
+fn type_of(array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, Explanation> {
     use DataType as T;
     let array = &plain(array)?;
     if let Some(kept) = earlier.and_then(|(schema, ty)| kept(schema, ty, array, path)) {
         return Ok(kept);
     }
     if let Some(expected) = earlier.and_then(|(schema, ty)| lost_meaning(schema, ty, array.data_type())) {
-        return Err(format!(
-            "the registered field holds {expected}; cast the column, or register a new version"
-        ));
+        return Err(format!("the registered field holds {expected}")
+            .with_hint("cast the column, or register a new version"));
     }
     let items = earlier.and_then(|(schema, ty)| match &ty.kind {
         Kind::Array(item) | Kind::Map(item) => Some((schema, &**item)),
@@ -74,7 +74,7 @@ fn type_of(array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, 
         T::Struct(_) => record(array.as_struct(), path, earlier)?,
         text if is_text(text) => "string".into(),
         bytes if is_bytes(bytes) => "bytes".into(),
-        other => return Err(format!("Avro has no type for {other}; cast the column")),
+        other => return Err(format!("Avro has no type for {other}").with_hint("cast the column")),
     })
 }
 
@@ -123,7 +123,7 @@ fn simple_name<'a>(schema: &'a Schema, ty: &Type) -> &'a str {
 }
 
 /// Returns the type of a field or an element, as a union with null if it needs one.
-fn nullable(field: &Field, array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, String> {
+fn nullable(field: &Field, array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, Explanation> {
     let (is_nullable, earlier) = match earlier {
         None => (field.is_nullable(), None),
         Some((schema, Type { kind: Kind::Union(branches), .. })) => {
@@ -137,7 +137,7 @@ fn nullable(field: &Field, array: &ArrayRef, path: &str, earlier: Earlier<'_>) -
     Ok(if is_nullable && ty != "null" { json!(["null", ty]) } else { ty })
 }
 
-fn record(array: &StructArray, path: &str, earlier: Earlier<'_>) -> Result<Value, String> {
+fn record(array: &StructArray, path: &str, earlier: Earlier<'_>) -> Result<Value, Explanation> {
     let earlier = earlier.and_then(|(schema, ty)| match ty.kind {
         Kind::Named(index) if let Definition::Record(fields) = &schema.named[index].definition => {
             Some((schema, simple_name(schema, ty), fields))
@@ -152,7 +152,8 @@ fn record(array: &StructArray, path: &str, earlier: Earlier<'_>) -> Result<Value
         {
             return Err(format!(
                 "rename `{name}`: an Avro name has only letters, digits and `_`, and no digit first"
-            ));
+            )
+            .into());
         }
         let before = earlier
             .and_then(|(schema, _, fields)| Some((schema, fields.iter().find(|old| old.name == *name)?)));
@@ -164,7 +165,7 @@ fn record(array: &StructArray, path: &str, earlier: Earlier<'_>) -> Result<Value
             &format!("{path}.{name}"),
             before.map(|(schema, old)| (schema, &old.ty)),
         )
-        .map_err(|reason| format!("`{name}`: {reason}"))?;
+        .map_err(|reason| reason.context(&format!("`{name}`")))?;
         let mut json = json!({"name": name, "type": ty});
         if let Some(default) = before.and_then(|(_, old)| old.default.clone()).filter(|old| !old.is_null()) {
             // A default has the type of a union's first branch.

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use arrow_array::{Array, ArrayRef};
 use arrow_buffer::NullBuffer;
 use encode::Write;
+use headwater_error::Explanation;
 use headwater_schema::Schema;
 
 use super::error::RowProblem;
@@ -18,7 +19,7 @@ use crate::Schemas;
 use crate::typed::formats::Version;
 
 /// Checks whether Avro has types for a column. The error is the reason.
-pub(super) fn check(array: &ArrayRef) -> Result<(), String> {
+pub(super) fn check(array: &ArrayRef) -> Result<(), Explanation> {
     derive::schema(array, None).map(drop)
 }
 
@@ -102,7 +103,7 @@ impl<'a> AvroRows<'a> {
             Schema::Avro(schema) => Some(schema),
             _ => None,
         });
-        let schema = derive::schema(&self.array, latest).map_err(RowProblem::NoAvro)?;
+        let schema = derive::schema(&self.array, latest).map_err(RowProblem::NoSchema)?;
         let write = encode::encoder(&schema, &schema.root, &self.array).map_err(RowProblem::NoAvro)?;
         write(row, &mut Vec::new()).map_err(RowProblem::NoAvro)?;
         let id = self.registry.register(subject, Schema::Avro(schema))?;

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use headwater_env::{Disk, crashsafe};
+use headwater_error::{Explain, Explanation};
 use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Format as Language, Import, Schema};
 
@@ -202,7 +203,7 @@ impl Definition {
     ///
     /// # Errors
     /// The message for the user.
-    pub fn read(disk: &Disk, format: Format, given: &str) -> Result<Option<Definition>, String> {
+    pub fn read(disk: &Disk, format: Format, given: &str) -> Result<Option<Definition>, Explanation> {
         let is_name = |name: &str| name.chars().all(|char| char.is_alphanumeric() || "._".contains(char));
         let named = given.rsplit_once('#').filter(|(_, name)| is_name(name));
         let source = named.map_or(given, |(source, _)| source).trim();
@@ -219,7 +220,9 @@ impl Definition {
             _ => return Ok(None),
         };
         if ![needed, Format::Auto].contains(&format) {
-            return Err(format!("this schema needs the format `{}`, not `{}`", needed.name(), format.name()));
+            return Err(
+                format!("this schema needs the format `{}`, not `{}`", needed.name(), format.name()).into()
+            );
         }
         let (mut text, mut imports) = (source.to_owned(), Vec::new());
         if is_file {
@@ -227,7 +230,7 @@ impl Definition {
                 .map_err(|error| format!("cannot read `{source}`: {error}"))?;
             add_imports(disk, Path::new(source), &text, &mut HashSet::new(), &mut imports);
         }
-        let schema = Schema::parse(language, &text, &imports).map_err(|error| error.to_string())?;
+        let schema = Schema::parse(language, &text, &imports).map_err(|error| error.explain())?;
         let message =
             named.map(|(_, name)| message(&schema, name).ok_or(format!("there is no message `{name}`")));
         Ok(Some(Definition { message: message.transpose()?, schema: Arc::new(schema) }))

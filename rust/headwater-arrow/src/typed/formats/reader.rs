@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use headwater_error::{Explain, Explanation};
 use headwater_registry::SchemaId;
 use headwater_schema::Schema;
 
@@ -38,7 +39,7 @@ pub(crate) struct Reader {
     /// The writer of [`Encoding::definition`].
     given: Option<Compiled>,
     /// The registry's answers: a schema, or why there is none.
-    schemas: BTreeMap<SchemaId, Result<Arc<Schema>, String>>,
+    schemas: BTreeMap<SchemaId, Result<Arc<Schema>, Explanation>>,
     unknown: usize,
     writers: Writers,
     /// Whether the last valid record had a frame.
@@ -167,29 +168,27 @@ impl Reader {
     }
 
     /// Asks the registry. An unknown id makes records bad; any other failure says nothing about them, and is an error.
-    pub(super) async fn look_up(&mut self, id: SchemaId) -> Result<(), String> {
+    pub(super) async fn look_up(&mut self, id: SchemaId) -> Result<(), Explanation> {
         let Some(registry) = &self.registry else { return Ok(()) };
         if self.unknown >= UNKNOWN_MAX {
-            return Err(format!(
-                "the records name more than {UNKNOWN_MAX} unknown schema ids; check the format and the registry"
-            ));
+            return Err(format!("the records name more than {UNKNOWN_MAX} unknown schema ids")
+                .with_hint("check the format and the registry"));
         }
         let limit = self.output.limit;
         let answer = match registry.get(id, limit).await {
             Ok(schema) if schema.memory_bytes() > limit.schemas() => {
-                Err(format!("cannot use schema {id}: {TOO_LARGE}"))
+                Err(format!("cannot use schema {id}: {TOO_LARGE}").into())
             }
             Ok(schema) => Ok(schema),
-            Err(error) if error.is_not_found() => Err(format!(
-                "unknown schema id {id}; if the topic uses another schema registry, give its URL"
-            )),
+            Err(error) if error.is_not_found() => Err(format!("unknown schema id {id}")
+                .with_hint("if the topic uses another schema registry, give its URL")),
             Err(error) if error.is_invalid_schema() => {
-                Err(format!("schema {id} is invalid: {:.300}", error.to_string()))
+                Err(format!("schema {id} is invalid: {:.300}", error.to_string()).into())
             }
             Err(error) if self.tolerates_denials && error.status() == 403 => {
-                Err(format!("cannot get schema {id} from the registry: {error}"))
+                Err(error.context(&format!("cannot get schema {id} from the registry")))
             }
-            Err(error) => return Err(format!("cannot get schema {id} from the registry: {error}")),
+            Err(error) => return Err(error.context(&format!("cannot get schema {id} from the registry"))),
         };
         self.unknown += usize::from(answer.is_err());
         if is_full(self.schemas.values().flatten().chain(&answer), limit.schemas()) {
@@ -201,7 +200,7 @@ impl Reader {
 
     /// Looks up the schema of a record if necessary. Blocking.
     #[inline]
-    pub(crate) fn prepare(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<(), String> {
+    pub(crate) fn prepare(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<(), Explanation> {
         match (self.missing(bytes, header), &self.registry) {
             (Some(id), Some(registry)) => registry.clone().wait(self.look_up(id))?,
             _ => Ok(()),
@@ -213,12 +212,13 @@ impl Reader {
         &'a mut self,
         bytes: &'a [u8],
         header: Option<&'a [u8]>,
-    ) -> Result<Found<'a>, String> {
-        if bytes.len() > self.output.limit.input() {
-            return Err(TOO_LARGE.to_owned());
+    ) -> Result<Found<'a>, Explanation> {
+        if self.is_too_large(bytes) {
+            return Err(TOO_LARGE.into());
         }
         let frame = self.frame(bytes, header).map_err(|id| {
-            format!("its first bytes can be fields or the schema id {id}; start at an earlier record, or use a registry instead of the given schema")
+            format!("its first bytes can be fields or the schema id {id}")
+                .with_hint("start at an earlier record, or use a registry instead of the given schema")
         })?;
         let Some((id, rest)) = frame else { return self.read_unframed(bytes) };
         let (schema, stands_in) = match (self.schemas.get(&id), &self.encoding.definition) {
@@ -227,20 +227,23 @@ impl Reader {
             // Registries count from 1.
             (_, None) if header.is_none() && matches!(bytes, [0, 0, 0, 0, 0, _, _, _]) => {
                 return Err(
-                    "its 8 bytes name no schema; if they are a number, use the format `long`".to_owned()
+                    "its 8 bytes name no schema".with_hint("if they are a number, use the format `long`")
                 );
             }
             (_, None) if header.is_none() && bytes.len() == size_of::<i64>() => {
-                return Err(format!(
-                    "a number, or a record with the unknown schema id {id}; use the format `long`, or give the URL of its schema registry"
-                ));
+                return Err(format!("a number, or a record with the unknown schema id {id}")
+                    .with_hint("use the format `long`, or give the URL of its schema registry"));
             }
             (Some(Err(reason)), None) => return Err(reason.clone()),
-            (None, None) => return Err(format!("unknown schema id {id}; give the URL of a schema registry")),
+            (None, None) => {
+                return Err(format!("unknown schema id {id}").with_hint("give the URL of a schema registry"));
+            }
         };
         let (format, expected) = (Format::of(schema), self.encoding.format);
         if format != expected && expected != Format::Auto {
-            return Err(format!("schema {id} has the format `{}`, not `{}`", format.name(), expected.name()));
+            return Err(
+                format!("schema {id} has the format `{}`, not `{}`", format.name(), expected.name()).into()
+            );
         }
         let (mut rest, mut indexes) = (Input(rest), Vec::new());
         let has_more = !rest.0.is_empty();
@@ -270,7 +273,12 @@ impl Reader {
         decode(writer, if header.is_some() { bytes } else { rest.0 }).inspect(|_| self.had_frame = Some(true))
     }
 
-    fn read_unframed<'a>(&'a mut self, mut bytes: &'a [u8]) -> Result<Found<'a>, String> {
+    /// Returns whether `bytes` exceeds the limit for one key or value.
+    pub(super) fn is_too_large(&self, bytes: &[u8]) -> bool {
+        bytes.len() > self.output.limit.input()
+    }
+
+    fn read_unframed<'a>(&'a mut self, mut bytes: &'a [u8]) -> Result<Found<'a>, Explanation> {
         let (format, output) = (self.encoding.format, self.output);
         if let Some(content) = primitive::decode(format, bytes, output) {
             return Ok((content?, None));
@@ -279,7 +287,10 @@ impl Reader {
             return decode(given, bytes).inspect(|_| self.had_frame = Some(false));
         }
         if matches!(format, Format::Avro | Format::Protobuf) {
-            return Err("no schema id; give an `.avsc` or `.proto` file as the schema, or use the format `auto` if the topic also has JSON".to_owned());
+            return Err("no schema id".with_hint(
+                "give an `.avsc` or `.proto` file as the schema, or use the format `auto` if the \
+                 topic also has JSON",
+            ));
         }
         let is_key = output.part == Part::Key;
         match self.opens_connect.then(|| connect::split(bytes)).flatten() {
@@ -302,13 +313,16 @@ impl Reader {
             }
             None => {}
         }
-        Ok((output.json(bytes, is_key).map_err(|reason| reason + &framing_hint(bytes))?, None))
+        Ok((
+            output.json(bytes, is_key).map_err(|reason| Explanation::new(reason, framing_hint(bytes)))?,
+            None,
+        ))
     }
 }
 
 #[inline]
-fn decode<'a>(writer: &'a Compiled, bytes: &'a [u8]) -> Result<Found<'a>, String> {
-    let writer = writer.as_ref()?;
+fn decode<'a>(writer: &'a Compiled, bytes: &'a [u8]) -> Result<Found<'a>, Explanation> {
+    let writer = writer.as_ref().map_err(String::as_str)?;
     Ok((writer.decode(bytes)?, Some(writer)))
 }
 
@@ -338,8 +352,7 @@ fn message(schema: &Schema, indexes: &[i32]) -> Option<headwater_schema::prost_r
 }
 
 /// Returns what to add to the error about bytes that were read as plain JSON; nothing unless they have a frame.
-pub(crate) fn framing_hint(bytes: &[u8]) -> String {
-    let hint =
-        |(id, _)| format!("; it begins with the schema id {id} of a registry, so use the format `auto`");
-    schema_id(bytes).map(hint).unwrap_or_default()
+pub(crate) fn framing_hint(bytes: &[u8]) -> Option<String> {
+    let hint = |(id, _)| format!("it begins with the schema id {id} of a registry, so use the format `auto`");
+    schema_id(bytes).map(hint)
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_error::Explanation;
 use headwater_registry::SchemaId;
 
 use super::debezium::Evidence;
@@ -74,7 +75,7 @@ impl Recognizer {
     ///
     /// # Errors
     /// The registry has failed.
-    pub fn add(&mut self, value: &[u8], header: Option<&[u8]>) -> Result<(), String> {
+    pub fn add(&mut self, value: &[u8], header: Option<&[u8]>) -> Result<(), Explanation> {
         let kind = match (schema_id(header.unwrap_or(value)), connect::split(value)) {
             (Some((id, _)), _) if self.ids.len() >= SCHEMA_IDS_MAX && !self.ids.contains(&id) => {
                 return Ok(());
@@ -91,7 +92,7 @@ impl Recognizer {
         Ok(())
     }
 
-    fn registered(&mut self, id: SchemaId, value: &[u8], header: Option<&[u8]>) -> Result<Kind, String> {
+    fn registered(&mut self, id: SchemaId, value: &[u8], header: Option<&[u8]>) -> Result<Kind, Explanation> {
         self.ids.insert(id);
         self.reader.prepare(value, header)?;
         let description = match self.reader.schema(id).map(|schema| Format::of(schema)) {

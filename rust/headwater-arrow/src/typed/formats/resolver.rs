@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arrow_schema::Fields;
+use headwater_error::{Explain, Explanation};
 use headwater_registry::SchemaId;
 use headwater_schema::Schema;
 use headwater_schema::prost_reflect::MessageDescriptor;
@@ -19,7 +20,7 @@ use super::reader::FIELD_BYTES;
 use super::rows::declared_fields;
 use super::schemas::Version;
 use super::sql_types::SqlField;
-use super::text::MAY_BE_NUMBER;
+use super::text::may_be_number;
 use super::writer::Output;
 use super::{Decoding, Format, Part, Reader, Writer};
 use crate::typed::shape::{Guard, Objects};
@@ -105,7 +106,7 @@ impl Resolver {
         reader: &Reader,
         bytes: &[u8],
         header: Option<&[u8]>,
-    ) -> Result<Option<&'static str>, String> {
+    ) -> Result<Option<Explanation>, Explanation> {
         if self.may_be_numbers
             && header.is_none()
             && let Some(id) = reader.schema_number(bytes, header)
@@ -113,14 +114,14 @@ impl Resolver {
             && let Some(registry) = &self.decoding.registry
         {
             self.may_be_numbers = bytes.len() == size_of::<i64>() && !registry.has_id(&self.subject, id)?;
-            return Ok(self.may_be_numbers.then_some(MAY_BE_NUMBER));
+            return Ok(self.may_be_numbers.then(may_be_number));
         }
         Ok(None)
     }
 
     /// Returns the index of a writer for [`Resolver::get`], and whether it is new. Fails if the registry does.
     #[inline]
-    pub(crate) fn resolve(&mut self, writer: &Arc<Writer>) -> Result<(usize, bool), String> {
+    pub(crate) fn resolve(&mut self, writer: &Arc<Writer>) -> Result<(usize, bool), Explanation> {
         match self.find(writer) {
             Some(index) => Ok((index, false)),
             None => self.add(writer).map(|()| (self.resolved.len() - 1, true)),
@@ -155,7 +156,7 @@ impl Resolver {
     }
 
     #[cold]
-    fn add(&mut self, writer: &Arc<Writer>) -> Result<(), String> {
+    fn add(&mut self, writer: &Arc<Writer>) -> Result<(), Explanation> {
         // JSON has no renames or defaults, so only inference needs its other versions.
         let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.has_identities());
         let is_new = needs_subject && !self.lineage.has_version(writer);
@@ -219,7 +220,7 @@ impl Resolver {
     }
 
     /// Returns the subject that has the writer's record type, under any of Confluent's three naming strategies.
-    fn versions_of(&self, writer: &Writer) -> Result<Vec<Version>, String> {
+    fn versions_of(&self, writer: &Writer) -> Result<Vec<Version>, Explanation> {
         let name = writer.model.type_names.first();
         let by_type = name.into_iter().flat_map(|name| [format!("{}-{name}", self.topic), name.clone()]);
         for subject in Vec::from_iter([self.subject.clone()].into_iter().chain(by_type)) {
@@ -234,7 +235,7 @@ impl Resolver {
 
     /// Adds the subject of a topic whose records have named no schema. If a Protobuf file has several messages that
     /// could be the records, this adds nothing, unless it `may_guess` the first one.
-    pub(crate) fn add_subject(&mut self, may_guess: bool) -> Result<(), String> {
+    pub(crate) fn add_subject(&mut self, may_guess: bool) -> Result<(), Explanation> {
         let versions = self.versions(&self.subject)?;
         let messages = versions.last().map(|(_, schema)| outer_messages(schema)).unwrap_or_default();
         if may_guess || messages.len() <= 1 {
@@ -244,7 +245,7 @@ impl Resolver {
     }
 
     /// Returns the versions of a subject that have the expected format.
-    fn versions(&self, subject: &str) -> Result<Vec<Version>, String> {
+    fn versions(&self, subject: &str) -> Result<Vec<Version>, Explanation> {
         let expected = self.decoding.encoding(self.output.part).format;
         let Some(registry) = self.decoding.registry.as_ref().filter(|_| expected.has_schemas()) else {
             return Ok(Vec::new());
@@ -256,9 +257,9 @@ impl Resolver {
                 ));
                 Vec::new()
             }
-            other => {
-                other.map_err(|error| format!("cannot get subject `{subject}` from the registry: {error}"))?
-            }
+            other => other.map_err(|error| {
+                error.context(&format!("cannot get subject `{subject}` from the registry"))
+            })?,
         };
         versions.retain(|(_, schema)| expected == Format::Auto || expected == Format::of(schema));
         Ok(versions)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use headwater_error::Explanation;
 
 use super::cell::{Cell, apply_database_types};
 use super::conversion::Conversion;
@@ -47,7 +48,7 @@ pub enum RowError {
     /// The record is bad, for this reason.
     Bad(String),
     /// The registry has failed, which says nothing about the record.
-    Registry(String),
+    Registry(Explanation),
     /// [`RowDecoder::try_decode`] would have to wait for the registry.
     WouldBlock,
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arrow_array::cast::AsArray;
 use headwater_env::sync::Mutex;
+use headwater_error::{Explain, Explanation};
 use headwater_registry::{Candidate, Error, Registry, SchemaId};
 use headwater_schema::Schema;
 use tokio::runtime::Handle;
@@ -87,7 +88,7 @@ impl Schemas {
     }
 
     /// Fails if the wait is interrupted.
-    pub(super) fn wait<T>(&self, request: impl Future<Output = T>) -> Result<T, String> {
+    pub(super) fn wait<T>(&self, request: impl Future<Output = T>) -> Result<T, Explanation> {
         let mut request = Box::pin(request);
         loop {
             match self.shared.runtime.block_on(async { tokio::time::timeout(WAIT_SLICE, &mut request).await })
@@ -123,7 +124,7 @@ impl Schemas {
         &self,
         subject: &str,
         limit: DecodeLimit,
-    ) -> Result<Result<Vec<Version>, Error>, String> {
+    ) -> Result<Result<Vec<Version>, Error>, Explanation> {
         self.wait(async {
             let (registry, subject, mut versions) = (&self.shared.registry, subject.parse()?, Vec::new());
             for number in registry.version_numbers(&subject).await?.into_iter().rev() {
@@ -154,7 +155,7 @@ impl Schemas {
     }
 
     /// Returns whether a version of a subject has this id. Fails if the registry does. Blocking.
-    pub(super) fn has_id(&self, subject: &str, id: i32) -> Result<bool, String> {
+    pub(super) fn has_id(&self, subject: &str, id: i32) -> Result<bool, Explanation> {
         let key = (subject.to_owned(), id);
         if let Some(known) = self.shared.memberships.lock().get(&key) {
             return Ok(*known);
@@ -162,7 +163,9 @@ impl Schemas {
         let has_id = match self.wait(self.ids(subject))? {
             Ok(ids) => ids.contains(&i64::from(id)),
             Err(error) if matches!(error.status(), 403 | 404) => false,
-            Err(error) => return Err(format!("cannot get subject `{subject}` from the registry: {error}")),
+            Err(error) => {
+                return Err(error.context(&format!("cannot get subject `{subject}` from the registry")));
+            }
         };
         let mut memberships = self.shared.memberships.lock();
         if memberships.len() >= CACHED_MAX {
@@ -218,11 +221,11 @@ impl Schemas {
     }
 }
 
-fn for_writer<T>(subject: &str, answer: Result<Result<T, Error>, String>) -> Result<T, RowProblem> {
+fn for_writer<T>(subject: &str, answer: Result<Result<T, Error>, Explanation>) -> Result<T, RowProblem> {
     let failed =
         |reason, is_outage| RowProblem::NotRegistered { subject: subject.to_owned(), reason, is_outage };
     let answer = answer.map_err(|interrupted| failed(interrupted, false))?;
-    answer.map_err(|error| failed(error.to_string(), error.status() >= 500))
+    answer.map_err(|error| failed(error.explain(), error.status() >= 500))
 }
 
 pub(super) fn is_full<'a>(cache: impl Iterator<Item = &'a Arc<Schema>>, bytes_max: usize) -> bool {

@@ -5,14 +5,15 @@
 
 use std::collections::BTreeSet;
 
+use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use headwater_record::RecordView;
 
 use super::{Content, Decoding, Encoding, Format, Part, Reader, Schemas, connect};
-use crate::typed::limit::TOO_LARGE;
 
-pub(super) const MAY_BE_NUMBER: &str =
-    "its 8 bytes can be a number or have a schema; choose a format such as `long` or `avro`";
+pub(super) fn may_be_number() -> Explanation {
+    "its 8 bytes can be a number or have a schema".with_hint("choose a format such as `long` or `avro`")
+}
 
 /// Decodes the keys or the values of records to JSON.
 pub struct TextDecoder {
@@ -53,14 +54,14 @@ impl TextDecoder {
         self
     }
 
-    async fn uses(&mut self, topic: &str, id: i64) -> Result<bool, String> {
+    async fn uses(&mut self, topic: &str, id: i64) -> Result<bool, Explanation> {
         if let Some(registry) = self.unasked.take_if(|_| !self.used.contains(&id)) {
             let subject = format!("{topic}-{}", self.part.name());
             match registry.ids(&subject).await {
                 Ok(ids) => self.used.extend(ids),
                 Err(error) if matches!(error.status(), 403 | 404) => {}
                 Err(error) => {
-                    return Err(format!("cannot get subject `{subject}` from the registry: {error}"));
+                    return Err(error.context(&format!("cannot get subject `{subject}` from the registry")));
                 }
             }
         }
@@ -77,7 +78,7 @@ impl TextDecoder {
         &mut self,
         topic: &str,
         record: &RecordView<'_>,
-    ) -> Result<Option<Result<Vec<u8>, String>>, String> {
+    ) -> Result<Option<Result<Vec<u8>, Explanation>>, Explanation> {
         let Some(bytes) = (if self.part == Part::Key { record.key } else { record.value }) else {
             return Ok(None);
         };
@@ -93,20 +94,18 @@ impl TextDecoder {
             // Registries count from 1.
             Some(..=0) => return Ok(None),
             Some(id) if bytes.len() == size_of::<i64>() && !self.uses(topic, id).await? => {
-                return Ok(Some(Err(MAY_BE_NUMBER.to_owned())));
+                return Ok(Some(Err(may_be_number())));
             }
             _ => {}
         }
         if let Some(id) = self.reader.missing(bytes, header) {
             self.reader.look_up(id).await?;
         }
+        // A large value that is plain text needs no decoding, so it is not bad.
+        if self.reader.is_too_large(bytes) && header.is_none() && self.allows_plain && is_plain(bytes) {
+            return Ok(None);
+        }
         Ok(match self.reader.read(bytes, header).inspect(|_| self.used.extend(id)) {
-            // A large value that is plain text needs no decoding, so it is not bad.
-            Err(reason)
-                if reason == TOO_LARGE && header.is_none() && self.allows_plain && is_plain(bytes) =>
-            {
-                None
-            }
             Ok((Content::Json(text), _)) => (*text != *bytes).then(|| Ok(text.into_owned())),
             Ok((Content::Datum { datum, .. }, _)) => Some(Ok(datum.to_json())),
             Err(reason) => Some(Err(reason)),

@@ -139,9 +139,9 @@ fn check(
 fn check_still_copier(mirror: &Mirror, change: &Change, generation: i32) -> Result<(), String> {
     match change {
         Change::Start { copier, .. } if *copier == mirror.copier => Ok(()),
-        Change::Start { .. } => mirror.check_copier(mirror.generation.wrapping_sub(1)),
+        Change::Start { .. } => mirror.check_copier(mirror.generation.wrapping_sub(1)).map_err(String::from),
         Change::Partitions(_) | Change::Grow { .. } | Change::Note { .. } | Change::Origins(_) => {
-            mirror.check_copier(generation)
+            mirror.check_copier(generation).map_err(String::from)
         }
         Change::Promote | Change::MakeReadOnly | Change::MakeWritable => Ok(()),
     }

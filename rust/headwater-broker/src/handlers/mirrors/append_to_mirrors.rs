@@ -169,7 +169,9 @@ fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Targ
         // The metadata of this broker is behind.
         return Err(retry());
     }
-    mirror.check_copier(requested.generation).map_err(|reason| (ErrorCode::ProducerFenced, reason))?;
+    mirror
+        .check_copier(requested.generation)
+        .map_err(|reason| (ErrorCode::ProducerFenced, reason.to_string()))?;
     let partition = parts
         .partitions
         .led(&topic.name, index)
@@ -190,7 +192,7 @@ fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Targ
 
 /// Checks that the append hides no loss. Returns whether it jumps over an accepted gap.
 fn check_continuation(state: &MirrorPartition, requested: &MirrorAppend) -> Result<bool, Rejection> {
-    if let Some(reason) = &state.stopped {
+    if let Some(reason) = state.stopped.as_ref().map(|stop| stop.reason()) {
         return Err((ErrorCode::PolicyViolation, format!("copying has stopped: {reason:.300}")));
     }
     let MirrorAppend { expected_end: end, source_start, next_offset, .. } = *requested;

@@ -1,6 +1,7 @@
 //! `consume --value-format` and `--key-format`: keys and values as JSON.
 
 use headwater_arrow::{BadRows, FieldSource, Part, TableOptions, TextDecoder};
+use headwater_error::Explain;
 
 use crate::failure::{Failure, print_to_stderr};
 use crate::record_text::LocatedRecord;
@@ -41,7 +42,7 @@ impl Decoders {
                 Err(reason) => {
                     let (part, offset) = (part.name(), record.offset);
                     let problem =
-                        format!("{topic}-{partition}: the {part} at offset {offset} is bad: {reason}");
+                        reason.context(&format!("{topic}-{partition}: the {part} at offset {offset} is bad"));
                     if self.bad_rows == BadRows::Fail {
                         return Err(Failure::new(problem).hint("`--bad-rows column` prints its bytes"));
                     }

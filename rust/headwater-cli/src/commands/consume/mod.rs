@@ -254,7 +254,7 @@ fn find_extent(cluster: &ClusterSources, topic: &str, plan: &ScanPlan) -> Result
         ScanError::DataLoss { accepted_by, .. } => {
             Failure::new(error).hint(format!("`--on-data-loss {accepted_by}` accepts this loss"))
         }
-        ScanError::NotReached(error) => Failure::new(&error).hint(error.place.remedy()),
+        ScanError::NotReached(error) => Failure::new(error.to_string()).hint(error.place.remedy()),
         ScanError::UnknownPartitions { partitions, .. } => {
             let (count, missing) = (sources.len(), partitions[0]);
             Failure::usage(format!("`{topic}` has {count} partitions, there is no partition {missing}"))

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use headwater_error::Explain;
 
 use crate::client_flags::ClientFlags;
 use crate::commands::cluster::layout::Layout;
@@ -51,10 +52,10 @@ impl AddReplicas {
         for topic in &topics {
             let most = topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
             if most > factor {
-                return Err(Failure::new(format!(
-                    "`{}` has {most} replicas; replicas can only be added, not removed",
-                    topic.name
-                )));
+                return Err(Failure::new(
+                    format!("`{}` has {most} replicas", topic.name)
+                        .with_hint("replicas can only be added, not removed"),
+                ));
             }
         }
         let mut layout = Layout::new(&nodes, &topics);

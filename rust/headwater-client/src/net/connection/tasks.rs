@@ -162,7 +162,12 @@ fn fail_oversized_fetch(shared: &Shared, error: &io::Error) {
     if pending.front().is_some_and(|oldest| oldest.is_fetch)
         && let Some(fetch) = pending.pop_front()
     {
-        let error = ClientError::FetchTooLarge { node: shared.node.clone(), bytes, bytes_max };
+        let error = ClientError::FetchTooLarge {
+            request: "a fetch".into(),
+            node: shared.node.clone(),
+            bytes,
+            bytes_max,
+        };
         // The caller may have stopped waiting.
         fetch.answer.send(Err(error)).ok();
     }

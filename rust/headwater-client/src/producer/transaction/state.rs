@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_error::Explain;
 use headwater_record::TopicPartition;
 
 use crate::error::ClientError;
@@ -125,15 +126,15 @@ impl State {
     /// Returns the error for an `action` that is not allowed in this phase.
     fn invalid_call(&self, action: &str) -> ClientError {
         let first = match self.phase {
-            Phase::Uninitialized => "call init_transactions() first",
-            Phase::Initializing => "init_transactions() has not finished; call it again",
-            Phase::Ready => "no transaction is open; call begin_transaction() first",
-            Phase::InTransaction => "a transaction is open; commit or abort it first",
-            Phase::Committing => "commit_transaction() has not finished; call it again",
-            Phase::Aborting => "abort_transaction() has not finished; call it again",
+            Phase::Uninitialized => "call init_transactions() first".into(),
+            Phase::Initializing => "init_transactions() has not finished".with_hint("call it again"),
+            Phase::Ready => "no transaction is open".with_hint("call begin_transaction() first"),
+            Phase::InTransaction => "a transaction is open".with_hint("commit or abort it first"),
+            Phase::Committing => "commit_transaction() has not finished".with_hint("call it again"),
+            Phase::Aborting => "abort_transaction() has not finished".with_hint("call it again"),
             Phase::AbortableError | Phase::FatalError => return self.error.clone(),
         };
-        ClientError::Misuse(format!("cannot {action}: {first}"))
+        ClientError::Misuse(first.context(&format!("cannot {action}")))
     }
 
     /// Starts the initialization. Returns false if it is already done.
@@ -219,8 +220,8 @@ impl State {
 
     pub(super) fn commit(&mut self) -> Result<(), ClientError> {
         if self.phase == Phase::InTransaction && !self.unconfirmed_offsets.is_empty() {
-            let first = "send_offsets_to_transaction() has not finished; call it again, or abort";
-            return Err(ClientError::Misuse(format!("cannot commit: {first}")));
+            let first = "send_offsets_to_transaction() has not finished".with_hint("call it again, or abort");
+            return Err(ClientError::Misuse(first.context("cannot commit")));
         }
         self.enter(Phase::Committing, "commit")
     }

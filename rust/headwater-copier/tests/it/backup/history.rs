@@ -145,7 +145,7 @@ fn a_continuous_backup_deletes_its_old_manifests() {
             }
         );
         assert!(stored.unwrap().manifest >= 200);
-        assert_eq!(sites.check(true).await.problems, [""; 0]);
+        assert_eq!(sites.check(true).await.problems, []);
     });
 }
 

@@ -95,7 +95,7 @@ impl TextEncoder {
             self.spend(defaults.steps() + encoded.as_ref().map_or(0, Vec::len), depth)?;
             out.extend(encoded.ok_or_else(|| format!("the field `{name:.100}` is missing"))?);
         }
-        given.keys().next().map_or(Ok(()), |name| Err(format!("unknown field `{name:.100}`")))
+        given.keys().next().map_or(Ok(()), |name| Err(format!("unknown field `{name:.100}`").into()))
     }
 
     fn union(

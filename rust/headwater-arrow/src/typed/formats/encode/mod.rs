@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use arrow_buffer::i256;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use headwater_error::{Explain, Explanation};
 use headwater_schema::Schema;
 
 use super::{Format, Logical, primitive};
@@ -27,7 +28,7 @@ const VALUE_STEPS: usize = 32;
 const VALUES_MAX: usize = 20_000;
 const DEPTH_MAX: usize = 64;
 
-type Outcome<T = ()> = Result<T, String>;
+type Outcome<T = ()> = Result<T, Explanation>;
 
 /// Encodes the keys or the values of one request.
 pub struct TextEncoder {
@@ -44,7 +45,7 @@ impl TextEncoder {
     pub fn new(format: Format, schema: Option<(i32, Arc<Schema>)>) -> Outcome<TextEncoder> {
         match schema.as_ref().map(|(id, schema)| (id, Format::of(schema))) {
             Some((id, own)) if ![own, Format::Auto].contains(&format) => {
-                Err(format!("schema {id} has the format `{}`, not `{}`", own.name(), format.name()))
+                Err(format!("schema {id} has the format `{}`, not `{}`", own.name(), format.name()).into())
             }
             _ => Ok(TextEncoder { format, schema, steps_left: STEPS_MAX }),
         }
@@ -60,19 +61,20 @@ impl TextEncoder {
             if self.format == Format::Json {
                 compact_json(text.as_bytes(), &mut String::new())?;
             }
-            return primitive::encode(self.format, text)
-                .ok_or_else(|| format!("expected the format `{}`, got {text:.100}", self.format.name()));
+            return primitive::encode(self.format, text).ok_or_else(|| {
+                format!("expected the format `{}`, got {text:.100}", self.format.name()).into()
+            });
         };
         let mut outcome = self.with_schema(id, &schema, text);
         if outcome.is_err() && !text.trim_start().starts_with(['{', '[', '"']) {
             outcome = self.with_schema(id, &schema, &serde_json::Value::from(text).to_string()).or(outcome);
         }
-        outcome.map_err(|reason| format!("does not fit schema {id}: {reason}"))
+        outcome.map_err(|reason| reason.context(&format!("does not fit schema {id}")))
     }
 
     fn with_schema(&mut self, id: i32, schema: &Schema, text: &str) -> Outcome<Vec<u8>> {
         if text.matches([',', '{', '[']).count() > VALUES_MAX {
-            return Err(format!("more than {VALUES_MAX} values; send it with a Kafka client"));
+            return Err(format!("more than {VALUES_MAX} values").with_hint("send it with a Kafka client"));
         }
         let (mut json, mut out) = (String::new(), [&[0], &id.to_be_bytes()[..]].concat());
         compact_json(text.as_bytes(), &mut json)?;
@@ -93,23 +95,23 @@ impl TextEncoder {
     fn spend(&mut self, bytes: usize, depth: usize) -> Outcome {
         self.steps_left = self.steps_left.saturating_sub(bytes + VALUE_STEPS);
         match self.steps_left {
-            0 => Err("the request takes too much work to encode; send fewer records".to_owned()),
-            _ if depth > DEPTH_MAX => Err("nested too deeply".to_owned()),
+            0 => Err("the request takes too much work to encode".with_hint("send fewer records")),
+            _ if depth > DEPTH_MAX => Err("nested too deeply".into()),
             _ => Ok(()),
         }
     }
 }
 
 fn parse(json: &str) -> Outcome<Value<'_>> {
-    Json::new(json.as_bytes()).value().map_err(|error| error.to_string())
+    Json::new(json.as_bytes()).value().map_err(|error| error.to_string().into())
 }
 
-fn expected(what: &str, value: Value<'_>) -> String {
-    format!("expected {what:.200}, got {:.100}", String::from_utf8_lossy(value.source()))
+fn expected(what: &str, value: Value<'_>) -> Explanation {
+    format!("expected {what:.200}, got {:.100}", String::from_utf8_lossy(value.source())).into()
 }
 
-fn within(name: &str) -> impl Fn(String) -> String {
-    move |reason| format!("`{name:.100}`: {reason}")
+fn within(name: &str) -> impl Fn(Explanation) -> Explanation {
+    move |reason| reason.context(&format!("`{name:.100}`"))
 }
 
 fn fields(value: Value<'_>) -> Outcome<BTreeMap<Cow<'_, str>, Value<'_>>> {
@@ -118,7 +120,7 @@ fn fields(value: Value<'_>) -> Outcome<BTreeMap<Cow<'_, str>, Value<'_>>> {
     while has_more {
         let name = json.name().map_err(|error| error.to_string())?.resolve()?;
         if fields.insert(name.clone(), json.value().map_err(|error| error.to_string())?).is_some() {
-            return Err(format!("the field `{name:.100}` is repeated"));
+            return Err(format!("the field `{name:.100}` is repeated").into());
         }
         has_more = json.more_fields() == Ok(true);
     }

@@ -39,10 +39,11 @@ impl TextEncoder {
                     return Err(format!(
                         r#"several messages fit; choose one with a field like `"{TYPE_FIELD}": "{}"`"#,
                         message.name()
-                    ));
+                    )
+                    .into());
                 }
                 (Err(reason), _) => {
-                    reasons.extend((reasons.len() < 5).then(|| within(message.name())(reason)))
+                    reasons.extend((reasons.len() < 5).then(|| within(message.name())(reason).to_string()))
                 }
             }
         }
@@ -67,7 +68,7 @@ impl TextEncoder {
             let value = given.remove(name).or_else(|| given.remove(field.json_name()));
             match value.filter(|value| value.source() != b"null") {
                 None if field.cardinality() == Cardinality::Required => {
-                    return Err(format!("the field `{name}` is missing"));
+                    return Err(format!("the field `{name}` is missing").into());
                 }
                 None => {}
                 Some(_)
@@ -76,13 +77,13 @@ impl TextEncoder {
                         .oneof_index
                         .is_some_and(|index| !oneofs.insert(index)) =>
                 {
-                    return Err(format!("`{name}` and another field of its `oneof` are both set"));
+                    return Err(format!("`{name}` and another field of its `oneof` are both set").into());
                 }
                 Some(value) => self.field(&field, value, depth + 1, &mut out).map_err(within(name))?,
             }
         }
         let unknown = given.keys().find(|name| depth > 0 || *name != TYPE_FIELD);
-        unknown.map_or(Ok(out), |name| Err(format!("unknown field `{name:.100}`")))
+        unknown.map_or(Ok(out), |name| Err(format!("unknown field `{name:.100}`").into()))
     }
 
     /// Writes the same bytes as generated code, because the bytes of a key decide its partition.

@@ -1,6 +1,7 @@
 //! What a mirror accepts from its copier, and from others.
 
 use headwater_client::admin::{ConfigChange, ConfigResource};
+use headwater_client::mirror::{StopKind, Stopped};
 use headwater_protocol::messages::ApiVersionsRequest;
 
 use super::*;
@@ -135,7 +136,7 @@ fn a_gap_must_be_accepted_and_aborts_open_transactions() {
         let next = target.request(1, &[at(10, in_transaction(&env, 1, "later")), at(11, commit(&env, 1))]);
         let error = target.send(Append { source_start: 10, ..next.clone() }).await.unwrap_err();
         assert!(error.to_string().contains("offsets 1 to 9"), "{error}");
-        target.change(PartitionChange::Stop { reason: "too late".into() }).await;
+        target.change(PartitionChange::Stop(Stopped::new(StopKind::Removed, &"too late".into()))).await;
         assert_eq!(code(target.send(next.clone()).await), ErrorCode::PolicyViolation);
         assert!(target.leader().await.scrape().contains("mirror_stopped{topic=\"t\",partition=\"0\"} 1\n"));
         let gap = Gap { offsets: 1..10, reason: "too late".into() };

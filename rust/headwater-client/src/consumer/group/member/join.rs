@@ -129,7 +129,7 @@ impl Member {
         let mut protocols = Vec::new();
         for strategy in &config.partition_assignment_strategy {
             let metadata = protocol::subscription(*strategy, &info).map_err(|error| {
-                ClientError::Misuse(format!("the subscription cannot be encoded: {error}"))
+                ClientError::Misuse(format!("the subscription cannot be encoded: {error}").into())
             })?;
             protocols.push(JoinGroupRequestProtocol { name: strategy.name().into(), metadata });
         }
@@ -162,7 +162,7 @@ impl Member {
             return Ok(());
         }
         let feature = "static membership (group.instance.id)".to_owned();
-        Err(ClientError::Unsupported { node: connection.node().to_owned(), feature })
+        Err(ClientError::Unsupported { node: connection.node().to_owned(), feature, hint: None })
     }
 
     /// Returns the assignments of all members if this one is the leader; empty otherwise.
@@ -180,6 +180,7 @@ impl Member {
         let strategy = AssignmentStrategy::from_name(name).ok_or_else(|| ClientError::Unsupported {
             node: "this client".into(),
             feature: format!("the assignment strategy {name:?} that the group chose"),
+            hint: None,
         })?;
         let read = joined.members.iter().map(|member| {
             protocol::member(
@@ -205,8 +206,9 @@ impl Member {
         let shares = assignor::assign(strategy, &members, &counts);
         let version = versions.into_iter().min().unwrap_or(0);
         let encode = |(member_id, partitions): (String, BTreeSet<TopicPartition>)| {
-            let assignment = protocol::assignment(&partitions, version)
-                .map_err(|error| ClientError::Misuse(format!("an assignment cannot be encoded: {error}")))?;
+            let assignment = protocol::assignment(&partitions, version).map_err(|error| {
+                ClientError::Misuse(format!("an assignment cannot be encoded: {error}").into())
+            })?;
             Ok(SyncGroupRequestAssignment { member_id: member_id.into(), assignment })
         };
         shares.into_iter().map(encode).collect()

@@ -231,9 +231,11 @@ impl Member {
     fn handle_heartbeat_error(&mut self, error: ClientError) -> Option<Change> {
         let has_joined = self.generation != JOIN_EPOCH;
         if let ClientError::Unsupported { node, .. } = error {
-            let feature =
-                "group.protocol=consumer; upgrade the cluster, or use group.protocol=classic".into();
-            return Some(self.fatal(ClientError::Unsupported { node, feature }));
+            let (feature, hint) = (
+                "group.protocol=consumer".into(),
+                Some("upgrade the cluster, or use group.protocol=classic"),
+            );
+            return Some(self.fatal(ClientError::Unsupported { node, feature, hint }));
         }
         match error.code() {
             _ if has_joined && heartbeats::ends_membership(&error) => Some(Change::Lost),
