@@ -30,3 +30,15 @@ def test_wrong_order(tmp_path: Path) -> None:
         for arguments in calls:
             with pytest.raises(headwater.MisuseError, match="the topic, the cluster, and then"):
                 headwater.export(*arguments)
+
+
+def test_unknown_schemes(broker: headwater.Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    headwater.Admin(broker).create_topic("schemes")
+    for to in ("dbfs:/mnt/x", "dbfs:", "abfss://secret@x/y", "s3a://x/y", "s3:x", Path("s3://x/y"), ""):
+        with pytest.raises(headwater.MisuseError, match="expected a local directory") as raised:
+            headwater.export("schemes", broker, to)
+        assert "secret" not in str(raised.value)
+    for to in ("at-10:15", f"file:{tmp_path}/one", f"file://{tmp_path}/three"):
+        headwater.export("schemes", broker, to)
+    assert {path.name for path in tmp_path.iterdir()} == {"at-10:15", "one", "three"}

@@ -6,6 +6,7 @@ import errno
 import fcntl
 import io
 import os
+import re
 import shutil
 import tempfile
 import uuid
@@ -28,6 +29,8 @@ OWN_FOLDER = "_headwater"
 FORMAT_FILE = f"{OWN_FOLDER}/format"
 # The least that one request to S3 reads. It covers the footer of a large file, and the whole of a small one.
 READ_BYTES_MIN = 1 << 20
+# Hadoop's URLs have a single slash, and so does any URL after `Path` has normalized it.
+SCHEME = re.compile(r".*?://|[^/]+:(/|$)|s3:")
 
 
 class Store(ABC):
@@ -100,9 +103,14 @@ class Store(ABC):
 def store_at(location: str) -> Store:
     if location.startswith("s3://"):
         return S3Store(location)
-    path = location.removeprefix("file://")
-    if "://" in path or not path:
-        raise MisuseError(f"expected a local directory or `s3://BUCKET/PREFIX`, got `{location}`")
+    path = re.sub(r"^file:(//|(?=/))", "", location)
+    if (scheme := SCHEME.match(path)) or not path:
+        # The rest of a URL may contain credentials.
+        shown = f"{scheme[0]}…" if scheme else location
+        raise MisuseError(
+            f"expected a local directory or `s3://BUCKET/PREFIX`, got `{shown}`",
+            hint="pass an S3 URL as text, and other storage as the path where it is mounted",
+        )
     store = LocalStore(Path(path).resolve())
     if store.root.is_file():
         raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
