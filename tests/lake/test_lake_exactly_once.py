@@ -53,7 +53,7 @@ def test_an_iceberg_catalog(directory: Lake, tmp_path: Path) -> None:
         iceberg.send([{"amount": amount}])
         assert iceberg.export(**options, before_commit=lambda: iceberg.export(**options)).records == 0
     table = catalog.load_table("shop.orders")
-    table.manage_snapshots().rollback_to_snapshot(table.snapshots()[1].snapshot_id).commit()
+    table.manage_snapshots().rollback_to_snapshot(table.snapshots()[-2].snapshot_id).commit()
     assert iceberg.export(**options, merge=True).records == 1
     assert table.refresh().scan().to_arrow().sort_by("n")["amount"].to_pylist() == [1, 0.5, 2]
     table.update_schema().rename_column("amount", "total").commit()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 
@@ -78,7 +79,7 @@ def test_iceberg_rollback_and_expiry(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
     iceberg = with_four_versions(Lake(directory.target, directory.topic, "shop.orders", "iceberg"), catalog=catalog)
     table = catalog.load_table(iceberg.to)
-    ids = [snapshot.snapshot_id for snapshot in table.snapshots()]
+    ids = [snapshot.snapshot_id for snapshot in table.snapshots() if snapshot.summary.operation.value == "append"]
 
     def go_to(version: int) -> None:
         table.refresh().manage_snapshots().set_current_snapshot(ids[version]).commit()
@@ -99,6 +100,28 @@ def test_iceberg_rollback_and_expiry(directory: Lake, tmp_path: Path) -> None:
     go_to(2)
     compact_and_expire()
     check_is_a_gap(iceberg, catalog=catalog)
+
+
+def test_iceberg_appends_only_new_rows(directory: Lake, tmp_path: Path) -> None:
+    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
+    iceberg = with_four_versions(Lake(directory.target, directory.topic, "shop.orders", "iceberg"), catalog=catalog)
+    lake.merge(iceberg.to, catalog=catalog)
+    table = catalog.load_table(iceberg.to)
+    found = [(each.summary.operation.value, int(each.summary["added-records"])) for each in table.snapshots()]
+    assert found == [("append", 2), ("replace", 2), *[("append", 2)] * 3, ("replace", 8)]
+    assert len(table.metadata.metadata_log) == 4
+    table.manage_snapshots().rollback_to_snapshot(table.snapshots()[1].snapshot_id).commit()
+    assert iceberg.export(catalog=catalog).records == 6
+    assert table.refresh().scan().to_arrow().sort_by("n")["amount"].to_pylist() == [1, 1, 0.5, 0.5, *[None] * 4]
+
+
+def test_delta_marks_only_new_rows_as_changes(new_lake: NewLake) -> None:
+    delta = with_four_versions(new_lake("delta"), merge=True)
+    entries = Path(delta.to).glob("_delta_log/*.json")
+    actions = [json.loads(line) for entry in entries for line in entry.read_text().splitlines()]
+    added, removed = ([action[kind] for action in actions if kind in action] for kind in ("add", "remove"))
+    assert [json.loads(file["stats"])["numRecords"] for file in added if file["dataChange"]] == [2] * 4
+    assert {file["dataChange"] for file in removed} == {False}
 
 
 def test_why_deltalake_does_not_commit(new_lake: NewLake) -> None:

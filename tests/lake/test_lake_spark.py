@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from datetime import date
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from support.lakes import Lake
@@ -30,6 +30,21 @@ settings = {"spark.driver.extraClassPath": sys.argv[1], "spark.driver.host": "12
 with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() as spark:
     table = spark.read.format("iceberg").load(sys.argv[2]).where("timestamp_day = '2026-03-01'")
     print(*table.select("n", "amount", "tags").sort("n").toJSON().collect())
+"""
+# Continues a stream for each line of its input, and prints the new rows.
+STREAM_ICEBERG = """
+import json, sys
+from pyspark.sql import SparkSession
+
+settings = {"spark.driver.extraClassPath": sys.argv[1], "spark.driver.host": "127.0.0.1", "spark.ui.enabled": "false"}
+settings["spark.driver.extraJavaOptions"] = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() as spark:
+    for line in sys.stdin:
+        rows = []
+        stream = spark.readStream.format("iceberg").load(sys.argv[2], **json.loads(line))
+        writer = stream.select("n", "amount").writeStream.foreachBatch(lambda batch, _: rows.extend(batch.collect()))
+        writer.trigger(availableNow=True).start(checkpointLocation="checkpoint").awaitTermination()
+        print(json.dumps(sorted(rows)), flush=True)
 """
 
 
@@ -89,9 +104,28 @@ def test_spark_restores_and_compacts_a_delta_table(spark: SparkSession, new_lake
     delta.check_complete()
 
 
-def test_spark_reads_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+def iceberg_spark(script: str, table: str, directory: Path) -> dict[str, Any]:
+    """Returns the arguments of a process that runs `script`."""
     assert ICEBERG_SPARK.exists(), "run `make spark-versions`"
-    command = [sys.executable, "-c", READ_ICEBERG, next(JARS.glob("iceberg-*")), with_changes(new_lake("iceberg"))]
+    command = [sys.executable, "-c", script, next(JARS.glob("iceberg-*")), table]
     variables = os.environ | {"PYTHONPATH": str(ICEBERG_SPARK), "SPARK_HOME": str(ICEBERG_SPARK / "pyspark")}
-    rows = map(json.loads, subprocess.check_output(command, env=variables, cwd=tmp_path).split())
+    return {"args": command, "env": variables, "cwd": directory, "text": True}
+
+
+def test_spark_reads_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    output = subprocess.check_output(**iceberg_spark(READ_ICEBERG, with_changes(new_lake("iceberg")), tmp_path))
+    rows = map(json.loads, output.split())
     assert list(rows) == [{"n": 0, "amount": 20}, {"n": 2, "amount": 0.5}, {"n": 3, "tags": ["new"]}]
+
+
+def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    def new_rows(options: dict[str, str]) -> object:
+        print(json.dumps(options), file=process.stdin, flush=True)
+        return json.loads(process.stdout.readline())
+
+    table, pipes = new_lake("iceberg"), {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(**iceberg_spark(STREAM_ICEBERG, table.to, tmp_path), **pipes) as process:
+        for n, amount in enumerate([20, 30, 0.5, 7]):
+            table.send([{"amount": amount}])
+            table.export(partition_by="timestamp", merge=True)
+            assert new_rows({}) == [[n, amount]]

@@ -189,7 +189,8 @@ class DeltaTable(Table):
         for file in files:
             path = state.folder(file.day) + file.name
             day = {state.day_column: file.day and file.day.isoformat()} if state.day_column else {}
-            both = {"partitionValues": day, "dataChange": not is_merge}
+            # Streams skip the files that change no data.
+            both = {"partitionValues": day, "dataChange": not file.replaces}
             added = {"path": path, "size": file.size, "stats": _statistics(file, table_schema(state))}
             actions.append({"add": {**both, **added, "modificationTime": now_ms}})
             for old in file.replaces:

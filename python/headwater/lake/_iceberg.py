@@ -2,6 +2,9 @@
 
 The state is a table property, because snapshots expire. Each snapshot also has its offsets, so an export continues
 correctly after a rollback. A commit requires that the current snapshot is still the one that was loaded.
+
+Streams read `append` snapshots and skip `replace` snapshots. So a commit with both rewritten files and new rows has two
+snapshots, and the first one still has the old offsets.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import json
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import timedelta
 from typing import IO, Any, cast
 
@@ -23,9 +27,11 @@ from pyiceberg.partitioning import PartitionField, PartitionSpec
 from pyiceberg.schema import assign_fresh_schema_ids
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import Transaction
-from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.snapshots import Operation, Summary, ancestors_of
+from pyiceberg.table.update.snapshot import _OverwriteFiles
 from pyiceberg.transforms import IdentityTransform
-from pyiceberg.typedef import Record
+from pyiceberg.typedef import EMPTY_DICT, Record
 
 from headwater._headwater import TableColumns
 from headwater._runtime.waits import waiting
@@ -96,7 +102,7 @@ class IcebergTable(Table):
         if set(table.schemas().get(schema_id, table.schema()).field_ids) - set(table.schema().field_ids):
             raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
         if not in_history:
-            self.check_rows(_rows(table), rows)
+            self.check_rows(_rows(table.metadata), rows)
         return State.from_json(table.properties[STATE_PROPERTY], **position)
 
     def recover(self) -> None:
@@ -168,22 +174,38 @@ class IcebergTable(Table):
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         if isinstance(self._catalog, DirectoryCatalog):
             self._catalog.store.claim(self.format)
+        rewritten, added = [file for file in files if file.replaces], [file for file in files if not file.replaces]
+        with self._errors():
+            if rewritten:
+                assert self.state is not None
+                earlier = replace(self.state, columns=state.columns)
+                self._snapshot(Operation.REPLACE, earlier, rewritten, [old for file in files for old in file.replaces])
+            if added or not rewritten or state != self.state:
+                self._snapshot(Operation.APPEND, state, added, [])
+            self._transaction.set_properties({STATE_PROPERTY: state.to_json()})
+            self._transaction.commit_transaction()
+
+    def _snapshot(
+        self, operation: Operation, state: State, added: Sequence[NewFile], removed: Sequence[DataFile]
+    ) -> None:
+        """Adds a snapshot to the transaction. Its rows end at the offsets of `state`."""
         transaction, metadata = self._transaction, self._transaction.table_metadata
         layout = [metadata.current_schema_id, metadata.default_spec_id]
-        rows = _rows(self._table) + sum(file.added_rows for file in files)
+        rows = _rows(metadata) + sum(file.rows for file in added) - sum(file.rows for file in removed)
         position = json.dumps({"topic_id": state.topic_id, "offsets": state.offsets, "layout": layout, "rows": rows})
-        replaced = [self._files[old.path] for file in files for old in file.replaces]
-        with self._errors():
-            update = transaction.update_snapshot({POSITION_PROPERTY: position})
-            with update.overwrite() if replaced else update.merge_append() as snapshot:
-                for old in replaced:
-                    snapshot.delete_data_file(old)
-                for file in files:
-                    path = f"data/{state.folder(file.day)}{file.name}"
-                    snapshot.append_data_file(_entry(file, f"{metadata.location}/{path}", state, metadata))
-                    self._upload(file, metadata.location, path)
-            transaction.set_properties({STATE_PROPERTY: state.to_json(), POSITION_PROPERTY: position})
-            transaction.commit_transaction()
+        properties = {POSITION_PROPERTY: position}
+        with (
+            _Removal(operation, transaction, properties)
+            if removed
+            else transaction.update_snapshot(properties).merge_append()
+        ) as snapshot:
+            for old in removed:
+                snapshot.delete_data_file(self._files[old.path])
+            for file in added:
+                path = f"data/{state.folder(file.day)}{file.name}"
+                snapshot.append_data_file(_entry(file, f"{metadata.location}/{path}", state, metadata))
+                self._upload(file, metadata.location, path)
+        transaction.set_properties(properties)
 
     def _upload(self, file: NewFile, location: str, path: str) -> None:
         if isinstance(self._catalog, DirectoryCatalog):
@@ -195,8 +217,19 @@ class IcebergTable(Table):
             shutil.copyfileobj(source, target)
 
 
-def _rows(table: PyIcebergTable | None) -> int:
-    snapshot = table.current_snapshot() if table else None
+class _Removal(_OverwriteFiles):
+    """Writes a snapshot that removes files. pyiceberg would call each one an `overwrite`, which stops streams."""
+
+    def __init__(self, operation: Operation, transaction: Transaction, properties: dict[str, str]) -> None:
+        super().__init__(Operation.OVERWRITE, transaction, transaction._table.io, snapshot_properties=properties)
+        self._stored_operation = operation
+
+    def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
+        return Summary(self._stored_operation, **super()._summary(snapshot_properties).additional_properties)
+
+
+def _rows(metadata: TableMetadata) -> int:
+    snapshot = metadata.current_snapshot()
     return int(snapshot.summary["total-records"] or 0) if snapshot and snapshot.summary else 0
 
 

@@ -16,7 +16,13 @@ from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO
 from pyiceberg.table import CommitTableResponse, Table
 from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil, new_table_metadata
 from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
-from pyiceberg.table.update import RemoveSnapshotsUpdate, TableRequirement, TableUpdate, update_table_metadata
+from pyiceberg.table.update import (
+    AddSnapshotUpdate,
+    RemoveSnapshotsUpdate,
+    TableRequirement,
+    TableUpdate,
+    update_table_metadata,
+)
 
 from headwater._durable import sync
 from headwater.errors import MisuseError
@@ -97,7 +103,8 @@ class DirectoryCatalog(NoopCatalog):
         self, table: Table, requirements: tuple[TableRequirement, ...], updates: tuple[TableUpdate, ...]
     ) -> CommitTableResponse:
         named = {reference.snapshot_id for reference in self._metadata.refs.values()}
-        if expired := {snapshot.snapshot_id for snapshot in self._metadata.snapshots[: 1 - SNAPSHOTS_MAX]} - named:
+        kept = max(SNAPSHOTS_MAX - sum(isinstance(update, AddSnapshotUpdate) for update in updates), 1)
+        if expired := {snapshot.snapshot_id for snapshot in self._metadata.snapshots[:-kept]} - named:
             updates += (RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(expired)}),)
         previous = self._location() if self._version else None
         metadata = update_table_metadata(self._metadata, updates, metadata_location=previous)
