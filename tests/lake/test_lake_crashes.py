@@ -21,7 +21,7 @@ import pytest
 from botocore.client import BaseClient
 from headwater import StorageError, lake
 from headwater.lake._files import Commit
-from support.lakes import FORMATS, Lake
+from support.lakes import FORMATS, Lake, today
 
 Image = frozenset[tuple[Path, bytes]]
 
@@ -105,6 +105,22 @@ def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
         check_after_crash(local, [0, 1])
         local.export()
         assert local.column("amount") == [1, 1, 0.5, 0.5]
+
+
+def test_power_fails_while_days_expire(local: Lake, tmp_path: Path) -> None:
+    local.send(3, days=[-1000, -999, today()])
+    local.export(partition_by="timestamp")
+    with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
+        disk = Disk(tmp_path, descriptors)
+        disk.watch(patch)
+        local.export(retention="1d")
+    assert len(disk.images) > 3
+    for image in disk.images:
+        disk.restore(image)
+        assert local.column() in ([0, 1, 2], [1, 2], [2])
+        local.export(retention="1d")
+        assert local.column() == local.scan()["n"].to_pylist() == [2]
+        assert len(list(Path(local.to).rglob("part-*"))) == 1
 
 
 @pytest.mark.parametrize("case", ["create", "overwrite", "overwrite without an exchange"])

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from support.lakes import Lake
+from support.lakes import Lake, today
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -129,3 +129,20 @@ def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_
             table.send([{"amount": amount}])
             table.export(partition_by="timestamp", merge=True)
             assert new_rows({}) == [[n, amount]]
+        table.send([{"amount": 8}], days=[today()])
+        table.export(retention="1d")
+        assert table.column() == [4]
+        assert new_rows({"streaming-skip-delete-snapshots": "true"}) == [[4, 8]]
+
+
+def test_spark_streams_from_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    table, rows = new_lake("delta"), []
+    table.send([{"amount": 0.5}, {"amount": 1}])
+    table.export(partition_by="timestamp", commit_records=1)
+    stream = spark.readStream.format("delta").load(table.to, ignoreDeletes=True)
+    writer = stream.writeStream.foreachBatch(lambda batch, _: rows.extend(batch.collect())).trigger(availableNow=True)
+    writer.start(checkpointLocation=str(tmp_path / "checkpoint")).awaitTermination()
+    table.send([{"amount": 7}] * 2, days=[today()])
+    table.export(retention="1d", merge=True, commit_records=1)
+    writer.start(checkpointLocation=str(tmp_path / "checkpoint")).awaitTermination()
+    assert sorted((row.n, row.amount) for row in rows) == [(0, 0.5), (1, 1), (2, 7), (3, 7)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import time
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -30,6 +31,11 @@ FORMATS = ["parquet", "iceberg", "delta"]
 S3_SERVER = REPOSITORY / ".cache" / "minio" / "bin" / "minio"
 DAY_MS = 86_400_000
 MARCH_1_MS = 1_772_323_200_000
+
+
+def today() -> int:
+    """Returns the current day for `Lake.send`."""
+    return (time.time_ns() // 1_000_000 - MARCH_1_MS) // DAY_MS
 
 
 class Minio(Service):

@@ -106,6 +106,7 @@ class CurrentState(ProjectedSource):
                 f"the current state of `{self._topic}` needs the column `{min(missing)}`",
                 hint="add it to `columns` or `value_schema`, also in an export",
             )
+        self._history.check_history()
         part = self._part([*needed, *columns])
         state = truncations = pa.Table.from_batches([], pa.schema(part))
         pending, pending_bytes = [], 0

@@ -53,6 +53,10 @@ class Source(ABC):
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> Source:
         """Returns a source that has at least these columns and rows, with the same types."""
 
+    def check_history(self) -> None:
+        """Reports a loss if an exported table no longer has all its rows."""
+        return
+
     def split(self) -> list[Source]:
         """Returns a source for each partition."""
         return [self.narrow(where=Where([partition])) for partition in self.pin()]

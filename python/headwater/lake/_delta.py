@@ -18,7 +18,7 @@ import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from typing import IO, Any
 from urllib.parse import unquote
 
@@ -168,10 +168,29 @@ class DeltaTable(Table):
     def begin(self, state: State) -> TableColumns:
         return state.columns
 
+    def own_store(self) -> Store:
+        return self._store
+
+    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+        paths = self._store.paths()
+        # Another program may have added a file outside the store, by its URL.
+        return [file for file in files if unquote(file.path) not in paths and ":/" not in unquote(file.path)]
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        if self._metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
+            raise MisuseError(
+                f"cannot remove expired or missing files from the append-only table `{self.name}`",
+                hint="unset its property `delta.appendOnly`",
+            )
+        self._commit(state, [], files)
+
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
+        self._commit(state, files, [])
+
+    def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         self._store.claim(self.format)
         now_ms, is_merge = time.time_ns() // 1_000_000, state == self.state
-        operation = "OPTIMIZE" if is_merge else "STREAMING UPDATE"
+        operation = "DELETE" if removed else "OPTIMIZE" if is_merge else "STREAMING UPDATE"
         about = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
         actions: list[Action] = [{"commitInfo": about | {"operationParameters": {}}}]
         metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "configuration": {}}
@@ -184,18 +203,20 @@ class DeltaTable(Table):
             metadata = metadata | {"configuration": skipping | metadata["configuration"] | {STATE_PROPERTY: stored}}
             actions += _definition(state, metadata)
         actions += [{"txn": {"appId": _application(state, at), "version": end}} for at, end in state.offsets.items()]
-        rows = self._rows + sum(file.added_rows for file in files)
+        rows = self._rows + sum(file.added_rows for file in files) - sum(file.rows for file in removed)
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
             path = state.folder(file.day) + file.name
-            day = {state.day_column: file.day and file.day.isoformat()} if state.day_column else {}
             # Streams skip the files that change no data.
-            both = {"partitionValues": day, "dataChange": not file.replaces}
+            both = {"partitionValues": _partition(state, file.day), "dataChange": not file.replaces}
             added = {"path": path, "size": file.size, "stats": _statistics(file, table_schema(state))}
             actions.append({"add": {**both, **added, "modificationTime": now_ms}})
             for old in file.replaces:
                 actions.append({"remove": {**both, "path": old.path, "size": old.size, "deletionTimestamp": now_ms}})
             self._store.upload(file.local, path)
+        for old in removed:
+            entry = {"path": old.path, "size": old.size, "partitionValues": _partition(state, old.day)}
+            actions.append({"remove": {**entry, "dataChange": True, "deletionTimestamp": now_ms}})
         lines = "".join(f"{json.dumps(action)}\n" for action in actions)
         self._store.write_if(_entry(self._version + 1), lines.encode(), None)
         self.state, self._version, self._metadata = state, self._version + 1, metadata
@@ -221,6 +242,10 @@ class DeltaTable(Table):
             for file in sorted((copy / LOG).iterdir()):
                 if file.name not in names:
                     self._store.write(f"{LOG}/{file.name}", file.read_bytes())
+
+
+def _partition(state: State, day: date | None) -> dict[str, str | None]:
+    return {state.day_column: day.isoformat() if day else None} if state.day_column else {}
 
 
 def _definition(state: State, metadata: Action) -> list[Action]:

@@ -78,13 +78,27 @@ class ParquetDirectory(Table):
         column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
         return state.columns.with_metadata({"pandas": json.dumps({"index_columns": [], "columns": [column]})})
 
+    def own_store(self) -> Store:
+        return self._store
+
+    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+        paths = self._store.paths()
+        return [file for file in files if file.path not in paths]
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self._commit(state, [], files)
+
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
+        self._commit(state, files, [])
+
+    def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         self._store.claim(self.format)
         if self._stored is None:
             self._reserve(_manifest_folder(state))
         number = self._manifest["commit"] + 1
         replaced = {old.path for file in files for old in file.replaces}
-        listed = {path: entry for path, entry in self._manifest["files"].items() if path not in replaced}
+        dropped = replaced | {file.path for file in removed}
+        listed = {path: entry for path, entry in self._manifest["files"].items() if path not in dropped}
         staged = {}
         with self._store.locked(_manifest_folder(state)):
             for file in files:

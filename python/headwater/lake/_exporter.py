@@ -22,6 +22,7 @@ from headwater._types import Position, ScanTarget
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
 from headwater.lake._formats import Location
 from headwater.lake._progress import Progress
+from headwater.lake._retention import DAY_SECONDS
 from headwater.lake._source import Feed
 from headwater.lake._table import Format, log
 from headwater.lake._transfer import Settings, Transfer
@@ -65,6 +66,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         commit_records: the maximum number of records in one commit; a larger lag is committed without waiting. Default:
             2,000,000, but `catch_up` creates a local table with a single commit.
         merge: merge small files: all at the end of `catch_up`, and ten of similar size at a time while running.
+        retention: delete each day of `partition_by` this long after its end, and leave out records of such days. At
+            least "1d"; default: keep all days. The table does not store it.
         zstd_level: compression level, from 1 to 22.
         config: client settings, such as those for TLS and SASL.
         options: the other arguments of `scan`, such as `value_format`, `value_schema`, `columns` and `partitions`.
@@ -94,6 +97,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         commit_interval: Duration = "1m",
         commit_records: int | None = None,
         merge: bool = False,
+        retention: Duration | None = None,
         zstd_level: int = 1,
         config: dict[str, Any] | None = None,
         **options: Any,
@@ -120,8 +124,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         self._can_follow = end is None and not is_offline
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
         feed = Feed(topic, target, on_data_loss, options | {"config": self._clients.for_scans})
+        kept = None if retention is None else seconds("retention", retention, DAY_SECONDS)
         self._settings = Settings(
-            feed, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level
+            feed, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level, kept
         )
 
     @property

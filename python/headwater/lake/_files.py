@@ -7,14 +7,14 @@ import time
 import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date, timedelta
 from pathlib import Path
 
 from headwater._headwater import TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import StorageError
 from headwater.lake._store import scratch_directory
-from headwater.lake._table import EPOCH, ConflictError, DataFile, NewFile, State, Table
+from headwater.lake._table import EPOCH, ConflictError, DataFile, MissingFileError, NewFile, State, Table
 
 FILE_BYTES_MAX = 256 << 20
 # Rows are collected up to this size and then sorted by day, so that only one file at a time has an open row group.
@@ -52,8 +52,11 @@ class _OpenFile:
 class Commit:
     """The files of one commit."""
 
-    def __init__(self, table: Table, state: State, directory: Path, zstd_level: int) -> None:
+    def __init__(self, table: Table, state: State, directory: Path, zstd_level: int, first_day: date) -> None:
         self.files: list[NewFile] = []
+        # The number of new rows that were left out, because their day is before `first_day`.
+        self.expired_rows = 0
+        self._first_day = first_day
         self._table, self._state, self._directory, self._zstd_level = table, state, directory, zstd_level
         self._columns = table.begin(state)
         self._open: dict[date | None, _OpenFile] = {}
@@ -69,14 +72,16 @@ class Commit:
                 self._table.refresh()
                 if file not in self._table.files():
                     raise ConflictError from None
-                raise StorageError(f"the table `{self._table.name}` lacks its file `{file.path}`") from None
+                raise MissingFileError(f"the table `{self._table.name}` lacks its file `{file.path}`") from None
         self._finish(day, files)
 
     def append(self, batches: Iterable[TableRows]) -> None:
         """Writes new rows to the files of their days."""
         column = self._state.partition_by
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
-            if self._write(day, rows) >= FILE_BYTES_MAX:
+            if day and day < self._first_day:
+                self.expired_rows += len(rows)
+            elif self._write(day, rows) >= FILE_BYTES_MAX:
                 self._finish(day)
             elif column:
                 self._open[day].writer.end_row_group()
@@ -107,13 +112,13 @@ class Commit:
 
 
 @contextmanager
-def committing(table: Table, state: State, zstd_level: int) -> Iterator[Commit]:
+def committing(table: Table, state: State, zstd_level: int, first_day: date = date.min) -> Iterator[Commit]:
     """Commits `state` and the files that the block writes, unless it raises."""
     with scratch_directory(table.scratch) as directory:
-        commit = Commit(table, state, directory, zstd_level)
+        commit = Commit(table, state, directory, zstd_level, first_day)
         try:
             yield commit
-            table.commit(state, commit.files)
+            table.commit(replace(state, has_deleted_rows=True) if commit.expired_rows else state, commit.files)
         except (OSError, StorageError):
             if directory.exists():
                 raise

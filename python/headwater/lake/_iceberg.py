@@ -13,7 +13,7 @@ import copy
 import json
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import IO, Any, cast
@@ -32,6 +32,7 @@ from pyiceberg.table.snapshots import Operation, Summary, ancestors_of
 from pyiceberg.table.update.snapshot import _OverwriteFiles
 from pyiceberg.transforms import IdentityTransform
 from pyiceberg.typedef import EMPTY_DICT, Record
+from pyiceberg.utils.concurrent import ExecutorFactory
 
 from headwater._headwater import TableColumns
 from headwater._runtime.waits import waiting
@@ -116,7 +117,19 @@ class IcebergTable(Table):
             raise StorageError(
                 f"the table `{self.name}` has delete files", hint="apply them with `rewrite_data_files` first"
             )
-        self._files = {task.file.file_path: task.file for task in tasks}
+        return self._remember([task.file for task in tasks])
+
+    def entries(self) -> list[DataFile]:
+        if not (self._table and (snapshot := self._table.current_snapshot())):
+            return []
+        io = self._table.io
+        with self._errors():
+            files = [entry.data_file for each in snapshot.manifests(io) for entry in each.fetch_manifest_entry(io)]
+        return self._remember([file for file in files if file.content == manifest.DataFileContent.DATA])
+
+    def _remember(self, entries: list[manifest.DataFile]) -> list[DataFile]:
+        """Converts entries of manifests, and keeps them for a commit that removes their files."""
+        self._files = {entry.file_path: entry for entry in entries}
         files = []
         for path, file in self._files.items():
             days = file.partition[0] if len(file.partition) else None
@@ -126,8 +139,24 @@ class IcebergTable(Table):
 
     def open(self, file: DataFile) -> IO[bytes]:
         assert self._table is not None
-        with self._errors():
+        with self._errors(), suppress(FileNotFoundError):
             return cast("IO[bytes]", self._table.io.new_input(file.path).open())
+        raise FileNotFoundError(file.path)
+
+    def own_store(self) -> Store | None:
+        # A tag or a second branch asks to keep the files of its snapshot.
+        is_tagged = self._table and len(self._table.metadata.refs) > 1
+        return self._catalog.store if isinstance(self._catalog, DirectoryCatalog) and not is_tagged else None
+
+    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+        if isinstance(self._catalog, DirectoryCatalog):
+            paths = self._catalog.store.paths()
+            return [file for file in files if file.path.removeprefix(f"{self.name}/") not in paths]
+        assert self._table is not None
+        io = self._table.io
+        with self._errors():
+            found = ExecutorFactory.get_or_create().map(lambda file: io.new_input(file.path).exists(), files)
+            return [file for file, exists in zip(files, found, strict=True) if not exists]
 
     def begin(self, state: State) -> TableColumns:
         with self._errors():
@@ -172,16 +201,26 @@ class IcebergTable(Table):
         return transaction
 
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
-        if isinstance(self._catalog, DirectoryCatalog):
-            self._catalog.store.claim(self.format)
         rewritten, added = [file for file in files if file.replaces], [file for file in files if not file.replaces]
-        with self._errors():
+        with self._committing(state):
             if rewritten:
                 assert self.state is not None
                 earlier = replace(self.state, columns=state.columns)
                 self._snapshot(Operation.REPLACE, earlier, rewritten, [old for file in files for old in file.replaces])
             if added or not rewritten or state != self.state:
                 self._snapshot(Operation.APPEND, state, added, [])
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self.begin(state)
+        with self._committing(state):
+            self._snapshot(Operation.DELETE, state, [], files)
+
+    @contextmanager
+    def _committing(self, state: State) -> Iterator[None]:
+        if isinstance(self._catalog, DirectoryCatalog):
+            self._catalog.store.claim(self.format)
+        with self._errors():
+            yield
             self._transaction.set_properties({STATE_PROPERTY: state.to_json()})
             self._transaction.commit_transaction()
 

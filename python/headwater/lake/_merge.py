@@ -8,10 +8,10 @@ from datetime import date
 from typing import Any
 
 from headwater._runtime.waits import interruptible, watched
-from headwater.errors import OffsetError
 from headwater.lake._files import FILE_BYTES_MAX, committing
 from headwater.lake._formats import Location, open_existing
-from headwater.lake._table import CONFLICTS_MAX, ConflictError, DataFile, Table, log
+from headwater.lake._retention import prune
+from headwater.lake._table import CONFLICTS_MAX, ConflictError, DataFile, MissingFileError, Table, log
 
 SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
 # While following, only this many files with row counts of the same magnitude are merged. Merging each new file into
@@ -36,7 +36,9 @@ def merge(table: Location, *, catalog: Any = None, zstd_level: int = 1) -> int:
 
     def merge_all() -> int:
         with interruptible():
-            return merge_files(open_existing(table, catalog)[0], zstd_level, only_similar=False)
+            opened, _ = open_existing(table, catalog)
+            prune(opened)
+            return merge_files(opened, zstd_level, only_similar=False)
 
     return watched("merge", merge_all, log)
 
@@ -49,14 +51,16 @@ def merge_files(table: Table, zstd_level: int, *, only_similar: bool) -> int:
         groups = list(_groups(table.files(), only_similar))
         if table.state is None or not groups:
             return replaced
-        if table.gap:
-            hint = 'an export with `on_data_loss="truncated"` accepts this'
-            raise OffsetError(table.gap, hint=hint, arguments={"on_data_loss": "truncated"})
+        table.check_no_gap()
         try:
             with committing(table, table.state, zstd_level) as commit:
                 while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
                     commit.rewrite(groups.pop())
             replaced += sum(len(file.replaces) for file in commit.files)
+        except MissingFileError:
+            if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
+                raise
+            prune(table)
         except ConflictError:
             conflicts += 1
     raise ConflictError

@@ -13,7 +13,7 @@ class Progress(NamedTuple):
 
     Attributes:
         records: the records that it has committed.
-        commits: its commits, without those that merge files.
+        commits: its commits, without those that merge or remove files.
         files: the number of files with these records.
         bytes_written: their size.
         lag: the number of offsets that remain to be exported; None until the cluster has answered.

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 
-from headwater._headwater import Plan, TableColumns
+from headwater._headwater import Loss, Plan, TableColumns
+from headwater._runtime.checkpoints import accept
 from headwater._scan.projection import ProjectedSource, Projection
 from headwater._scan.pushdown import ALL, Where, intersect
 from headwater._scan.source import TopicSource
@@ -18,6 +19,7 @@ from headwater._types import Offsets
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._files import read
 from headwater.lake._formats import Location, open_existing
+from headwater.lake._retention import report_missing
 from headwater.lake._selection import Bound, Selection
 from headwater.lake._source import Feed
 from headwater.lake._table import DataFile, State, Table
@@ -42,7 +44,8 @@ class TableSource(ProjectedSource):
         # The table may have what the topic has deleted, so this plan must not fail at a loss.
         bounds = {"start": options.pop("start"), "end": options.pop("end"), "on_data_loss": "warn"}
         self._bounds = Plan(topic, cluster, **bounds, batch_size=self._batch_size, config=options["config"])
-        self._feed = Feed(topic, cluster, options.pop("on_data_loss"), options)
+        self._on_data_loss: str = options.pop("on_data_loss")
+        self._feed = Feed(topic, cluster, self._on_data_loss, options)
 
     @cached_property
     def _table(self) -> tuple[Table, State]:
@@ -76,6 +79,9 @@ class TableSource(ProjectedSource):
     def _rows(self) -> _Rows:
         (table, state), selection = self._table, self._selection
         files = sorted(table.files(), key=lambda file: file.path)
+        if missing := self._missing([file for file in files if _may_match(state, selection, file)]):
+            report_missing(table, list(missing))
+            files, state = [file for file in files if file not in missing], replace(state, has_deleted_rows=True)
         state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
         _fields(state.columns, selection.columns)
         firsts = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
@@ -84,6 +90,20 @@ class TableSource(ProjectedSource):
         times = since if since is None or until is None else min(since, until), until
         tail, whole = self._feed.read(replace(state, offsets=firsts, times=times), ends)
         return _Rows(files, TopicSource(tail.narrow(tail.ranges)), whole)
+
+    def _missing(self, files: list[DataFile]) -> set[DataFile]:
+        """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
+        if not (missing := {file.path for file in self._table[0].missing(files)}):
+            return set()
+        newest, _ = open_existing(self._location, self._catalog)
+        return set(newest.missing([file for file in newest.files() if file.path in missing]))
+
+    def check_history(self) -> None:
+        if self._rows.whole.has_deleted_rows:
+            problem = (
+                f"rows of the table `{self._location}` have expired or were deleted, so keys may be missing or outdated"
+            )
+            accept([Loss("deleted", problem)], self._on_data_loss)
 
     @cached_property
     def projection(self) -> Projection:
@@ -98,7 +118,7 @@ class TableSource(ProjectedSource):
         (table, _), (files, _, whole) = self._table, self._rows
         columns = _fields(whole.columns, [*names, *selection.columns])
         for file in files:
-            if whole.partition_by == "timestamp" and file.day and not selection.has_day(file.day):
+            if not _may_match(whole, selection, file):
                 continue
             try:
                 yield from map(selection.apply, map(pa.record_batch, read(table, file, columns)))
@@ -130,7 +150,7 @@ class TableSource(ProjectedSource):
 
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""
-        names = ("_location", "_catalog", "_batch_size", "_selection", "_rows", "projection")
+        names = ("_location", "_catalog", "_batch_size", "_on_data_loss", "_selection", "_rows", "projection")
         return {name: getattr(self, name) for name in names}
 
     def count(self) -> int:
@@ -149,6 +169,10 @@ class TableSource(ProjectedSource):
                 for first in pa.table(rows).group_by("partition").aggregate([("offset", "min")]).to_pylist():
                     ends[first["partition"]] = min(ends[first["partition"]], first["offset_min"])
         return Offsets(ends, self._rows.whole.topic_id)
+
+
+def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
+    return state.partition_by != "timestamp" or not file.day or selection.has_day(file.day)
 
 
 def _fields(columns: TableColumns, names: Sequence[str]) -> TableColumns:

@@ -49,6 +49,10 @@ class Store(ABC):
         """Returns the files and folders in `folder` whose names start with `prefix`."""
 
     @abstractmethod
+    def paths(self) -> set[str]:
+        """Returns the files in all folders."""
+
+    @abstractmethod
     def write(self, path: str, content: bytes) -> None:
         """Creates or replaces a file."""
 
@@ -67,6 +71,10 @@ class Store(ABC):
     @abstractmethod
     def delete(self, path: str) -> None:
         """Deletes a file, unless it is gone."""
+
+    @abstractmethod
+    def delete_if_empty(self, folder: str) -> None:
+        """Deletes a folder, unless it has files or is gone."""
 
     def locked(self, folder: str) -> AbstractContextManager[object]:
         """Excludes other writers, where the store has locks. Needed to replace a file of `folder` with `write_if`."""
@@ -211,6 +219,10 @@ class LocalStore(Store):
             return [entry.name for entry in entries if entry.name.startswith(prefix)]
         return []
 
+    def paths(self) -> set[str]:
+        folders = ((Path(folder).relative_to(self.root), names) for folder, _, names in os.walk(self.root))
+        return {str(folder / name) for folder, names in folders for name in names}
+
     @contextmanager
     def _temporary(self, content: bytes) -> Iterator[Path]:
         with scratch_directory(self.scratch) as directory:
@@ -252,6 +264,10 @@ class LocalStore(Store):
         with suppress(FileNotFoundError):
             (self.root / path).unlink()
             sync((self.root / path).parent)
+
+    def delete_if_empty(self, folder: str) -> None:
+        with suppress(OSError):
+            (self.root / folder).rmdir()
 
     @contextmanager
     def locked(self, folder: str) -> Iterator[None]:
@@ -342,6 +358,11 @@ class S3Store(Store):
                 keys += [entry["Prefix"] for entry in page.get("CommonPrefixes", ())]
         return [key.removeprefix(parent).rstrip("/") for key in keys if key != parent]
 
+    def paths(self) -> set[str]:
+        with self._errors(""):
+            pages = self._client.get_paginator("list_objects_v2").paginate(Bucket=self._bucket, Prefix=self._prefix)
+            return {entry["Key"].removeprefix(self._prefix) for page in pages for entry in page.get("Contents", ())}
+
     def write(self, path: str, content: bytes) -> None:
         with self._errors(path):
             self._client.put_object(**self._object(path), Body=content)
@@ -367,3 +388,6 @@ class S3Store(Store):
     def delete(self, path: str) -> None:
         with self._errors(path):
             self._client.delete_object(**self._object(path))
+
+    def delete_if_empty(self, folder: str) -> None:
+        """Does nothing, because S3 has no empty folders."""

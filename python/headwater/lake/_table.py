@@ -17,11 +17,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
-from typing import IO, Any, ClassVar, Literal
+from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal
 
 from headwater._headwater import Inference, TableColumns
 from headwater._types import Offsets
-from headwater.errors import HeadwaterError, MisuseError, StorageError
+from headwater.errors import HeadwaterError, MisuseError, OffsetError, StorageError
+
+if TYPE_CHECKING:
+    from headwater.lake._store import Store
 
 log = logging.getLogger("headwater.lake")
 
@@ -61,6 +64,10 @@ class ConflictError(StorageError):
         super().__init__("another writer has changed the table", hint="try again", retriable=True)
 
 
+class MissingFileError(StorageError):
+    """The newest version of the table lists a file that does not exist."""
+
+
 @dataclass(frozen=True)
 class State:
     """Everything that a later export needs to continue a table."""
@@ -80,6 +87,8 @@ class State:
     inference: Inference | None
     # The type of the first records, if the fields are chosen and the table has no column `__type`.
     record_type: str | None = None
+    # Whether rows have expired, or their files were deleted.
+    has_deleted_rows: bool = False
 
     @property
     def checkpoint(self) -> Offsets:
@@ -191,6 +200,38 @@ class Table(ABC):
     @abstractmethod
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         """Stores both durably and atomically, or raises `ConflictError`."""
+
+    @abstractmethod
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        """Commits `state` and a list of files without these, or raises `ConflictError`. Deletes no file."""
+
+    @abstractmethod
+    def own_store(self) -> Store | None:
+        """Returns the store of the table, unless another program decides when its files may be deleted."""
+
+    @abstractmethod
+    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+        """Returns the files that may be missing, with few requests."""
+
+    def entries(self) -> list[DataFile]:
+        """Like `files`, but also works if the exporter cannot read their rows."""
+        return self.files()
+
+    def missing(self, files: Sequence[DataFile]) -> list[DataFile]:
+        """Returns the files that do not exist. A listing alone could overlook one that a writer is moving."""
+        missing = []
+        for file in self._unseen(files):
+            try:
+                self.open(file).close()
+            except FileNotFoundError:
+                missing.append(file)
+        return missing
+
+    def check_no_gap(self) -> None:
+        """Keeps a commit from clearing a gap that the user has not accepted."""
+        if self.gap:
+            hint = 'an export with `on_data_loss="truncated"` accepts this'
+            raise OffsetError(self.gap, hint=hint, arguments={"on_data_loss": "truncated"})
 
     def check_rows(self, found: int, committed: int) -> None:
         """Sets `gap` if the number of rows has changed. Without a history, that is the only sign of a rollback."""

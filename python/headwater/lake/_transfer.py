@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from datetime import date
 from typing import Any
 
 from headwater._headwater import Plan, TableRows
@@ -20,8 +21,19 @@ from headwater.lake._files import committing
 from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
+from headwater.lake._retention import first_kept_day, prune
 from headwater.lake._source import Feed, check_unchanged
-from headwater.lake._table import CONFLICTS_MAX, SLOW_SECONDS, ConflictError, Format, State, Table, log
+from headwater.lake._table import (
+    CONFLICTS_MAX,
+    SLOW_SECONDS,
+    ConflictError,
+    Format,
+    MissingFileError,
+    State,
+    Table,
+    log,
+    warn,
+)
 
 COMMIT_RECORDS = 2_000_000
 
@@ -41,6 +53,8 @@ class Settings:
     commit_records: int | None
     merge: bool
     zstd_level: int
+    # In seconds.
+    retention: float | None
 
 
 class Transfer:
@@ -60,6 +74,8 @@ class Transfer:
         self._first: State | None = None
         # The offsets of `end`.
         self._ends: dict[int, int] = {}
+        # Pruning lists all files, so it only happens once per run and day.
+        self._pruned_for: date | None = None
 
     def has_full_commit(self) -> bool:
         """Updates the lag, and returns whether it has reached `commit_records`."""
@@ -83,6 +99,9 @@ class Transfer:
                 settings.overwrite = False
                 self._fill(table, is_following)
             settings.overwrite = False
+            if (day := first_kept_day(settings.retention or 0)) != self._pruned_for:
+                prune(table, settings.retention)
+                self._pruned_for = day
             if settings.merge:
                 merge_files(table, settings.zstd_level, only_similar=is_following)
 
@@ -93,17 +112,28 @@ class Transfer:
             self._first, ends = self._feed.begin(table.state, *bounds, settings.partition_by, is_following)
             self._ends = {} if settings.end is None else ends
         state, goal = self._look(table, checks_compaction=True)
+        if settings.retention and not state.partition_by:
+            raise MisuseError(
+                "`retention` deletes whole days, but the table is not partitioned by day",
+                hint="export to a new table with `partition_by`",
+                arguments={"retention": None, "partition_by": None},
+            )
         # A single commit makes a first export complete or absent, and infers its types from all records.
         is_whole = table.scratch and not (table.state or is_following or settings.commit_records)
         conflicts = 0
         while _needs_commit(table, state, ends := self._next_ends(state.offsets, goal, bool(is_whole))):
             sleep(0)
+            gap = table.gap
             try:
                 self._commit(table, state, ends)
-            except ConflictError:
+            except (ConflictError, MissingFileError) as error:
                 if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
                     raise
-                log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
+                if isinstance(error, MissingFileError):
+                    # `_look` has already reported a gap that the user accepts.
+                    prune(table, settings.retention, accepted_gap=gap)
+                else:
+                    log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
             before, (state, ends) = state, self._look(table)
             goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
             conflicts = conflicts if state.offsets == before.offsets else 0
@@ -160,13 +190,14 @@ class Transfer:
             log.info("new or wider columns: %s; files to rewrite: %d", ", ".join(changed), len(outdated))
         elif changed and state.inference and records.value_schema:
             log.info("value schema: %s", records.value_schema)
-        with committing(table, state, self._settings.zstd_level) as commit:
+        first_day = first_kept_day(self._settings.retention)
+        with committing(table, state, self._settings.zstd_level, first_day) as commit:
             for file in outdated:
                 commit.rewrite([file])
             commit.append(self._good_rows(records))
         added, done = commit.files[len(outdated) :], self.progress
         self.progress = done._replace(
-            records=done.records + done.uncommitted,
+            records=done.records + done.uncommitted - commit.expired_rows,
             commits=done.commits + 1,
             files=done.files + len(added),
             bytes_written=done.bytes_written + sum(file.size for file in added),
@@ -177,6 +208,11 @@ class Transfer:
         self._on_commit()
         if changed and isinstance(self._table, ParquetDirectory):
             warn_about_hidden_columns(self._table.name, state)
+        if commit.expired_rows:
+            problem = (
+                f"`retention` only keeps the days from {first_day}; older records left out: {commit.expired_rows:,}"
+            )
+            warn(problem, arguments={"retention": None})
 
     def _good_rows(self, records: Plan) -> Iterator[TableRows]:
         topic, reader = self._feed.topic, None

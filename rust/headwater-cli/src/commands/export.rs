@@ -63,6 +63,10 @@ pub(crate) struct Export {
     /// Merge small files into large ones
     #[arg(long)]
     merge: bool,
+    /// Delete each day of `--partition-by` from the table this long after its end [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[serde(serialize_with = "crate::python::seconds")]
+    retention: Option<Duration>,
     /// Partitions to export [default: all]
     #[arg(
         short,
