@@ -150,6 +150,7 @@ fn extend(state: &mut State, later: &State) {
             .all(|(old, new)| [0, new.copied_ms].contains(&old.copied_ms))
         {
             known.partitions.clone_from(&topic.partitions);
+            known.origins.clone_from(&topic.origins);
             known.unselected = topic.unselected;
             continued.insert(Some(*id));
             for partition in 0..topic.partitions.len() as i32 {

@@ -2,4 +2,5 @@
 
 mod backup;
 mod mirror;
+mod origins;
 mod support;
