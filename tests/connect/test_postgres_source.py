@@ -320,3 +320,13 @@ def test_similar_names_do_not_share_a_slot(pipeline, pg, source):
     pg("insert into t values (1)")
     first.run(source)
     assert changes(first) == [("c", 1)]
+
+
+def test_topics_that_were_copied_without_the_position_stop_it_before_it_has_a_slot(pipeline, pg, source):
+    with headwater.Broker() as old, headwater.Producer(old) as producer:
+        producer.send(topic := f"{pipeline.name}.public.t", "{}").result()
+        headwater.clone(topic, pipeline.target, source=old)
+    for _ in range(2):
+        with pytest.raises(PipelineError, match="has copied records"):
+            pipeline.run(source)
+    assert not pg("select 1 from pg_replication_slots where database = current_database()")

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, Literal, NamedTuple
 
 from headwater._durations import Duration
 from headwater._headwater import Admin, Record
@@ -152,13 +152,21 @@ class Source(Connector, ABC):
         interval: how long to wait after the source has caught up, such as "30s". A number is seconds.
         partitions: the partitions of topics that the pipeline creates; None is the default of the cluster.
         topic_config: settings of these topics, such as `{"retention.ms": -1}`. Existing topics are not changed.
+        on_data_loss: "warn" starts from the beginning if the source's topics were copied without its position.
     """
 
     interval: Duration = "1s"
     partitions: int | None = None
     topic_config: dict[str, str | float] = field(default_factory=dict)
+    on_data_loss: Literal["fail", "warn"] = "fail"
 
     transaction_timeout: ClassVar[Duration] = "1m"
+    # Whether a start without a position sends the data of earlier runs again.
+    _repeats: ClassVar[bool] = True
+
+    def _known_topics(self, name: str) -> list[str]:
+        """Returns the topics of the pipeline `name` that are known before it reads."""
+        return [topic] if isinstance(topic := getattr(self, "topic", None), str) else []
 
     @abstractmethod
     def read(self, context: Context) -> Generator[Batch, None, None]:

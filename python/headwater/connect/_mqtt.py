@@ -60,6 +60,8 @@ class MqttSource(Source):
     client_id: str | None = None
     interval: Duration = 0
 
+    _repeats = False
+
     def identity(self) -> dict[str, Any]:
         return super().identity() | {"client_id": self.client_id}
 

@@ -63,7 +63,8 @@ class PostgresSource(DatabaseConnector, Source):
         schemas: include the schema in each record. Readers need it to decode decimals and times.
         start: "earliest" begins with a snapshot. "latest" sends only the changes after the first start.
         publication: an existing publication. None creates one, for which the user must own the tables.
-        on_data_loss: "warn" continues if something else has advanced or recreated the replication slot.
+        on_data_loss: "warn" continues if something else has advanced or recreated the replication slot, or if the
+            topics were copied without the position.
         on_schema_change: "warn" continues after a change that has no events: a renamed or rewritten column, a new key,
             a renamed enum value, a detached partition, or an attached one with rows.
         truncates: False only warns about `TRUNCATE`.
@@ -87,7 +88,7 @@ class PostgresSource(DatabaseConnector, Source):
     def _tables(self) -> list[str]:
         return sorted({table if "." in table else f"public.{table}" for table in self.tables})
 
-    def _topics(self, name: str) -> list[str]:
+    def _known_topics(self, name: str) -> list[str]:
         return [topic_name(self.topic_prefix or name, table) for table in self._tables]
 
     def _open(self, *, replication: bool = False) -> closing[Postgres]:

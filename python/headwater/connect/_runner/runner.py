@@ -16,7 +16,6 @@ from headwater._types import Target
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, Context, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
-from headwater.connect._postgres.source import PostgresSource
 from headwater.connect._runner.delivery import run_sink
 from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import Statuses, log
@@ -145,10 +144,8 @@ def check(
     problems = {name: str(error) if error else None for name, error in errors.items()}
     for name, connector in pipelines.items():
         topics.add(connector.dead_letters)
-        if isinstance(connector, PostgresSource):
-            topics.update(connector._topics(name))
-        elif isinstance(connector, Source):
-            topics.add(getattr(connector, "topic", None))
+        if isinstance(connector, Source):
+            topics.update(connector._known_topics(name))
     for name, connector in pipelines.items():
         if isinstance(connector, Sink | LakeSink) and connector.topic not in topics:
             topic = Redactor(vars(connector))(connector.topic)

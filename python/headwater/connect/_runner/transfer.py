@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 from typing import Any
 
 from headwater._durations import milliseconds, seconds
+from headwater._runtime.checkpoints import origins_of
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, place
 from headwater._runtime.waits import waiting
 from headwater.connect._connector import Context, Message, PipelineError, Source
@@ -44,6 +45,8 @@ class Output:
         self._bytes_max = worker.connector.record_bytes_max
         self._topics: set[str] = set()
         self._is_open = False
+        # The source, if it starts from the beginning and may have run in another cluster.
+        self._new_source: Source | None = None
         self._dead_letters = self.records = 0
         self._producer = worker.cluster.clients.producer(
             transactional_id=transactional_id(worker.name),
@@ -68,6 +71,13 @@ class Output:
             self._begin()
             self.commit()
         worker.has_position |= bool(identity)
+        source = worker.connector
+        # If the position topic was copied too, the source has been reset on purpose.
+        if isinstance(source, Source) and source._repeats and not position and not self._has_copied_records(topic):
+            self._new_source = source
+            # Check now, before the source stores a position or creates a replication slot.
+            for output in source._known_topics(worker.name):
+                self._check_for_repeats(output)
         return Context(
             worker.name,
             position,
@@ -76,6 +86,23 @@ class Output:
             table_topic=self._table_topic,
             has_run=worker.has_run,
         )
+
+    def _has_copied_records(self, topic: str) -> bool:
+        with waiting(CLUSTER):
+            origins = origins_of(self._worker.cluster.admin, topic)
+        return bool(origins) and any(origins[0].ends.values())
+
+    def _check_for_repeats(self, topic: str) -> None:
+        if self._new_source is None or not self._has_copied_records(topic):
+            return
+        problem = f"`{topic}` has copied records, but the pipeline has no position, so it may send them again"
+        if self._new_source.on_data_loss == "fail":
+            raise PipelineError(
+                problem,
+                hint=f"delete its topics and `_connect-{self._worker.name}.*` here and copy them together, or start "
+                'from the beginning with `on_data_loss="warn"`',
+            )
+        self._worker.warn(problem)
 
     def _begin(self) -> None:
         if not self._is_open:
@@ -89,6 +116,7 @@ class Output:
     def _create(self, topic: str, defaults: Mapping[str, Any] | None = None) -> None:
         config = {"max.message.bytes": self._bytes_max + OVERHEAD_BYTES, **(defaults or {})}
         if topic != self._worker.connector.dead_letters:
+            self._check_for_repeats(topic)
             config |= self._topic_config
         self._worker.cluster.create(topic, self._partitions, config)
         self._topics.add(topic)

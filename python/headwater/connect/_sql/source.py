@@ -61,7 +61,8 @@ class SqlSource(DatabaseConnector, Source):
         time_zone: the zone of times that have no offset, such as "Europe/Berlin". None is the zone of the PostgreSQL
             database, or UTC for SQLite.
         time_unit: the unit of a numeric `increasing` column that holds the time since 1970. None is a counter.
-        on_data_loss: "warn" continues after rows have appeared behind the position. Such rows are not read.
+        on_data_loss: "warn" continues after rows have appeared behind the position, which are not read. It also
+            starts from the beginning if the topic was copied without the position.
         audit: False turns off the search for such rows, which reads the table once every 100 s per million rows.
     """
 
