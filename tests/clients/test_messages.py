@@ -13,6 +13,7 @@ from pathlib import Path
 import headwater
 import pyarrow as pa
 import pytest
+from support.server import free_port
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -115,6 +116,19 @@ def test_polling_an_unreachable_broker_warns_once() -> None:
         with pytest.raises(RuntimeWarning, match=f"cannot reach {NOWHERE}.*\nhint: is a broker running there"):
             consumer.poll(timeout=60)
         assert consumer.poll(timeout=1) == []
+
+
+def test_each_outage_is_reported(tmp_path: Path) -> None:
+    with headwater.Broker(tmp_path) as broker, headwater.Producer(broker) as producer:
+        producer.produce("t", "x")
+    address = f"127.0.0.1:{free_port()}"
+    with headwater.Consumer(address, "t") as consumer:
+        with pytest.raises(RuntimeWarning, match="retrying: cannot reach"):
+            consumer.poll(timeout=60)
+        with headwater.Broker(tmp_path, listen=address):
+            assert consumer.poll(timeout=60)
+        with pytest.raises(RuntimeWarning, match=r"retrying \(outage 2\): cannot reach"):
+            consumer.poll(timeout=60)
 
 
 def test_polling_a_missing_topic_warns_and_keeps_waiting(broker: headwater.Broker) -> None:

@@ -1,4 +1,4 @@
-//! Warns once when polls return no records because no broker is reachable or a topic does not exist.
+//! Warns once per outage when polls return no records because no broker is reachable or a topic does not exist.
 //!
 //! A warning and not an exception: like Kafka's clients, `poll` keeps retrying, since the broker may restart and the
 //! topic may be created.
@@ -34,7 +34,16 @@ pub(crate) struct PollWarning {
 #[derive(Default)]
 struct State {
     since: Option<Instant>,
+    /// What was reported, until it is over.
     last: Option<Reason>,
+    /// The number of reported outages that are over.
+    outages: u64,
+}
+
+impl State {
+    fn end_outage(&mut self) {
+        self.outages += u64::from(self.last.take().is_some());
+    }
 }
 
 /// Why there are no records.
@@ -52,7 +61,12 @@ impl PollWarning {
 
     /// A poll returned records.
     pub(crate) fn end(&self) {
-        self.state.lock().since = None;
+        let mut state = self.state.lock();
+        state.since = None;
+        // A topic can still be missing while others have records.
+        if matches!(state.last, Some(Reason::Unreachable(_))) {
+            state.end_outage();
+        }
     }
 
     /// A poll has returned no records: warns if there is a known reason, once per reason.
@@ -64,8 +78,11 @@ impl PollWarning {
         missing_topics: Vec<Arc<str>>,
         now: Instant,
     ) -> PyResult<()> {
-        let reason = {
-            let state = self.state.lock();
+        let (reason, outages) = {
+            let mut state = self.state.lock();
+            if client.connect_error().is_none() && missing_topics.is_empty() {
+                state.end_outage();
+            }
             let Some(since) = state.since else { return Ok(()) };
             let Some(reason) = reason(client, missing_topics, now.saturating_duration_since(since)) else {
                 return Ok(());
@@ -73,10 +90,12 @@ impl PollWarning {
             if state.last.as_ref() == Some(&reason) {
                 return Ok(());
             }
-            reason
+            (reason, state.outages)
         };
+        // By default, Python shows a warning with the same text only once.
+        let number = if outages == 0 { String::new() } else { format!(" (outage {})", outages + 1) };
         let message = match reason.clone() {
-            Reason::Unreachable(error) => format!("no records yet, still retrying: {error}"),
+            Reason::Unreachable(error) => format!("no records yet, still retrying{number}: {error}"),
             Reason::MissingTopic(topic) => {
                 let existing = topics(py, style, client).await?;
                 // It may have been created since the last metadata.
@@ -84,8 +103,7 @@ impl PollWarning {
                     return Ok(());
                 }
                 let suggestion = hints::did_you_mean(py, &topic, &existing)?;
-
-                format!("no records yet, still waiting: topic {topic:?} does not exist{suggestion}")
+                format!("no records yet, still waiting{number}: topic {topic:?} does not exist{suggestion}")
                     .with_hint(hints::UNKNOWN_TOPIC)
                     .to_lines()
             }
