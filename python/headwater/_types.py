@@ -112,12 +112,15 @@ class GroupMetadata(NamedTuple):
     """Identifies a consumer in its group, for a producer that commits its offsets.
 
     Without a membership, `generation` is -1 and `member_id` is empty. `instance_id` is set for static members.
+    `topic_ids` has the topic, the number and the topic id of each partition, so that no offset is committed for a
+    recreated topic.
     """
 
     group: str
     generation: int = -1
     member_id: str = ""
     instance_id: str | None = None
+    topic_ids: tuple[tuple[str, int, str], ...] = ()
 
 
 class Node(NamedTuple):

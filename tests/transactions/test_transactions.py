@@ -146,7 +146,7 @@ def test_offsets_of_a_consumer_in_another_process(target: Target, topic: str) ->
         while not consumer.assignment():
             consumer.poll(timeout=0.1)
         metadata = consumer.group_metadata
-        assert metadata == (topic, consumer.membership.generation, consumer.member_id, None)  # type: ignore[union-attr]
+        assert metadata[:4] == (topic, consumer.membership.generation, consumer.member_id, None)  # type: ignore[union-attr]
         with producer.transaction():
             producer.send_offsets_to_transaction({partition: 7}, metadata)
         assert consumer.committed([partition])[partition].offset == 7  # type: ignore[union-attr]

@@ -51,14 +51,19 @@ class MemberState:
     STABLE = "<stable>"
 
 
-class ConsumerGroupMetadata(NamedTuple):
-    """A consumer's membership in its group; `generation_id` is -1 if it is unknown."""
-
+class _Membership(NamedTuple):
     group_id: str | None = None
     generation_id: int = -1
     member_id: str = ""
     group_instance_id: str | None = None
     state: str = MemberState.UNJOINED
+
+
+class ConsumerGroupMetadata(_Membership):
+    """A consumer's membership in its group; `generation_id` is -1 if it is unknown."""
+
+    # See `headwater.GroupMetadata`. It is not a field, because programs unpack kafka-python's five.
+    _topic_ids: tuple[tuple[str, int, str], ...] = ()
 
 
 class OffsetTimestamp(int):

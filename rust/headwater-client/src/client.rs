@@ -507,7 +507,7 @@ impl Client {
     }
 
     /// Requests a metadata refresh soon, after an error that indicates stale metadata.
-    pub(crate) fn request_refresh(&self) {
+    pub fn request_refresh(&self) {
         self.inner.metadata.request_refresh();
         self.start_refreshing();
     }

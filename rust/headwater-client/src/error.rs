@@ -106,6 +106,18 @@ pub enum ClientError {
         /// The partition.
         partition: i32,
     },
+    /// Poll again: the offset was not committed, because it would skip records of the new topic.
+    #[error(
+        "{topic}-{partition}: cannot commit offset {offset}, because the topic was recreated after it was read"
+    )]
+    TopicRecreated {
+        /// The topic.
+        topic: Arc<str>,
+        /// The partition.
+        partition: i32,
+        /// The offset in the deleted topic.
+        offset: i64,
+    },
     /// Seek past it, or repair the log: a fetched batch is damaged.
     #[error("{topic}-{partition}: batch at offset {offset} is damaged: {reason}")]
     CorruptBatch {
@@ -223,6 +235,7 @@ impl ClientError {
             Self::TimedOut { .. } => Some(ErrorCode::RequestTimedOut),
             Self::Unsupported { .. } => Some(ErrorCode::UnsupportedVersion),
             Self::OffsetOutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
+            Self::TopicRecreated { .. } => Some(ErrorCode::UnknownTopicId),
             Self::CorruptBatch { .. } => Some(ErrorCode::CorruptMessage),
             Self::TooLarge(_) | Self::FetchTooLarge { .. } => Some(ErrorCode::MessageTooLarge),
             Self::TransactionFailed(cause) | Self::ProducerFailed(cause) => cause.code(),

@@ -20,6 +20,7 @@ pub mod assignor;
 mod backoff;
 pub mod checkpoint;
 mod client;
+mod commit_guard;
 pub mod config;
 pub mod consumer;
 mod coordinators;

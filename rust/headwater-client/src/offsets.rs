@@ -17,9 +17,10 @@ use headwater_protocol::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
 use headwater_protocol::{ErrorCode, Str};
-use headwater_record::TopicPartition;
+use headwater_record::{TopicPartition, Uuid};
 
 use crate::client::{Client, Destination};
+use crate::commit_guard::{Commit, CommitGuard};
 use crate::config::IsolationLevel;
 use crate::error::ClientError;
 use crate::leaders;
@@ -36,8 +37,9 @@ pub(crate) const EARLIEST_LOCAL: i64 = -4;
 /// Requests the last offset in remote storage.
 pub(crate) const LATEST_TIERED: i64 = -5;
 
-/// The newest versions that use topic names instead of topic ids.
-const COMMIT_VERSION_MAX: i16 = 9;
+/// The first version of OffsetCommit that uses topic ids.
+const COMMIT_BY_ID_VERSION: i16 = 10;
+/// The newest version of OffsetFetch that uses topic names.
 const FETCH_VERSION_MAX: i16 = 9;
 
 /// The first record at or after a timestamp.
@@ -80,6 +82,8 @@ pub struct GroupMetadata {
     pub member_id: String,
     /// The consumer's `group.instance.id`, if it is a static member.
     pub instance_id: Option<String>,
+    /// The id of the topic that each partition was read from. Its offset is not committed for another topic.
+    pub topic_ids: BTreeMap<TopicPartition, Uuid>,
 }
 
 pub(crate) type Outcomes<T> = BTreeMap<TopicPartition, Result<T, ClientError>>;
@@ -177,7 +181,7 @@ pub(crate) async fn commit_once(
     client: &Client,
     group: &str,
     committer: &Committer,
-    offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
+    commit: &Commit,
 ) -> Result<Outcomes<()>, ClientError> {
     let mut request = OffsetCommitRequest {
         group_id: group.into(),
@@ -186,7 +190,7 @@ pub(crate) async fn commit_once(
         group_instance_id: committer.instance_id.as_deref().map(Str::from),
         ..Default::default()
     };
-    let entries = offsets.iter().map(|(partition, committed)| {
+    let entries = commit.offsets.iter().map(|(partition, committed)| {
         let entry = OffsetCommitRequestPartition {
             partition_index: partition.partition,
             committed_offset: committed.offset,
@@ -196,9 +200,9 @@ pub(crate) async fn commit_once(
         (partition, entry)
     });
     request.topics = by_topic(entries, |name, partitions| OffsetCommitRequestTopic {
+        topic_id: commit.id_of(&name),
         name,
         partitions,
-        ..Default::default()
     });
     let to = Destination::Group(group.to_owned());
     let timeout = client.config().request_timeout();
@@ -208,10 +212,11 @@ pub(crate) async fn commit_once(
         }
         request
     };
-    let answer = client.call(&to, Lane::General, COMMIT_VERSION_MAX, timeout, build).await?.body;
+    let newest = if commit.has_ids() { COMMIT_BY_ID_VERSION } else { COMMIT_BY_ID_VERSION - 1 };
+    let answer = client.call(&to, Lane::General, newest, timeout, build).await?.body;
     let mut outcomes = Outcomes::new();
     for topic in &answer.topics {
-        let name: Arc<str> = Arc::from(&*topic.name);
+        let name = commit.name_of(&topic.name, topic.topic_id);
         for partition in &topic.partitions {
             let key = TopicPartition::new(Arc::clone(&name), partition.partition_index);
             let outcome =
@@ -232,21 +237,26 @@ fn coordinator_is_elsewhere(error: &ClientError) -> bool {
     codes.iter().any(|code| error.is(*code))
 }
 
-/// Commits all offsets or fails; retries retriable errors until `timeout`.
+/// Commits offsets; retries retriable errors until `timeout`. Those of deleted topics are left out, which is an error
+/// unless the commit `is_automatic`.
 pub(crate) async fn commit(
     client: &Client,
     group: &str,
     committer: &Committer,
-    offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
+    guard: &CommitGuard<'_>,
+    is_automatic: bool,
     timeout: Duration,
 ) -> Result<(), ClientError> {
-    if offsets.is_empty() {
-        return Ok(());
-    }
     let operation = || format!("committing offsets of group {group}");
     let attempt = || async {
-        let outcomes = commit_once(client, group, committer, offsets).await?;
-        outcomes.into_values().collect::<Result<(), _>>()
+        let coordinator = client.connection(&Destination::Group(group.to_owned()), Lane::General).await?;
+        let takes_ids = coordinator.version_of::<OffsetCommitRequest>(i16::MAX)? >= COMMIT_BY_ID_VERSION;
+        let commit = guard.prepare(client, takes_ids).await?;
+        if !commit.offsets.is_empty() {
+            let outcomes = commit_once(client, group, committer, &commit).await?;
+            outcomes.into_values().collect::<Result<(), _>>().inspect_err(|error| guard.failed(error))?;
+        }
+        commit.refusal.filter(|_| !is_automatic).map_or(Ok(()), Err)
     };
     client.retrying_group(group, timeout, &operation, attempt).await
 }

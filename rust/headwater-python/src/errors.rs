@@ -151,7 +151,9 @@ impl IntoPyErr for ClientError {
                 ExceptionClass::Authentication
             }
             Self::TimedOut { .. } => ExceptionClass::TimedOut,
-            Self::OffsetOutOfRange { .. } | Self::NoOffset { .. } => ExceptionClass::Offset,
+            Self::OffsetOutOfRange { .. } | Self::NoOffset { .. } | Self::TopicRecreated { .. } => {
+                ExceptionClass::Offset
+            }
             Self::CorruptBatch { .. } | Self::TooLarge(_) => ExceptionClass::CorruptRecord,
             Self::Config(_) => ExceptionClass::Config,
             Self::Misuse(_) => ExceptionClass::Misuse,

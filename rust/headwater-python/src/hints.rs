@@ -63,6 +63,9 @@ fn general(error: &ClientError) -> Option<&'static str> {
         ClientError::NoOffset { .. } => {
             Some("seek() before the first poll, or set auto_offset_reset=\"earliest\" or \"latest\"")
         }
+        ClientError::TopicRecreated { .. } => {
+            Some("poll again to read the new topic, and commit the offsets of its records")
+        }
         ClientError::CorruptBatch { .. } => {
             Some("seek() past it, or stop the server and run `headwater repair` to skip the damage")
         }

@@ -295,7 +295,9 @@ class KafkaConsumer(RecordClient):
             return structs.ConsumerGroupMetadata(group, group_instance_id=instance)
         member = self._consumer.group_metadata
         state = MemberState.STABLE if member.generation >= 0 else MemberState.UNJOINED
-        return structs.ConsumerGroupMetadata(group, member.generation, member.member_id, instance, state)
+        metadata = structs.ConsumerGroupMetadata(group, member.generation, member.member_id, instance, state)
+        metadata._topic_ids = member.topic_ids
+        return metadata
 
     def topics(self) -> set[str]:
         """Names of all topics except internal ones."""

@@ -189,7 +189,9 @@ class KafkaProducer(RecordClient):
         group, generation, member, instance, _ = group_metadata
         if generation > 0 and not member:
             raise ValueError(f"group_metadata of generation {generation} needs a member_id")
-        membership = GroupMetadata(as_text(group) or "", generation, as_text(member) or "", as_text(instance))
+        membership = GroupMetadata(
+            as_text(group) or "", generation, as_text(member) or "", as_text(instance), group_metadata._topic_ids
+        )
         committed = {partition: to_committed(at) for partition, at in offsets.items()}
         self._transact(self._producer.send_offsets_to_transaction, committed, membership, _NO_LIMIT)
 

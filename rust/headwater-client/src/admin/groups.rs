@@ -16,6 +16,7 @@ use headwater_record::TopicPartition;
 use super::group_types::check;
 use super::{Admin, GroupDescription, GroupListing, ItemResults, MemberName};
 use crate::client::Destination;
+use crate::commit_guard::Commit;
 use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::offsets::{self, Committer, OffsetAndMetadata};
@@ -185,9 +186,9 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let operation = || format!("altering offsets of group {group}");
-        let committer = Committer::standalone();
+        let (committer, commit) = (Committer::standalone(), Commit::by_name(offsets));
         let attempt = || async {
-            let outcome = offsets::commit_once(&self.client, group, &committer, offsets).await;
+            let outcome = offsets::commit_once(&self.client, group, &committer, &commit).await;
             if is_refused(&outcome) && self.is_share_group(group).await? {
                 return self.alter_share_offsets_once(group, offsets).await;
             }

@@ -242,6 +242,11 @@ impl Consumer {
         self.shared().state().partitions_seen()
     }
 
+    /// Returns whether the partitions of [`assignment`](Self::assignment) may already belong to other members.
+    pub fn has_lost_partitions(&self) -> bool {
+        self.shared().state().has_unhandled_loss()
+    }
+
     /// Returns the subscribed topics, sorted; for a pattern, the topics that match now.
     pub fn subscription(&self) -> Vec<Arc<str>> {
         self.shared().state().subscription.topics().into_iter().collect()
@@ -502,19 +507,22 @@ impl Consumer {
     #[boxed]
     pub async fn commit(&self) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
         self.open()?;
-        let CommitView { committer, positions } = self.shared().view();
-        self.shared().commit(&committer, &positions, self.limit()).await?;
+        let view = self.shared().view();
+        let positions = view.positions.clone();
+        self.shared().commit(view, self.limit()).await?;
         Ok(positions)
     }
 
-    /// Commits these offsets.
+    /// Commits these offsets. Fails with [`ClientError::TopicRecreated`] for a partition that was last read before its
+    /// topic was recreated; the other offsets are still committed.
     #[boxed]
     pub async fn commit_offsets(
         &self,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
     ) -> Result<(), ClientError> {
         self.open()?;
-        self.shared().commit(&self.shared().view().committer, offsets, self.limit()).await
+        let view = CommitView { positions: offsets.clone(), ..self.shared().view() };
+        self.shared().commit(view, self.limit()).await
     }
 
     /// Returns the number of records between the position and the last known end, if both are known.
@@ -539,8 +547,9 @@ impl Consumer {
     /// rebalance, so call this for each transaction.
     pub fn group_metadata(&self) -> Result<GroupMetadata, ClientError> {
         let group_id = self.shared().group()?.to_owned();
-        let Committer { member_id, generation, instance_id } = self.shared().view().committer;
-        Ok(GroupMetadata { group_id, generation, member_id, instance_id })
+        let CommitView { committer, topic_ids, .. } = self.shared().view();
+        let Committer { member_id, generation, instance_id } = committer;
+        Ok(GroupMetadata { group_id, generation, member_id, instance_id, topic_ids })
     }
 
     /// Commits (if auto-commit is on), leaves the group and stops all tasks. Fails if this takes longer than `timeout`;

@@ -65,6 +65,8 @@ pub(super) struct PartitionState {
     pub(super) resolving: bool,
     /// Id of the topic, known since the first metadata response after the assignment.
     pub(super) topic_id: Option<Uuid>,
+    /// The id before the topic was recreated. The application's offsets belong to it until it seeks or gets new records.
+    pub(super) deleted_topic_id: Option<Uuid>,
     /// Changes with every seek and assignment; responses to requests of an older version are dropped.
     pub(super) version: u64,
     pub(super) high_watermark: Option<i64>,
@@ -93,6 +95,7 @@ impl PartitionState {
             queued_bytes: 0,
             resolving: false,
             topic_id: None,
+            deleted_topic_id: None,
             version,
             high_watermark: None,
             end: None,
@@ -133,6 +136,7 @@ impl PartitionState {
 
     /// Moves to the position that the application has requested.
     pub(super) fn seek(&mut self, position: Position) {
+        self.deleted_topic_id = None;
         if let Position::At(offset) = position {
             return self.found(OffsetAndEpoch { offset, leader_epoch: None });
         }
@@ -248,6 +252,7 @@ impl PartitionState {
                 break;
             }
         }
+        self.deleted_topic_id.take_if(|_| !taken.is_empty());
         Ok(taken)
     }
 }

@@ -1,6 +1,6 @@
 //! What the polling thread and the tasks of one consumer share, including commits of positions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::state::{CommitView, State, Subscription};
 use crate::client::Client;
+use crate::commit_guard::CommitGuard;
 use crate::config::ConsumerConfig;
 use crate::error::ClientError;
-use crate::offsets::{self, Committer, OffsetAndMetadata};
+use crate::offsets::{self, Committer};
 
 /// Shared by the polling thread and the tasks of one consumer.
 pub(super) struct Shared {
@@ -129,8 +130,7 @@ impl Shared {
         all: bool,
         limit: Duration,
     ) -> Result<(), ClientError> {
-        let CommitView { committer, positions } = self.committable(all);
-        self.commit(&committer, &positions, limit).await
+        self.commit(self.committable(all), limit).await
     }
 
     /// Like [`commit_positions`](Self::commit_positions), but logs a failure, because there is no caller to return it to.
@@ -144,8 +144,7 @@ impl Shared {
     /// would delay the commit of a rebalance, and carry outdated offsets.
     pub(super) async fn commit_unless_busy(&self) -> Result<(), ClientError> {
         let Ok(_in_order) = self.committing.try_lock() else { return Ok(()) };
-        let CommitView { committer, positions } = self.committable(false);
-        self.send_commit(committer, &positions, self.api_timeout()).await
+        self.send_commit(&self.committable(false), self.api_timeout()).await
     }
 
     fn committable(&self, all: bool) -> CommitView {
@@ -154,14 +153,9 @@ impl Shared {
             state.mark_processed();
         }
         let committer = self.membership().unwrap_or_else(Committer::standalone);
-        let mut positions = state.reached(|partition| partition.committable);
-        // A commit for a deleted topic is retried, and would skip the first records of a new topic with its name.
-        let image = self.client.metadata();
-        positions.retain(|partition, _| {
-            let error = image.topics.get(&*partition.topic).and_then(|topic| topic.as_ref().err());
-            !error.is_some_and(|error| error.is(ErrorCode::UnknownTopicOrPartition))
-        });
-        CommitView { committer, positions }
+        let positions = state.reached(|partition| partition.committable);
+        let topic_ids = state.topic_ids(|partition| partition.topic_id);
+        CommitView { committer, positions, topic_ids, is_automatic: true }
     }
 
     /// Commits after all earlier commits have ended. `limit` includes the wait for them.
@@ -170,21 +164,20 @@ impl Shared {
     /// while it waits, and they may commit or close the consumer.
     pub(super) async fn commit(
         self: &Arc<Self>,
-        committer: &Committer,
-        offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
+        view: CommitView,
         limit: Duration,
     ) -> Result<(), ClientError> {
         self.group()?;
-        if offsets.is_empty() {
+        if view.positions.is_empty() {
             return Ok(());
         }
-        let (shared, committer, offsets) = (Arc::clone(self), committer.clone(), offsets.clone());
+        let shared = Arc::clone(self);
         let (mut done, outcome) = oneshot::channel();
         let mut task = Box::pin(async move {
             let commit = async {
                 let (_in_order, left) = shared.wait_for_earlier_commits(limit).await?;
-                shared.send_commit(committer, &offsets, left).await?;
-                shared.state().mark_committed(&offsets);
+                shared.send_commit(&view, left).await?;
+                shared.state().mark_committed(&view.positions);
                 Ok(())
             };
             tokio::select! {
@@ -202,15 +195,17 @@ impl Shared {
 
     /// Sends a commit. Before KIP-1251, a coordinator rejects it if a heartbeat has raised the member epoch meanwhile. It
     /// is then repeated with the new epoch, but only if no other member can have owned its partitions in between.
-    async fn send_commit(
-        &self,
-        mut committer: Committer,
-        offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
-        mut limit: Duration,
-    ) -> Result<(), ClientError> {
+    async fn send_commit(&self, view: &CommitView, mut limit: Duration) -> Result<(), ClientError> {
+        let (mut committer, offsets) = (view.committer.clone(), &view.positions);
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let guard = CommitGuard::new(offsets, &view.topic_ids);
         let deadline = self.client.env().now() + limit;
         loop {
-            let error = match offsets::commit(&self.client, self.group()?, &committer, offsets, limit).await {
+            let sent =
+                offsets::commit(&self.client, self.group()?, &committer, &guard, view.is_automatic, limit);
+            let error = match sent.await {
                 Err(error) if error.is(ErrorCode::StaleMemberEpoch) => error,
                 outcome => return outcome,
             };

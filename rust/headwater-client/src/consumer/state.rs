@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use headwater_record::TopicPartition;
+use headwater_record::{TopicPartition, Uuid};
 use regex::Regex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -14,6 +14,7 @@ use super::buffer::{Checksums, PollBudget};
 use super::fetched::FetchedPartition;
 use super::partition::{OffsetAndEpoch, PartitionState, Position};
 use super::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
+use crate::commit_guard::TopicIds;
 use crate::config::AutoOffsetReset;
 use crate::error::ClientError;
 use crate::metadata::ClusterMetadata;
@@ -82,6 +83,9 @@ enum LossEventState {
 pub(super) struct CommitView {
     pub(super) committer: Committer,
     pub(super) positions: BTreeMap<TopicPartition, OffsetAndMetadata>,
+    pub(super) topic_ids: TopicIds,
+    /// Whether the consumer commits on its own, and not for a call of the application.
+    pub(super) is_automatic: bool,
 }
 
 #[derive(Default)]
@@ -153,9 +157,10 @@ impl State {
         for (name, partition) in &mut self.partitions {
             let id = image.topic(&name.topic).map(|topic| topic.id).filter(|id| !id.is_zero());
             let Some(id) = id else { continue };
-            if partition.topic_id.replace(id).is_none_or(|former| former == id) {
+            let Some(former) = partition.topic_id.replace(id).filter(|former| *former != id) else {
                 continue;
-            }
+            };
+            partition.deleted_topic_id.get_or_insert(former);
             tracing::debug!(%name, "the topic was recreated");
             if policy == AutoOffsetReset::None {
                 // No lookup until a seek.
@@ -203,6 +208,10 @@ impl State {
         self.former.as_ref().filter(|former| former.notice != LossEventState::Handled)
     }
 
+    pub(super) fn has_unhandled_loss(&self) -> bool {
+        self.unhandled_loss().is_some()
+    }
+
     /// Returns the assigned partitions as the polling thread sees them.
     pub(super) fn partitions_seen(&self) -> Vec<TopicPartition> {
         match self.unhandled_loss() {
@@ -228,16 +237,30 @@ impl State {
 
     /// Returns what the polling thread would commit; `member` is the current membership.
     pub(super) fn view(&self, member: Option<Committer>) -> CommitView {
+        let topic_ids = self.topic_ids(|partition| partition.deleted_topic_id.or(partition.topic_id));
         let Some(former) = self.unhandled_loss() else {
             // Commit as the former member until the consumer has rejoined. A commit without a member id could overwrite
             // offsets of the new owners.
             let former = || self.former.as_ref().map(|former| former.member.clone());
             let committer = member.or_else(former).unwrap_or_else(Committer::standalone);
-            return CommitView { committer, positions: self.reached(|partition| partition.reached()) };
+            // Any other position in a new topic would be taken for an offset of the deleted one.
+            let positions = self.reached(|partition| {
+                partition.reached().filter(|at| at.offset == 0 || partition.deleted_topic_id.is_none())
+            });
+            return CommitView { committer, positions, topic_ids, is_automatic: false };
         };
         let reached =
             former.partitions.iter().filter_map(|(name, reached)| Some((name.clone(), (*reached)?.into())));
-        CommitView { committer: former.member.clone(), positions: reached.collect() }
+        CommitView {
+            committer: former.member.clone(),
+            positions: reached.collect(),
+            topic_ids,
+            is_automatic: false,
+        }
+    }
+
+    pub(super) fn topic_ids(&self, of: fn(&PartitionState) -> Option<Uuid>) -> TopicIds {
+        self.partitions.iter().filter_map(|(name, partition)| Some((name.clone(), of(partition)?))).collect()
     }
 
     /// Returns the positions of all assigned partitions that have one, ready to commit.

@@ -6,7 +6,7 @@ use headwater_client::{GroupMetadata, OffsetAndMetadata, OffsetAndTimestamp};
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyDict, PyList, PyType};
+use pyo3::types::{PyDict, PyList, PyTuple, PyType};
 
 use crate::consumer::record::Record;
 use crate::errors::misuse;
@@ -48,17 +48,25 @@ pub(crate) fn membership(py: Python<'_>, of: (String, i32)) -> PyResult<Bound<'_
     MEMBERSHIP.import(py, "headwater._types", "GroupMembership")?.call1(of)
 }
 
-/// Creates `GroupMetadata(group, generation, member_id, instance_id)`.
+/// Creates `GroupMetadata(group, generation, member_id, instance_id, topic_ids)`.
 pub(crate) fn group_metadata(py: Python<'_>, of: GroupMetadata) -> PyResult<Bound<'_, PyAny>> {
-    make(py, "GroupMetadata", (of.group_id, of.generation, of.member_id, of.instance_id))
+    let ids = of.topic_ids.iter().map(|(name, id)| (&*name.topic, name.partition, id.to_string()));
+    let topic_ids = PyTuple::new(py, ids)?;
+    make(py, "GroupMetadata", (of.group_id, of.generation, of.member_id, of.instance_id, topic_ids))
 }
 
 /// Reads a `GroupMetadata` tuple.
 pub(crate) fn read_group_metadata(value: &Bound<'_, PyAny>) -> PyResult<GroupMetadata> {
-    let (group_id, generation, member_id, instance_id) = value.extract().map_err(|_| {
+    let invalid = || {
         misuse(value.py(), &format!("expected a Consumer with a group, or its group_metadata, got {value}"))
-    })?;
-    Ok(GroupMetadata { group_id, generation, member_id, instance_id })
+    };
+    let (group_id, generation, member_id, instance_id, ids): (_, _, _, _, Vec<(String, i32, String)>) =
+        value.extract().map_err(|_| invalid())?;
+    let mut topic_ids = BTreeMap::new();
+    for (topic, partition, id) in ids {
+        topic_ids.insert(TopicPartition::new(topic, partition), id.parse().map_err(|_| invalid())?);
+    }
+    Ok(GroupMetadata { group_id, generation, member_id, instance_id, topic_ids })
 }
 
 /// Creates a `Records` list, which notebooks show as a table.

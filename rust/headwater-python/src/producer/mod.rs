@@ -331,15 +331,17 @@ impl Producer {
         timeout: Option<Timeout>,
     ) -> Outcome {
         let offsets = read_offsets(offsets)?;
-        let group = match consumer.cast::<Consumer>() {
-            Ok(consumer) => consumer.get().for_transaction(slf.py())?,
-            Err(_) => read_group_metadata(consumer)?,
+        let (group, reader) = match consumer.cast::<Consumer>().map(Bound::get) {
+            Ok(consumer) => (consumer.for_transaction(slf.py())?, Some(consumer.inner.clone())),
+            Err(_) => (read_group_metadata(consumer)?, None),
         };
         call(slf, async move |py, this| {
             this.transact(py, timeout, |left| {
                 Box::pin(this.inner.send_offsets_to_transaction(&offsets, &group, left))
             })
             .await
+            // The consumer may not know yet that a topic was recreated.
+            .inspect_err(|_| reader.iter().for_each(|reader| reader.client().request_refresh()))
         })
     }
 

@@ -14,6 +14,7 @@ use super::errors::{self, Operation};
 use super::state::{Phase, SenderMode, State, Step};
 use crate::backoff::Backoff;
 use crate::client::Client;
+use crate::commit_guard::CommitGuard;
 use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::offsets::{GroupMetadata, OffsetAndMetadata};
@@ -240,9 +241,11 @@ impl Transactions {
             };
             self.retry(self.coordinator(), limit, add).await?;
         }
+        let guard = CommitGuard::new(offsets, &group.topic_ids);
         let commit = async |turn| {
             let identity = self.enlist(transaction)?;
-            self.coordinators.commit_offsets(turn, identity, group, offsets).await
+            let sent = self.coordinators.commit_offsets(turn, identity, group, &guard).await;
+            sent.inspect_err(|error| guard.failed(error))
         };
         self.retry((Kind::Group, &group.group_id), limit, commit).await
     }

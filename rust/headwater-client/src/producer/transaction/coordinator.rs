@@ -5,7 +5,6 @@
 //! response arrives, even if the caller has stopped waiting. In the second version (KIP-890), brokers add partitions
 //! themselves, and each transaction has its own epoch.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -23,9 +22,10 @@ use headwater_record::TopicPartition;
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 
 use crate::client::{Client, Destination};
+use crate::commit_guard::CommitGuard;
 use crate::error::ClientError;
 use crate::net::Lane;
-use crate::offsets::{GroupMetadata, OffsetAndMetadata, by_topic};
+use crate::offsets::{GroupMetadata, by_topic};
 use crate::producer::INIT_PRODUCER_ID_VERSION_MAX;
 use crate::producer::sealed_batches::Identity;
 
@@ -35,6 +35,8 @@ const ADD_OFFSETS_VERSION_MAX: i16 = 4;
 /// The first request versions that use the second version of transactions.
 const SECOND_OFFSET_COMMIT_VERSION: i16 = 5;
 const SECOND_END_VERSION: i16 = 5;
+/// The first version of TxnOffsetCommit that uses topic ids.
+const COMMIT_BY_ID_VERSION: i16 = 6;
 
 /// The right to send one request.
 pub(super) type Turn = OwnedMutexGuard<()>;
@@ -183,9 +185,17 @@ impl Coordinators {
         turn: Turn,
         identity: Identity,
         group: &GroupMetadata,
-        offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
+        guard: &CommitGuard<'_>,
     ) -> Result<(), ClientError> {
-        let entries = offsets.iter().map(|(partition, committed)| {
+        let to = Destination::Group(group.group_id.clone());
+        let coordinator = self.client.connection(&to, Lane::General).await?;
+        let takes_ids = self.uses_transactions_v2()
+            && coordinator.version_of::<TxnOffsetCommitRequest>(i16::MAX)? >= COMMIT_BY_ID_VERSION;
+        let commit = guard.prepare(&self.client, takes_ids).await?;
+        if let Some(error) = commit.refusal {
+            return Err(error);
+        }
+        let entries = commit.offsets.iter().map(|(partition, committed)| {
             let entry = TxnOffsetCommitRequestPartition {
                 partition_index: partition.partition,
                 committed_offset: committed.offset,
@@ -203,17 +213,24 @@ impl Coordinators {
             member_id: Str::from(&group.member_id),
             group_instance_id: group.instance_id.as_deref().map(Str::from),
             topics: by_topic(entries, |name, partitions| TxnOffsetCommitRequestTopic {
+                topic_id: commit.id_of(&name),
                 name,
                 partitions,
-                ..Default::default()
             }),
         };
-        let to = Destination::Group(group.group_id.clone());
-        let answer = self.request(turn, to, self.newest(SECOND_OFFSET_COMMIT_VERSION), request).await?;
+        let newest =
+            if commit.has_ids() { COMMIT_BY_ID_VERSION } else { self.newest(SECOND_OFFSET_COMMIT_VERSION) };
+        let answer = self.request(turn, to, newest, request).await?;
         for topic in &answer.topics {
             for partition in &topic.partitions {
-                self.check(partition.error_code, || {
-                    let (topic, partition) = (&topic.name, partition.partition_index);
+                // Callers get the same code for an outdated member from every version.
+                let code = match ErrorCode::from_wire(partition.error_code) {
+                    ErrorCode::StaleMemberEpoch | ErrorCode::GroupIdNotFound => ErrorCode::IllegalGeneration,
+                    code => code,
+                };
+                self.check(code.code(), || {
+                    let (topic, partition) =
+                        (commit.name_of(&topic.name, topic.topic_id), partition.partition_index);
                     format!("commit of {topic}-{partition} in group {} in a transaction", group.group_id)
                 })?;
             }

@@ -22,7 +22,6 @@ use crate::consumer::Shared;
 use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::heartbeats::{self, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_TIMEOUT};
-use crate::metadata::Scope;
 use crate::net::Lane;
 
 /// A static member leaves with this epoch, and keeps its partitions until its session expires.
@@ -280,10 +279,6 @@ fn start_revocation(
     Box::pin(async move {
         acknowledged.await.ok();
         if shared.config.auto_commit() {
-            // Commits name their topics, so the positions in a deleted topic must not reach a new one with its name.
-            let topics = partitions.iter().map(|partition| Arc::clone(&partition.topic)).collect();
-            shared.client.fetch_metadata(Scope::Topics(topics), shared.api_timeout()).await.ok();
-            shared.restart_recreated();
             shared.commit_automatically(false).await;
         }
         drop(shared.committing.lock().await);
