@@ -9,7 +9,7 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
-from headwater import Admin, Broker, MisuseError, Producer, streams
+from headwater import Admin, Broker, HeadwaterError, MisuseError, Producer, scan, streams
 from headwater.streams._runner.changelog import Restoration
 from headwater.streams._runner.topics import make_plan
 from support.cluster import until
@@ -95,6 +95,27 @@ def test_dead_letters_keep_their_headers(broker: Broker, monkeypatch: pytest.Mon
         added = dict(letter.headers[2:])
         assert list(added) == [f"headwater.{name}" for name in ("error", "topic", "partition", "offset")]
         assert list(letter.headers[:2]) == sent[int(added["headwater.partition"]), int(added["headwater.offset"])]
+
+
+def test_a_dead_letter_gets_no_headers_from_a_recreated_topic(broker: Broker) -> None:
+    def write(trace: str) -> None:
+        with Producer(broker) as producer:
+            producer.produce("one", "{}", headers=[("trace", trace)])
+
+    def fail(rows: pl.DataFrame) -> pl.DataFrame:
+        if len(rows):
+            Admin(broker).delete_topics("one")
+            Admin(broker).create_topic("one", partitions=1)
+            write("new")
+            raise ValueError
+        return rows
+
+    write("old")
+    job = streams.Job("job", broker, dead_letters="dead")
+    job.stream("one", "v long").map_batches(fail).to("out")
+    with pytest.raises(HeadwaterError, match="recreated"):
+        job.catch_up()
+    assert scan("dead", broker).count() == 0
 
 
 def test_a_dead_letter_says_what_it_lacks(broker: Broker) -> None:

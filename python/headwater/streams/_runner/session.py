@@ -204,7 +204,14 @@ class Session:
             for node in task.inputs
         }
         positions |= {(self._settings.tasks, task.partition): OffsetAndMetadata(0) for task in tasks}
-        self._writer.commit(output, positions, member)
+        # If an input was recreated, the commit fails. Its dead letters could have the headers of other records.
+        ids = [
+            (node.topic, task.partition, topic_id)
+            for task in tasks
+            for node in task.inputs
+            if (topic_id := task.checkpoint.topic_ids[node.name])
+        ]
+        self._writer.commit(output, positions, member._replace(topic_ids=(*member.topic_ids, *ids)))
 
     def _align(self) -> None:
         """Pauses partitions that are ahead of one with a backlog. This changes no result, but keeps the state small."""
