@@ -3,6 +3,7 @@
 With `group_protocol="consumer"`, the broker assigns the partitions. When a second
 worker joins, the first gives up two of its four partitions, and keeps reading the
 other two. In a classic group, it would give up all four and wait for new ones.
+Each worker gives up the rest when it closes.
 
 Prints:
 
@@ -10,6 +11,8 @@ Prints:
     first gives up 2 partitions
     second gets 2 partitions
     the group has the type consumer and 2 members
+    second gives up 2 partitions
+    first gives up 2 partitions
 """
 
 import headwater

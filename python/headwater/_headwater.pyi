@@ -435,6 +435,9 @@ class Producer:
         Args:
             offsets: usually `consumer.positions()`, the offsets after all records returned so far.
             consumer: a consumer with `enable_auto_commit=False`, or its `group_metadata` if it runs in another process.
+
+        Raises:
+            TransactionError: the group has rebalanced, or a topic was recreated after the consumer read it.
         """
     def commit_transaction(self, timeout: Duration | None = None) -> None:
         """Flushes and commits the transaction.
@@ -629,7 +632,8 @@ class Consumer:
         """Subscribes to topics, or to all topics whose full name matches the regular expression `pattern`.
 
         `poll` calls the listeners: `on_assign` after partitions were assigned, `on_revoke` before they are revoked (the
-        last chance to commit), and `on_lost` after they were lost (default: `on_revoke`). `close` calls none of them.
+        last chance to commit), and `on_lost` after they were lost (default: `on_revoke`).
+        `close` calls one of the last two for the remaining partitions.
         """
     def unsubscribe(self) -> None:
         """Leaves the group and clears the assignment."""
@@ -686,6 +690,10 @@ class Consumer:
         """
     def _use_asyncio(self, is_callback_running: Callable[[], bool]) -> None: ...
     def _callback_ended(self) -> None: ...
+    def _revoke_all(self, has_failed: bool) -> None:
+        """The first step of `close`: ends polling, and calls the listener."""
+    def _leave(self, timeout: Duration, has_failed: bool) -> None:
+        """The second step of `close`: commits, and leaves the group."""
     def _next_ready(self) -> Record | None:
         """Returns the next record that was read ahead; None if there is none, or other tasks should run first."""
     def _take_ahead(self) -> Any:
@@ -715,7 +723,11 @@ class Consumer:
     def commit(
         self, offsets: Mapping[_PartitionKey, int | OffsetAndMetadata] | None = None, *, timeout: Duration | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Commits these offsets, by default those after the last returned records. Returns the committed offsets."""
+        """Commits these offsets, by default those after the last returned records. Returns the committed offsets.
+
+        Raises:
+            OffsetError: an offset belongs to a topic that was recreated since. The other offsets are committed.
+        """
     def committed(
         self, partitions: Iterable[_Partition], *, timeout: Duration | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
@@ -748,7 +760,10 @@ class Consumer:
     def group_metadata(self) -> GroupMetadata:
         """For `send_offsets_to_transaction` of a producer in another process; valid until the next rebalance."""
     def close(self, timeout: Duration | None = 30.0) -> None:
-        """Commits if auto-commit is on, leaves the group and closes the consumer. Further calls do nothing.
+        """Calls `on_revoke`, commits if auto-commit is on, and leaves the group. Further calls do nothing.
+
+        While the calling thread or task handles an exception, in `except` or `finally`, this acts like a `with` block
+        that raises: the records of the last `poll` or iteration are not committed.
 
         A consumer that is garbage-collected without this call leaves the group as well, but commits nothing.
         """

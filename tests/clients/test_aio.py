@@ -369,6 +369,30 @@ async def test_a_second_cancellation_during_a_callback_leaves_the_group(broker, 
 
 
 @on_both_loops
+async def test_close_in_finally_awaits_on_revoke_without_the_record_in_progress(broker, topic):
+    async def on_revoke(_):
+        await asyncio.sleep(0)
+        with pytest.raises(headwater.ClosedError):
+            await asyncio.create_task(consumer.poll())
+        await consumer.commit()
+
+    async def work():
+        try:
+            async for record in consumer:
+                if record.offset == 3:
+                    asyncio.current_task().cancel()
+                    await asyncio.sleep(600)
+        finally:
+            await consumer.close()
+
+    fill(broker, topic, 10)
+    consumer = aio.Consumer(broker, group=topic, enable_auto_commit=False, **GROUP)
+    consumer.subscribe(topic, on_revoke=on_revoke)
+    await asyncio.wait([task := asyncio.create_task(work())])
+    assert (task.cancelled(), committed(broker, topic)) == (True, 3)
+
+
+@on_both_loops
 async def test_the_record_in_progress_is_not_committed(broker, topic):
     async def work():
         async with aio.Consumer(broker, topic, group=topic, **GROUP) as consumer:

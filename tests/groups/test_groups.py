@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 
 import headwater
 import pytest
 from headwater.kafka import KafkaConsumer
+from support.cluster import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -188,7 +190,7 @@ def test_the_subscription_can_change_during_a_rebalance(target: Target, topic: s
         assert len(first.assignment()) == 2
 
 
-def test_listeners_are_called_in_poll(target: Target, topic: str) -> None:
+def test_listeners_are_called_in_poll_and_close(target: Target, topic: str) -> None:
     events: list[tuple[str, int]] = []
     consumer = headwater.Consumer(target, group=f"listen-{topic}")
     consumer.subscribe(
@@ -201,6 +203,49 @@ def test_listeners_are_called_in_poll(target: Target, topic: str) -> None:
         consumer.poll(timeout=0.1)
     assert events == [("assign", 3)]
     consumer.close()
+    consumer.close()
+    assert events == [("assign", 3), ("revoke", 3)]
+
+
+@pytest.mark.parametrize("auto_commit", [True, False])
+@pytest.mark.parametrize("failing", [None, "work", "listener"])
+def test_close_commits_only_processed_records(
+    broker: headwater.Broker, topic: str, auto_commit: bool, failing: str | None
+) -> None:
+    def on_revoke(_: object) -> None:
+        if failing == "listener":
+            raise KeyError
+        if not auto_commit:
+            consumer.commit()
+
+    produce(broker, topic, 10)
+    consumer = headwater.Consumer(broker, group=topic, auto_offset_reset="earliest", enable_auto_commit=auto_commit)
+    consumer.subscribe(topic, on_revoke=on_revoke)
+    with pytest.raises(KeyError) if failing else nullcontext():
+        try:
+            for _ in range(4):
+                next(consumer)
+            if failing == "work":
+                raise KeyError
+        finally:
+            consumer.close()
+    with headwater.Consumer(broker, group=topic) as other, headwater.Admin(broker) as admin:
+        committed = sum(at.offset for at in other.committed([(topic, n) for n in range(3)]).values() if at)
+        assert committed == {None: 4, "work": 3, "listener": 3 if auto_commit else 0}[failing]
+        assert not admin.describe_group(topic).members
+
+
+def test_close_reports_partitions_that_were_lost(broker: headwater.Broker, topic: str) -> None:
+    revoked: list[headwater.TopicPartition] = []
+    lost: list[headwater.TopicPartition] = []
+    produce(broker, topic, 1)
+    with headwater.Consumer(broker, group=topic, auto_offset_reset="earliest", heartbeat_interval_ms=20) as consumer:
+        consumer.subscribe(topic, on_revoke=revoked.extend, on_lost=lost.extend)
+        next(consumer)
+        with headwater.Admin(broker) as admin:
+            admin.remove_group_members(topic, member := consumer.member_id)
+        until(lambda: consumer.member_id != member, "the end of the membership")
+    assert (len(revoked), len(lost)) == (0, 3)
 
 
 def test_a_pattern_finds_topics(target: Target, topic: str) -> None:

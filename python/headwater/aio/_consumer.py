@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import sys
 import time
 import weakref
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, cast
 
 from headwater._durations import Duration, seconds
@@ -73,19 +75,29 @@ class Consumer(Client):
         return await run(self._native.poll_arrow(**keywords))
 
     async def _close(self, timeout: Duration | None = CLOSE_SECONDS) -> None:
-        left = await self._callbacks.finish(CLOSE_SECONDS if timeout is None else seconds("timeout", timeout))
-        await run(self._native.close(left))
-        self._callbacks.raise_failure()
+        limit = CLOSE_SECONDS if timeout is None else seconds("timeout", timeout)
+        await self._revoke_and_leave(limit, has_failed=sys.exc_info()[0] is not None)
 
     async def _exit(self, kind: type[BaseException] | None) -> None:
-        if kind is None:
-            await self.close()
-            return
+        # An error here must not hide the original exception.
+        with suppress(Exception) if kind else nullcontext():
+            await self._revoke_and_leave(CLOSE_SECONDS, has_failed=kind is not None)
+
+    async def _revoke_and_leave(self, left: float, *, has_failed: bool) -> None:
         try:
-            await self._callbacks.finish(CLOSE_SECONDS)
-        finally:
-            # AnyIO, and so FastAPI, cancels every further wait. An open consumer would keep its partitions.
-            await super()._exit(kind)
+            left = await self._callbacks.finish(left)
+            if not self._callbacks.is_running():
+                self._native._revoke_all(has_failed)
+                left = await self._callbacks.finish(left)
+                self._callbacks.raise_failure()
+        except (Exception, asyncio.CancelledError) as error:
+            # A cancelled `close` can be repeated. But after one cancellation, AnyIO, and so FastAPI, cancels every
+            # further wait, and an open consumer would keep its partitions.
+            if has_failed or isinstance(error, Exception):
+                await run(self._native._leave(left, has_failed=True))
+            raise
+        await run(self._native._leave(left, has_failed))
+        self._callbacks.raise_failure()
 
     subscribe = immediate(Native.subscribe, _subscribe)
     poll = awaited(Native.poll, _poll)

@@ -374,7 +374,7 @@ class KafkaConsumer(RecordClient):
             # Clear the assignment, so that `close` has nothing to commit.
             self._consumer.assign([])
         try:
-            self._consumer.close(limit / 1000)
+            self._consumer._leave(limit / 1000, has_failed=False)
         except KafkaTimeoutError as error:
             log.warning("%s; the group removes this consumer after its session timeout", error)
         super().close()

@@ -3,6 +3,7 @@
 //! Iteration reads such a list ahead and returns its records one at a time. The client's [`ReadAhead`] tracks which
 //! of them the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
 
+mod close;
 pub(crate) mod listener;
 mod poll;
 pub(crate) mod poll_arrow;
@@ -11,13 +12,15 @@ pub(crate) mod record;
 pub(crate) mod rows;
 pub(crate) mod share;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_arrow::{DecodeLimit, Inferred};
-use headwater_client::{ClientError, ConsumerConfig, GroupMetadata, ReadAhead, RebalanceEvent};
+use headwater_client::{
+    ClientError, ConsumerConfig, GroupMetadata, ReadAhead, RebalanceEvent, RebalanceKind,
+};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
@@ -67,6 +70,8 @@ pub(crate) struct Consumer {
     /// Held by the asyncio task that polls.
     polling: tokio::sync::Mutex<Option<Decoding>>,
     callback_ended: Notify,
+    /// Set before `closed`; from then on, polls fail.
+    closing: AtomicBool,
     closed: AtomicBool,
     owner: OwnerProcess,
 }
@@ -77,8 +82,30 @@ struct State {
     listener: Listener,
     /// The events that were polled, and that the listener has not received yet.
     events: VecDeque<RebalanceEvent>,
+    /// The assignment according to the events that the listener has received.
+    announced: BTreeSet<TopicPartition>,
     /// What `poll_arrow` has inferred from the values so far.
     inferred: Inferred,
+}
+
+impl State {
+    /// Returns the next event for the listener.
+    fn next_event(&mut self) -> Option<RebalanceEvent> {
+        let event = self.events.pop_front()?;
+        for partition in &event.partitions {
+            match event.kind {
+                RebalanceKind::Assigned => self.announced.insert(partition.clone()),
+                RebalanceKind::Revoked | RebalanceKind::Lost => self.announced.remove(partition),
+            };
+        }
+        Some(event)
+    }
+
+    /// Drops the queued events, and returns the partitions that the listener knows as assigned.
+    fn forget_assignment(&mut self) -> BTreeSet<TopicPartition> {
+        self.events.clear();
+        std::mem::take(&mut self.announced)
+    }
 }
 
 #[pymethods]
@@ -120,6 +147,7 @@ impl Consumer {
             style: Style::default(),
             polling: Default::default(),
             callback_ended: Notify::new(),
+            closing: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             owner: OwnerProcess::current(),
         };
@@ -158,7 +186,7 @@ impl Consumer {
             _ => return Err(misuse(py, "subscribe expects either topics or pattern=")),
         };
         done.map_err(|error| error.into_py_err(py))?;
-        // A rejected call must not change the callbacks. They are only called inside poll.
+        // A rejected call must not change the callbacks.
         self.state().listener = listener;
         Ok(())
     }
@@ -167,7 +195,7 @@ impl Consumer {
         call(slf, async move |py, this| {
             this.check_open(py)?;
             this.rewind_unread(py)?;
-            this.state().events.clear();
+            this.state().forget_assignment();
             this.style.wait(py, this.inner.unsubscribe()).await
         })
     }
@@ -176,7 +204,7 @@ impl Consumer {
         self.check_open(py)?;
         self.rewind_unread(py)?;
         self.inner.assign(&read_partitions(partitions)?).map_err(|error| error.into_py_err(py))?;
-        self.state().events.clear();
+        self.state().forget_assignment();
         Ok(())
     }
 
@@ -483,7 +511,18 @@ impl Consumer {
 
     #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=30.0)")]
     fn close(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
-        call(slf, async move |py, this| this.shut_down(py, timeout.unwrap_or(CLOSE_TIMEOUT).0).await)
+        let (timeout, has_failed) =
+            (timeout.unwrap_or(CLOSE_TIMEOUT), close::is_handling_exception(slf.py()));
+        call(slf, async move |py, this| this.revoke_and_leave(py, timeout.0, has_failed).await)
+    }
+
+    fn _revoke_all(&self, py: Python<'_>, has_failed: bool) -> PyResult<()> {
+        self.owner.check("Consumer")?;
+        self.revoke_all(py, has_failed)
+    }
+
+    fn _leave(slf: &Bound<'_, Self>, timeout: Timeout, has_failed: bool) -> Outcome {
+        call(slf, async move |py, this| this.leave(py, timeout.0, has_failed).await)
     }
 
     fn _use_asyncio(&self, is_callback_running: Py<PyAny>) {
@@ -512,15 +551,9 @@ impl Consumer {
             return Ok(slf.py().None());
         }
         call(slf, async move |py, this| {
-            if kind.is_none() {
-                return this.shut_down(py, CLOSE_TIMEOUT.0).await;
-            }
+            let closed = this.revoke_and_leave(py, CLOSE_TIMEOUT.0, kind.is_some()).await;
             // An error here must not hide the original exception.
-            if !this.closed.load(Ordering::Relaxed) {
-                this.ahead.rewind_last_returned().ok();
-            }
-            this.shut_down(py, CLOSE_TIMEOUT.0).await.ok();
-            Ok(())
+            if kind.is_some() { Ok(()) } else { closed }
         })
     }
 
@@ -551,15 +584,6 @@ impl Consumer {
 impl Consumer {
     pub(crate) fn check_open(&self, py: Python<'_>) -> PyResult<()> {
         self.owner.check_open(py, "Consumer", &self.closed)
-    }
-
-    /// Commits and leaves the group. That continues if an asyncio task is cancelled, and another call waits for it.
-    async fn shut_down(&self, py: Python<'_>, timeout: Duration) -> PyResult<()> {
-        if self.closed.swap(true, Ordering::SeqCst) && !self.style.is_asyncio() {
-            return Ok(());
-        }
-        self.rewind_unread(py)?;
-        self.style.wait(py, self.inner.close(timeout)).await
     }
 
     /// Fails if the consumer has no group, which `call` needs.

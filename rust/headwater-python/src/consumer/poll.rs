@@ -115,7 +115,7 @@ impl Consumer {
             }
             let mut poll = pin!(self.inner.poll(limits, left.min(CHECK_INTERVAL)));
             // The last commit of a concurrent `close` would include the records.
-            let while_open = poll_fn(|context| match self.closed.load(Ordering::Relaxed) {
+            let while_open = poll_fn(|context| match self.closing.load(Ordering::Relaxed) {
                 true => Poll::Ready(Err(ClientError::Closed)),
                 false => poll.as_mut().poll(context),
             });
@@ -123,18 +123,18 @@ impl Consumer {
         }
     }
 
-    /// Calls the listener for each queued event, after the previous callback has ended.
+    /// Calls the listener for each queued event, after the previous callback has ended. Fails once `close` has begun.
     async fn notify_listener(&self, py: Python<'_>) -> PyResult<()> {
         loop {
+            self.owner.check_open(py, "Consumer", &self.closing)?;
             let listener = self.state().listener.clone();
             if let Some(is_running) = &listener.is_running
                 && is_running.bind(py).call0()?.is_truthy()?
             {
                 self.callback_ended.notified().await;
-                self.check_open(py)?;
                 continue;
             }
-            let Some(event) = self.state().events.pop_front() else { return Ok(()) };
+            let Some(event) = self.state().next_event() else { return Ok(()) };
             listener.notify(py, &event)?;
         }
     }
