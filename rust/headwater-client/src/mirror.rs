@@ -93,16 +93,6 @@ impl MirrorDescription {
         }
     }
 
-    /// Returns for each partition an offset below which it is known to have the records of its source. That is 0 if its
-    /// leader has not answered, during a promotion, and if it was added afterwards.
-    pub fn copied_ends(&self) -> Vec<i64> {
-        let end = |(partition, log): (&MirrorPartition, &Option<LogStatus>)| match self.mirror.state {
-            MirrorState::Mirroring => log.map_or(0, |log| log.high_watermark),
-            _ => partition.promotion.as_ref().map_or(0, |promotion| promotion.end),
-        };
-        self.mirror.partitions.iter().zip(&self.logs).map(end).collect()
-    }
-
     /// Returns the origins of the topic, nearest first. A growing end is 0 if its leader has not answered.
     pub fn origins(&self) -> Vec<Origin> {
         let high_watermarks = self.logs.iter().map(|log| log.map_or(0, |log| log.high_watermark));
