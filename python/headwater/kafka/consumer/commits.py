@@ -8,12 +8,23 @@ from collections.abc import Callable
 from typing import Any
 
 from headwater._headwater import Consumer
+from headwater._types import GroupMetadata
 from headwater.kafka.client import seconds
 from headwater.kafka.errors import REBALANCED, CommitFailedError, KafkaTimeoutError
 from headwater.kafka.future import Future
 from headwater.kafka.structs import Offsets, to_committed
 
 Callback = Callable[[Offsets, Any], object]
+
+
+def _check_unchanged(before: GroupMetadata, now: GroupMetadata, offsets: Offsets) -> None:
+    """Fails a commit that has become outdated while it was queued."""
+    if (before.member_id, before.generation) != (now.member_id, now.generation):
+        raise CommitFailedError("the group has rebalanced since the commit was requested")
+    ids = {(topic, partition): topic_id for topic, partition, topic_id in now.topic_ids}
+    for topic, partition, topic_id in before.topic_ids:
+        if (topic, partition) in offsets and ids.get((topic, partition), topic_id) != topic_id:
+            raise CommitFailedError(f"the topic `{topic}` was recreated since the commit was requested")
 
 
 class Commits:
@@ -60,8 +71,8 @@ class Commits:
 
         def run() -> None:
             try:
-                if offsets and self._consumer.group_metadata != requested_by:
-                    raise CommitFailedError("the group has rebalanced since the commit was requested")
+                if offsets:
+                    _check_unchanged(requested_by, self._consumer.group_metadata, offsets)
                 self._send(offsets, as_member, had_assignment)
             except BaseException as error:
                 future.failure(error)
