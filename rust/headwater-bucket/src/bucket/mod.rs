@@ -60,10 +60,11 @@ pub fn bucket_at(env: &Env, location: &str) -> Result<Arc<dyn Bucket>> {
         return Ok(Arc::new(s3::S3::new(env, path.trim_end_matches('/'))?));
     }
     let path = location.strip_prefix("file://").unwrap_or(location);
-    // Libraries for paths turn `s3://` into `s3:/`, which must not become a local directory.
-    if path.is_empty() || path.contains("://") || path.starts_with("s3:") {
+    // A URL can have a single slash: `dbfs:/mnt` has one, and libraries for paths turn `s3://` into `s3:/`.
+    let scheme = path.split_once(":/").filter(|(scheme, _)| !scheme.contains('/'));
+    if path.is_empty() || scheme.is_some() || path.starts_with("s3:") {
         // The rest of a URL may contain credentials.
-        let end = path.find("://").map_or(path.len().min(3), |scheme| scheme + 3);
+        let end = scheme.map_or(path.len().min(3), |(_, rest)| path.len() - rest.trim_start_matches('/').len());
         let rest = if end < path.len() { "…" } else { "" };
         return Err(Error::Invalid(
             format!("expected a local directory or `s3://BUCKET/PREFIX`, got `{}{rest}`", &path[..end])
