@@ -8,7 +8,7 @@
         with headwater.Consumer(broker, ["greetings"]) as consumer:
             print(consumer.poll(timeout=5))
 
-Every `target` argument accepts a `Broker` or the address of any Kafka-compatible cluster, such as `"host:9092"`.
+Every `cluster` argument accepts a `Broker` or the address of any Kafka-compatible cluster, such as `"host:9092"`.
 """
 
 import importlib as _importlib

@@ -15,7 +15,7 @@ from headwater.errors import ConfigError, HeadwaterError, MisuseError
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
 _FLAGS = {
     "config": "client-config",
-    "target": "bootstrap",
+    "cluster": "bootstrap",
     "basic.auth.user.info": "schema-registry-config basic.auth.user.info=USER:PASSWORD",
 }
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -38,7 +38,7 @@ def run(module: str, arguments: str) -> int:
         return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
 
 
-def target_to_read(bootstrap: str, data: str | None, backup: str | None, at: str | None) -> str | Path | Snapshot:
+def cluster_to_read(bootstrap: str, data: str | None, backup: str | None, at: str | None) -> str | Path | Snapshot:
     """Returns what the options with these names select."""
     if backup is not None:
         return Snapshot(backup, at=at)

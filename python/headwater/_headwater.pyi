@@ -15,6 +15,8 @@ from headwater._types import (
     AclFilter,
     ClientQuotas,
     ClusterDescription,
+    ClusterLike,
+    ClusterOrFiles,
     ConfigValue,
     Feature,
     GroupDescription,
@@ -26,8 +28,6 @@ from headwater._types import (
     OffsetAndTimestamp,
     Offsets,
     Records,
-    ScanTarget,
-    Target,
     TopicDescription,
     TopicPartition,
 )
@@ -249,7 +249,7 @@ class Producer:
     """Sends records. Idempotent and with `acks=all` by default. Safe to use from several threads.
 
     Args:
-        target: a `Broker`, or the address of any Kafka-compatible cluster: `"host:port,host:port"`.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster: `"host:port,host:port"`.
         key_serializer, value_serializer: functions that convert your objects to bytes.
         config: Kafka's producer settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
@@ -270,7 +270,7 @@ class Producer:
     """
     def __new__(
         cls,
-        target: Target,
+        cluster: ClusterLike,
         *,
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
@@ -589,7 +589,7 @@ class Consumer:
     """Reads records, alone or as a member of a group. Only one thread may poll; other calls are thread-safe.
 
     Args:
-        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         topics: one topic or several.
         group: the consumer group. With a group, Kafka's defaults apply: start at the latest offset, auto-commit every
             5 s. Without a group, all partitions are read from the beginning and nothing is committed.
@@ -611,7 +611,7 @@ class Consumer:
     """
     def __new__(
         cls,
-        target: Target,
+        cluster: ClusterLike,
         topics: str | Sequence[str] | None = None,
         *,
         group: str | None = None,
@@ -792,7 +792,7 @@ class ShareConsumer:
     threads can each run their own loop; all methods are thread-safe.
 
     Args:
-        target: a `Broker`, or the address of Headwater or of Apache Kafka 4.2 or later.
+        cluster: a `Broker`, or the address of Headwater or of Apache Kafka 4.2 or later.
         topics: one topic or several. Those that do not exist are read as soon as they exist.
         group: the share group; required unless `config` has `group.id`. A new group starts with the records that are
             waiting, unless `auto_offset_reset` or the group's `share.auto.offset.reset` says otherwise.
@@ -805,7 +805,7 @@ class ShareConsumer:
     """
     def __new__(
         cls,
-        target: Target,
+        cluster: ClusterLike,
         topics: str | Sequence[str],
         *,
         group: str | None = None,
@@ -863,14 +863,14 @@ class Admin:
     """Manages topics, settings, groups, offsets, users, ACLs and quotas of a cluster.
 
     Args:
-        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         config: Kafka's admin settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
         settings: the same as keywords, such as `request_timeout_ms=5000`. They override `config`.
 
     Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
     """
-    def __new__(cls, target: Target, *, config: Mapping[str, Any] | None = None, **settings: Any) -> Self: ...
+    def __new__(cls, cluster: ClusterLike, *, config: Mapping[str, Any] | None = None, **settings: Any) -> Self: ...
     def create_topic(
         self,
         name: str,
@@ -1148,11 +1148,11 @@ class Plan:
         options: those of `scan` for a topic alone, and `needs`: "state" or "history" if `losses` should say whether
             compaction has removed tombstones, or also earlier versions, after the checkpoint in `start`.
     """
-    def __new__(cls, topic: str, cluster: ScanTarget, **options: Any) -> Self: ...
+    def __new__(cls, topic: str, cluster: ClusterOrFiles, **options: Any) -> Self: ...
     @property
     def topic(self) -> str: ...
     @property
-    def cluster(self) -> ScanTarget: ...
+    def cluster(self) -> ClusterOrFiles: ...
     @property
     def options(self) -> dict[str, Any]:
         """The given options, without those that select records."""
@@ -1247,7 +1247,7 @@ class ArrowBatch:
 
 @final
 class Snapshot:
-    """One state of a backup, as the `target` of `scan`, `sql`, `export` and `Topic`. Needs no broker.
+    """One state of a backup, as the `cluster` of `scan`, `sql`, `export` and `Topic`. Needs no broker.
 
     It does not change while the backup continues, and is readable until the backup's retention deletes its objects. It
     can be pickled. For S3, the endpoint, the region and the credentials come from the environment variables of AWS.
@@ -1280,18 +1280,20 @@ class Snapshot:
     def topics(self) -> list[str]:
         """The sorted names of the topics, including deleted ones that the backup still has."""
 
-def is_backup(target: ScanTarget) -> bool:
-    """Returns whether `target` is a snapshot, the URL of a bucket, or a directory with a backup. Internal."""
+def is_backup(cluster: ClusterOrFiles) -> bool:
+    """Returns whether `cluster` is a snapshot, the URL of a bucket, or a directory with a backup. Internal."""
 
-def pinned(target: ScanTarget) -> ScanTarget:
+def pinned(cluster: ClusterOrFiles) -> ClusterOrFiles:
     """Replaces the location of a backup with its latest snapshot. Returns other targets as they are. Internal."""
 
-def partition_bounds(topic: str, target: ScanTarget, config: Mapping[str, Any] | None) -> list[tuple[int, int, int]]:
+def partition_bounds(
+    topic: str, cluster: ClusterOrFiles, config: Mapping[str, Any] | None
+) -> list[tuple[int, int, int]]:
     """Returns number, first offset and end offset of each partition. Internal, for `headwater._topic`."""
 
 def read_records(
     topic: str,
-    target: ScanTarget,
+    cluster: ClusterOrFiles,
     ranges: Mapping[int, tuple[int, int]],
     limit: int,
     config: Mapping[str, Any] | None,
@@ -1430,7 +1432,7 @@ def mirror_status(arguments: dict[str, Any]) -> str:
 def unlock_topics(arguments: dict[str, Any]) -> list[str]:
     """Makes read-only topics writable. Internal, for `headwater.copies`."""
 
-def connection_settings(target: Target, **config: Any) -> list[tuple[str, str]]:
+def connection_settings(cluster: ClusterLike, **config: Any) -> list[tuple[str, str]]:
     """Returns the connection settings in the file that a client with these arguments would read. Internal."""
 
 def manifest_file(columns: TableColumns, text: str) -> bytes:

@@ -1,7 +1,7 @@
 """`Topic` and `Topics`: read, count and convert topics to tables of other libraries.
 
-A `Topic` is only a name and a target. It keeps no connection and no cache: every call queries the target. No call joins
-a group or commits offsets.
+A `Topic` is only a name and a cluster. It keeps no connection and no cache: every call queries the cluster. No call
+joins a group or commits offsets.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from headwater import _html
 from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
 from headwater._query.scan import Scan, check_topic_name, converted, recognized_scan, scan
 from headwater._runtime.clients import Clients
-from headwater._types import PartitionOffsets, Records, ScanTarget, Settings, Target, TopicDescription
+from headwater._types import ClusterLike, ClusterOrFiles, PartitionOffsets, Records, Settings, TopicDescription
 from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class Topic:
 
     Args:
         name: the name of the topic. It need not exist before the first call.
-        target: a `Broker`, the data directory of a stopped broker as a `Path`, the address of any Kafka-compatible
+        cluster: a `Broker`, the data directory of a stopped broker as a `Path`, the address of any Kafka-compatible
             cluster, or a backup as in `scan`.
         config: settings of the connections, such as those for TLS and SASL, or `config_file`.
 
@@ -42,16 +42,16 @@ class Topic:
         MisuseError: `name` is a cluster or an address.
     """
 
-    def __init__(self, name: str, target: ScanTarget, *, config: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, name: str, cluster: ClusterOrFiles, *, config: Mapping[str, Any] | None = None) -> None:
         check_topic_name("name", name, 'Topic("flights", broker)')
         self.name = name
-        self.target = target
+        self.cluster = cluster
         self._config = dict(config or {})
 
     @property
     def partitions(self) -> list[PartitionOffsets]:
         """The partitions, each with its first offset and the offset after its last record."""
-        return [PartitionOffsets(*bounds) for bounds in partition_bounds(self.name, self.target, self._config)]
+        return [PartitionOffsets(*bounds) for bounds in partition_bounds(self.name, self.cluster, self._config)]
 
     def count(self, **options: Any) -> int:
         """Returns the number of committed records. Takes the options of `headwater.scan`.
@@ -94,14 +94,14 @@ class Topic:
             width *= 4
 
     def _read(self, ranges: dict[int, tuple[int, int]], limit: int) -> list[list[Record]]:
-        found = read_records(self.name, self.target, ranges, limit, self._config)
+        found = read_records(self.name, self.cluster, ranges, limit, self._config)
         return [found[number] for number in sorted(found)]
 
     def scan(self, **options: Any) -> Scan:
-        """Returns the topic as a lazy Arrow stream. Same as `headwater.scan(name, target, **options)`."""
+        """Returns the topic as a lazy Arrow stream. Same as `headwater.scan(name, cluster, **options)`."""
         if self._config:
             options["config"] = {**self._config, **(options.get("config") or {})}
-        return scan(self.name, self.target, **options)
+        return scan(self.name, self.cluster, **options)
 
     def to_arrow(self, **options: Any) -> pyarrow.Table:
         """Returns the topic as a `pyarrow.Table`. Takes the options of `headwater.scan`.
@@ -153,7 +153,7 @@ class Topic:
         """
         _library("lazy", "polars")
         options["config"] = {**self._config, **(options.get("config") or {})}
-        return recognized_scan(self.name, self.target, options).lazy()
+        return recognized_scan(self.name, self.cluster, options).lazy()
 
     def describe(self) -> TopicDescription:
         """Returns the leaders and replicas of the partitions. Needs a running broker."""
@@ -165,25 +165,25 @@ class Topic:
         with Clients(self._running("config"), self._config).admin() as admin:
             return Settings(admin.describe_config(self.name))
 
-    def _running(self, call: str) -> Target:
-        if isinstance(self.target, Snapshot) or is_backup(self.target):
+    def _running(self, call: str) -> ClusterLike:
+        if isinstance(self.cluster, Snapshot) or is_backup(self.cluster):
             raise MisuseError(f"{call}() needs a running broker, got a backup", hint="restore the topic first")
-        if isinstance(self.target, PathLike):
+        if isinstance(self.cluster, PathLike):
             raise MisuseError(
-                f"{call}() needs a running broker, got the directory {self.target}", hint="start a Broker on it"
+                f"{call}() needs a running broker, got the directory {self.cluster}", hint="start a Broker on it"
             )
-        return self.target
+        return self.cluster
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Topic):
             return NotImplemented
-        return self.name == other.name and self.target == other.target
+        return self.name == other.name and self.cluster == other.cluster
 
     def __hash__(self) -> int:
         return hash(self.name)
 
     def __repr__(self) -> str:
-        return f"Topic({self.name!r}, {self.target!r})"
+        return f"Topic({self.name!r}, {self.cluster!r})"
 
     def _repr_html_(self) -> str:
         try:
@@ -203,28 +203,28 @@ class Topics(Mapping[str, Topic]):
     """A snapshot of the topics by name. Iterates over the names and compares equal to a list of them.
 
     Args:
-        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         names: names of the topics; default: all except internal ones.
         config: settings of the connections, as for `Topic`.
     """
 
     def __init__(
         self,
-        target: Target,
+        cluster: ClusterLike,
         names: Sequence[str] | None = None,
         *,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         self._config = dict(config or {})
         if names is None:
-            with Clients(target, self._config).admin() as admin:
+            with Clients(cluster, self._config).admin() as admin:
                 names = admin.list_topics()
         self._names = tuple(names)
-        self._target = target
+        self._cluster = cluster
 
     def __getitem__(self, name: str) -> Topic:
         if name in self._names:
-            return Topic(name, self._target, config=self._config)
+            return Topic(name, self._cluster, config=self._config)
         if isinstance(name, str):
             similar = get_close_matches(name, self._names, 1)
             hint = f", did you mean {similar[0]!r}?" if similar else "; Admin.create_topic() creates one"
@@ -242,7 +242,7 @@ class Topics(Mapping[str, Topic]):
 
     def __eq__(self, other: object) -> bool:
         if isinstance(other, Topics):
-            return self._names == other._names and self._target == other._target
+            return self._names == other._names and self._cluster == other._cluster
         if isinstance(other, (list, tuple)):
             return list(self._names) == list(other)
         return super().__eq__(other)

@@ -15,6 +15,7 @@ __all__ = [
     "AclFilter",
     "ClientQuotas",
     "ClusterDescription",
+    "ClusterLike",
     "ConfigSynonym",
     "ConfigValue",
     "Feature",
@@ -35,7 +36,6 @@ __all__ = [
     "Position",
     "Records",
     "Settings",
-    "Target",
     "TopicDescription",
     "TopicPartition",
 ]
@@ -83,9 +83,9 @@ class Offsets(dict[int, int]):
         return Offsets(self, self.topic_id)
 
 
-Target: TypeAlias = Broker | str | Sequence[str]
+ClusterLike: TypeAlias = Broker | str | Sequence[str]
 # Scans also read a stopped broker and a backup.
-ScanTarget: TypeAlias = Target | PathLike[str] | Snapshot
+ClusterOrFiles: TypeAlias = ClusterLike | PathLike[str] | Snapshot
 _OffsetPosition: TypeAlias = int | str | Mapping[Any, int | OffsetAndMetadata]
 Position: TypeAlias = _OffsetPosition | date | tuple[_OffsetPosition | None, date | str | None]
 

@@ -15,7 +15,7 @@ from headwater._durations import Duration, real_clock, seconds
 from headwater._headwater import Admin, Consumer, Record
 from headwater._query.scan import check_topic_name
 from headwater._runtime.clients import Clients
-from headwater._types import Records, Target
+from headwater._types import ClusterLike, Records
 from headwater.errors import BrokerError, ClosedError, MisuseError, TimedOutError
 
 __all__ = ["fresh_topic", "wait_for_records"]
@@ -27,7 +27,7 @@ _REQUEST_SECONDS_MIN = 5
 
 @contextmanager
 def fresh_topic(
-    target: Target,
+    cluster: ClusterLike,
     *,
     partitions: int | None = None,
     topic_config: Mapping[str, Any] | None = None,
@@ -36,25 +36,25 @@ def fresh_topic(
     """Creates a topic with a random name for a `with` block, and deletes it afterwards.
 
     Args:
-        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         partitions: by default the broker's `num.partitions`.
         topic_config: settings of the topic. `retention.ms` is -1, so that records with old timestamps stay.
         config: client settings, such as those for TLS and SASL.
     """
     name = f"topic-{secrets.token_hex(6)}"
-    with Clients(target, config).admin() as admin:
+    with Clients(cluster, config).admin() as admin:
         admin.create_topic(name, partitions=partitions, config={"retention.ms": -1, **(topic_config or {})})
     try:
         yield name
     finally:
         # The test may have deleted the topic, or stopped the broker.
-        with suppress(BrokerError, ClosedError), Clients(target, config).admin() as admin:
+        with suppress(BrokerError, ClosedError), Clients(cluster, config).admin() as admin:
             admin.delete_topics(name)
 
 
 def wait_for_records(
     topic: str,
-    target: Target,
+    cluster: ClusterLike,
     count: int = 1,
     *,
     where: Callable[[Record], object] | None = None,
@@ -68,7 +68,7 @@ def wait_for_records(
 
     Args:
         topic: it need not exist yet.
-        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         count: 0 returns the records that are there.
         where: only records for which it returns true are counted and returned.
         timeout: seconds, text such as `"30s"`, or a `timedelta`.
@@ -91,7 +91,7 @@ def wait_for_records(
     limit = seconds("timeout", timeout)
     deadline = real_clock() + limit
     request_ms = round(1000 * max(limit, _REQUEST_SECONDS_MIN))
-    clients = Clients(target, {"default_api_timeout_ms": request_ms, **(config or {})})
+    clients = Clients(cluster, {"default_api_timeout_ms": request_ms, **(config or {})})
     found: list[Record] = []
     last: deque[Record] = deque(maxlen=_RECORDS_SHOWN)
     read = 0

@@ -432,8 +432,8 @@ class ReadOptions:
     decoding: Decoding
 
     @property
-    def target(self) -> Any:
-        """The target of `headwater.scan`."""
+    def cluster(self) -> Any:
+        """The argument `cluster` of `headwater.scan`."""
         return self.snapshot or self.bootstrap
 
     @property

@@ -42,7 +42,7 @@ def _seen(_plan_id: object, _topic: str) -> set[str]:
 
 def _first_types(topic: str, read: ReadOptions) -> set[str]:
     options = {"columns": ["__type"], "bad_rows": "column", **read.decoding.arguments(read.value_format)}
-    scan = import_headwater().scan(topic, read.target, batch_size=1000, config=read.scan_settings, **options)
+    scan = import_headwater().scan(topic, read.cluster, batch_size=1000, config=read.scan_settings, **options)
     return next(filter(None, map(_types, pa.RecordBatchReader.from_stream(scan))), set())
 
 

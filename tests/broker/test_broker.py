@@ -236,7 +236,7 @@ def test_waiting_releases_the_gil(broker: headwater.Broker, topic: str) -> None:
         (lambda b: headwater.Producer(b, linger_ms="soon"), "linger_ms expects"),
         (lambda b: headwater.Producer(b, lingerms=5), "did you mean linger.ms"),
         (lambda b: headwater.Producer(b, acks=7), "acks expects"),
-        (lambda b: headwater.Producer(7), "target expects"),
+        (lambda b: headwater.Producer(7), "cluster expects"),
         (lambda b: headwater.Producer("nowhere"), "port"),
         (lambda b: headwater.Producer(b).produce("t", 7), "value expects"),
         (lambda b: headwater.Producer(b).produce("t", b"", headers=[1]), "headers expects"),

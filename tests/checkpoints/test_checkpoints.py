@@ -100,7 +100,7 @@ def test_a_first_export_takes_what_is_left(
         assert headwater.export(filled, broker, tmp_path).records == 17
 
 
-def test_a_page_that_runs_twice_is_told_to_overwrite(tmp_path: Path) -> None:
+def test_a_page_that_runs_twice_gets_the_hint_to_overwrite(tmp_path: Path) -> None:
     def page(**options: Any) -> int:
         with headwater.Broker() as broker, headwater.Producer(broker) as producer:
             producer.send("flights", "{}").result()

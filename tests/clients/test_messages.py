@@ -321,7 +321,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     "address without a port": (lambda _: headwater.Admin("localhost"), ['got "localhost"', '"localhost:9092"']),
     "address with a scheme": (lambda _: headwater.Admin("kafka://localhost:9092"), ["omit the scheme"]),
     "directory as an address": (lambda _: headwater.Admin("/var/data"), ["pathlib.Path", "headwater.Broker"]),
-    "target of a wrong type": (lambda _: headwater.Admin(9092), ["target expects a Broker", "got int"]),  # type: ignore[arg-type]
+    "target of a wrong type": (lambda _: headwater.Admin(9092), ["cluster expects a Broker", "got int"]),  # type: ignore[arg-type]
     # Broker
     "port in use": (lambda b: headwater.Broker(listen=over_tcp(b)), ["in use", "port 0"]),
     "address to listen on": (lambda _: headwater.Broker(listen="9092"), ['listen expects "host:port" or None']),

@@ -197,7 +197,7 @@ def test_a_narrow_terminal_shows_the_fields(broker: Any, topic: str, capsys: Any
     send(broker, topic, [{"carrier": "UA", "origin": "JFK", "delay": 1}])
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    cli.main(target=broker, config={}, lake=[], topic_option=[], raw=False, query=f'FROM "{topic}"')
+    cli.main(cluster=broker, config={}, lake=[], topic_option=[], raw=False, query=f'FROM "{topic}"')
     assert {"carrier", "origin", "delay", "offset"} <= set(capsys.readouterr().out.split())
 
 

@@ -148,9 +148,9 @@ def mistyped(calls: Calls, names: re.Pattern[str], expected: str) -> list[str]:
 
 
 def test_the_subject_comes_before_the_cluster(python: Calls) -> None:
-    places = {call: list(given).index("target") for call, given in python.items() if "target" in given}
+    places = {call: list(given).index("cluster") for call, given in python.items() if "cluster" in given}
     assert places == dict.fromkeys(places, 1) | dict.fromkeys(WITHOUT_SUBJECT, 0)
-    assert mistyped(python, re.compile("target"), "Target") == []
+    assert mistyped(python, re.compile("^cluster$"), "ClusterLike|ClusterOrFiles") == []
 
 
 def test_durations(python: Calls, cli: Calls, rest: Calls) -> None:
@@ -161,7 +161,7 @@ def test_durations(python: Calls, cli: Calls, rest: Calls) -> None:
 
 
 def test_every_call_to_a_cluster_takes_client_settings(python: Calls, cli: Calls) -> None:
-    assert lacking(python, "target", words("Client settings", "Python")) == []
+    assert lacking(python, "cluster", words("Client settings", "Python")) == []
     assert lacking(cli, "bootstrap", words("Client settings", "Command line")) == []
 
 

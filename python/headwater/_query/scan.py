@@ -10,7 +10,7 @@ from headwater._extras import require
 from headwater._headwater import InferredSchema, Plan, pinned
 from headwater._scan.formats import recognize, recognized
 from headwater._scan.source import Source, TopicSource
-from headwater._types import Offsets, Position, ScanTarget
+from headwater._types import ClusterOrFiles, Offsets, Position
 from headwater.errors import MisuseError
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ class Scan:
 
 def scan(
     topic: str,
-    target: ScanTarget,
+    cluster: ClusterOrFiles,
     *,
     start: Position | None = None,
     end: Position | None = None,
@@ -136,7 +136,7 @@ def scan(
     timestamp(ms, UTC), `timestamp_type` int32, `headers` list<struct<key: string, value: binary>>.
 
     Args:
-        target: a `Broker` or the data directory of a stopped broker as a `Path` (both are read directly from disk), or
+        cluster: a `Broker` or the data directory of a stopped broker as a `Path` (both are read directly from disk), or
             the address of any Kafka-compatible cluster. Or a backup: its directory or `s3://BUCKET/PREFIX` for its
             state at this call, or a `Snapshot`.
         start, end: "earliest", "latest", an offset for all partitions, -5 for five offsets before the end of each,
@@ -214,15 +214,15 @@ def scan(
         DataLossError: on first use: the topic does not hold an offset of `start` or `end`.
         ConnectionFailedError: the schema registry does not answer, or rejects the login.
     """
-    options = {name: value for name, value in locals().items() if name not in ("topic", "target")}
+    options = {name: value for name, value in locals().items() if name not in ("topic", "cluster")}
     check_topic_name("topic", topic, 'scan("flights", broker)')
-    target = pinned(target)
-    return Scan(_open(topic, target, **options), f'"{topic}", {target!r}')
+    cluster = pinned(cluster)
+    return Scan(_open(topic, cluster, **options), f'"{topic}", {cluster!r}')
 
 
 def infer_schema(
     topic: str,
-    target: ScanTarget,
+    cluster: ClusterOrFiles,
     *,
     value_format: _Format = "json",
     envelope: _Envelope | Literal["auto"] | None = None,
@@ -242,7 +242,7 @@ def infer_schema(
     other type holds all of its values. If the bounds select no records, the topic's first records give the fields.
 
     Args:
-        target, sample, start, end, partitions, isolation_level, config: as in `scan`.
+        cluster, sample, start, end, partitions, isolation_level, config: as in `scan`.
         value_format, envelope, schema_registry: as in `scan`.
 
     Raises:
@@ -257,31 +257,31 @@ def infer_schema(
 
 
 def _open(
-    topic: str, target: Any, *, current_state: bool = False, lake: Any = None, catalog: Any = None, **options: Any
+    topic: str, cluster: Any, *, current_state: bool = False, lake: Any = None, catalog: Any = None, **options: Any
 ) -> Source:
     if current_state:
         require("pyarrow", "lake")
         from headwater._query.state import CurrentState
 
-        history = _open(topic, target, lake=lake, catalog=catalog, **options | {"columns": None})
+        history = _open(topic, cluster, lake=lake, catalog=catalog, **options | {"columns": None})
         return CurrentState(history, options["columns"], options["batch_size"])
     if lake is not None:
         require("pyarrow", "lake")
         from headwater.lake._scan import TableSource
 
-        return TableSource(topic, target, lake, catalog, **options)
+        return TableSource(topic, cluster, lake, catalog, **options)
     if catalog is not None:
         raise MisuseError('catalog needs the name of a table, as in lake="NAMESPACE.TABLE"')
     if options["envelope"] == "auto":
-        options["envelope"] = recognize(topic, target, options).envelope
+        options["envelope"] = recognize(topic, cluster, options).envelope
         options["value_format"] = options["value_format"] or "auto"
-    return TopicSource(Plan(topic, target, needs="history", **options))
+    return TopicSource(Plan(topic, cluster, needs="history", **options))
 
 
-def recognized_scan(topic: str, target: Any, options: Mapping[str, Any]) -> Scan:
+def recognized_scan(topic: str, cluster: Any, options: Mapping[str, Any]) -> Scan:
     """Returns the scan of a query, which recognizes the formats unless they are given."""
-    target = pinned(target)
-    return scan(topic, target, **recognized(topic, target, options))
+    cluster = pinned(cluster)
+    return scan(topic, cluster, **recognized(topic, cluster, options))
 
 
 def source_of(records: Scan) -> Source:

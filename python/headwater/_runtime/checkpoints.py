@@ -35,7 +35,7 @@ def origins_of(admin: Admin, topic: str) -> list[Origin]:
 
 def resume(clients: Clients, topic: str, start: Position | None, **options: Any) -> tuple[Offsets, list[Loss]]:
     """Returns where a reader at `start` continues, and what it has lost. `options` are those of `Plan`."""
-    plan = Plan(topic, clients.target, start=start, on_data_loss="warn", config=clients.for_scans, **options)
+    plan = Plan(topic, clients.cluster, start=start, on_data_loss="warn", config=clients.for_scans, **options)
     return plan.start_offsets, plan.losses
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from headwater._headwater import Admin, Consumer, Producer, connection_settings
-from headwater._types import Target
+from headwater._types import ClusterLike
 from headwater.errors import ConfigError
 
 _PRODUCER_TUNING = ("batch_size", "compression_type", "linger_ms")
@@ -21,8 +21,8 @@ _CONSUMER_TUNING = ("client_rack", "fetch_max_wait_ms", "fetch_min_bytes", "max_
 class Clients:
     """A cluster and the user's settings. `connection` has those that every client and a scan accept."""
 
-    def __init__(self, target: Target, config: Mapping[str, Any] | None) -> None:
-        self.target = target
+    def __init__(self, cluster: ClusterLike, config: Mapping[str, Any] | None) -> None:
+        self.cluster = cluster
         given = _with_underscores(config or {})
         self._of_producers = {name: given.pop(name) for name in _PRODUCER_TUNING if name in given}
         self._of_consumers = {name: given.pop(name) for name in _CONSUMER_TUNING if name in given}
@@ -32,7 +32,7 @@ class Clients:
 
     def admin(self) -> Admin:
         try:
-            admin = Admin(self.target, **self.connection)
+            admin = Admin(self.cluster, **self.connection)
         except ConfigError as error:
             tuning = ", ".join(_PRODUCER_TUNING + _CONSUMER_TUNING)
             hint = error.hint
@@ -48,18 +48,18 @@ class Clients:
         settings = self._connection_only()
         # Only admin clients and consumers have this timeout.
         settings.pop("default_api_timeout_ms", None)
-        return Producer(self.target, **settings | own | self._of_producers)
+        return Producer(self.cluster, **settings | own | self._of_producers)
 
     def consumer(self, **own: Any) -> Consumer:
         """Returns a consumer of committed records."""
         own["isolation_level"] = "read_committed"
-        return Consumer(self.target, **self._connection_only() | own | self._of_consumers)
+        return Consumer(self.cluster, **self._connection_only() | own | self._of_consumers)
 
     def _connection_only(self) -> dict[str, Any]:
         if not self._is_checked:
             # An admin client rejects the settings that producers and consumers must not get.
             self.admin().close()
-        of_file = _with_underscores(dict(connection_settings(self.target, **self.connection)))
+        of_file = _with_underscores(dict(connection_settings(self.cluster, **self.connection)))
         # The empty path keeps the client from reading the whole file itself.
         return of_file | self.connection | {"config_file": ""}
 

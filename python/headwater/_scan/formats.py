@@ -23,11 +23,11 @@ class Formats(NamedTuple):
     envelope: str | None
 
 
-def recognized(topic: str, target: Any, options: Mapping[str, Any]) -> dict[str, Any]:
+def recognized(topic: str, cluster: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the options of a query's scan. Recognizes the formats, unless the options or their `lake` have them."""
     options = {"batch_size": BATCH_SIZE, **options}
     if not options.keys() & {"value_format", "envelope"} and options.get("lake") is None:
-        options |= recognize(topic, target, options)._asdict()
+        options |= recognize(topic, cluster, options)._asdict()
     may_have_schemas = any(options.get(name) for name in ("envelope", "key_format", "lake"))
     if options.get("value_format") in (None, "json") and not may_have_schemas:
         # The registry is meant for the other topics of the query.
@@ -35,19 +35,19 @@ def recognized(topic: str, target: Any, options: Mapping[str, Any]) -> dict[str,
     return options
 
 
-def recognize(topic: str, target: Any, options: Mapping[str, Any], *, needs_values: bool = False) -> Formats:
+def recognize(topic: str, cluster: Any, options: Mapping[str, Any], *, needs_values: bool = False) -> Formats:
     """Returns and prints the formats of the records that the `options` of a scan select."""
 
     def only(*names: str) -> dict[str, Any]:
         return {name: options[name] for name in ("isolation_level", "config", *names) if options.get(name) is not None}
 
     # The subject of an empty topic can have a schema, and values can lie between tombstones.
-    whole = Plan(topic, target, value_format="auto", sample=SEARCHED_RECORDS, **only("schema_registry"))
-    ranges = Plan(topic, target, **only("start", "end", "partitions", "on_data_loss")).ranges
+    whole = Plan(topic, cluster, value_format="auto", sample=SEARCHED_RECORDS, **only("schema_registry"))
+    ranges = Plan(topic, cluster, **only("start", "end", "partitions", "on_data_loss")).ranges
     if all(first == end for first, end in ranges.values()):
         ranges = whole.ranges
     must_decode = any(options.get(name) for name in ("value_schema", "bad_rows", "envelope"))
-    found = whole.recognize(peek(topic, target, ranges, options), must_decode=must_decode)
+    found = whole.recognize(peek(topic, cluster, ranges, options), must_decode=must_decode)
     if needs_values and not found.has_values:
         raise MisuseError(
             f"cannot recognize the envelope of `{topic}`, because it has no values yet",

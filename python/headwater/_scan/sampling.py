@@ -43,14 +43,14 @@ def _longest(ranges: Ranges, count: int) -> Ranges:
     return dict(sorted(sorted(ranges.items(), key=lambda item: item[1][0] - item[1][1])[:count]))
 
 
-def peek(topic: str, target: Any, ranges: Ranges, options: Mapping[str, Any]) -> list[Record]:
+def peek(topic: str, cluster: Any, ranges: Ranges, options: Mapping[str, Any]) -> list[Record]:
     """Returns the first and last records of the longest partitions."""
     ranges = _longest(ranges, PARTITIONS_MAX)
-    firsts = read_records(topic, target, ranges, PEEKED_RECORDS, _config(options))
+    firsts = read_records(topic, cluster, ranges, PEEKED_RECORDS, _config(options))
     ends = {
         at: (max(firsts[at][-1].offset + 1, end - PEEKED_RECORDS), end) for at, (_, end) in ranges.items() if firsts[at]
     }
-    lasts = read_records(topic, target, ends, PEEKED_RECORDS, _config(options))
+    lasts = read_records(topic, cluster, ends, PEEKED_RECORDS, _config(options))
     return [record for records in (*firsts.values(), *lasts.values()) for record in records]
 
 

@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from headwater._command import target_to_read, with_flags
+from headwater._command import cluster_to_read, with_flags
 from headwater._scan.sampling import note
 from headwater._scan.source import RECORD_COLUMNS
 from headwater._sql.session import RESULT, Session, split_script, statements
@@ -38,7 +38,7 @@ End each statement with `;`. Ctrl-C cancels it, and Ctrl-D exits."""
 
 def main(
     *,
-    target: str,
+    cluster: str,
     config: dict[str, Any],
     lake: list[str],
     topic_option: list[tuple[str, str]],
@@ -64,7 +64,7 @@ def main(
         raise MisuseError("Parquet cannot be shown in a terminal", hint="add `--to FILE`")
     # Kafka's default of one minute is too long at a terminal.
     options |= {"config": {"default.api.timeout.ms": 15_000} | config} | ({"value_format": None} if raw else {})
-    session = Session(target_to_read(target, data, backup, at), {}, lake, options)
+    session = Session(cluster_to_read(cluster, data, backup, at), {}, lake, options)
     for name, value in topic_option:
         _set_topic_option(session, name, value)
     if has_prompt:

@@ -24,7 +24,7 @@ from headwater._sql.mistakes import explained
 from headwater._sql.tables import Catalog, Table
 from headwater._sql.views import STATE, View, Views, call_with, quoted
 from headwater._topic import Topic
-from headwater._types import ScanTarget
+from headwater._types import ClusterOrFiles
 from headwater.errors import CorruptRecordError, MisuseError, QueryError
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ RESULT = "headwater_result.rows"
 
 def sql(
     query: str,
-    target: ScanTarget,
+    cluster: ClusterOrFiles,
     *,
     tables: Mapping[str, Any] | None = None,
     params: Sequence[Any] | Mapping[str, Any] | None = None,
@@ -55,7 +55,7 @@ def sql(
     Args:
         query: statements in DuckDB's SQL, separated by `;`. Write names with dots or dashes, and the column
             `"offset"`, in double quotes.
-        target: as in `scan`.
+        cluster: as in `scan`.
         tables: more tables by name, which hide topics of that name: DataFrames, Arrow tables, a `Topic` of any
             cluster, or a `Scan` with its own options.
         params: the values of `?` or `$name` in the last statement.
@@ -84,7 +84,7 @@ def sql(
     if not isinstance(params, Iterable | None) or isinstance(params, str | bytes):
         raise MisuseError(f"`params` expects a list or a dict, got {params!r}", hint=f"write `[{params!r}]`")
     lakes = [lake] if isinstance(lake, str | PathLike) else lake or []
-    session = Session(target, tables or {}, lakes, {"config": config, **options})
+    session = Session(cluster, tables or {}, lakes, {"config": config, **options})
     *earlier, last = statements(query) or [""]
     for statement in earlier:
         session.run(statement)
@@ -114,11 +114,11 @@ def statements(text: str) -> list[str]:
 class Session:
     """A DuckDB database in memory. The user's tables and views last, and each statement opens its topics again."""
 
-    def __init__(self, target: Any, tables: Mapping[str, Any], lakes: Sequence[Any], options: dict[str, Any]) -> None:
+    def __init__(self, cluster: Any, tables: Mapping[str, Any], lakes: Sequence[Any], options: dict[str, Any]) -> None:
         self.engine = require("duckdb", "sql")
         require("pyarrow.dataset", "sql")
         scans = {name: table for name, table in tables.items() if isinstance(table, Scan | Topic)}
-        self.catalog = Catalog(target, scans, lakes, options)
+        self.catalog = Catalog(cluster, scans, lakes, options)
         self.connection = _connect(self.engine)
         self._views = Views(self.connection)
         self._hidden_topics = {name.lower() for name in tables}

@@ -32,10 +32,10 @@ class Catalog:
     """
 
     def __init__(
-        self, target: Any, scans: Mapping[str, Scan | Topic], lakes: Sequence[Any], options: dict[str, Any]
+        self, cluster: Any, scans: Mapping[str, Scan | Topic], lakes: Sequence[Any], options: dict[str, Any]
     ) -> None:
         iceberg_catalog = options.pop("catalog", None)
-        self._target, self._options = pinned(target), options
+        self._cluster, self._options = pinned(cluster), options
         self.scans = scans
         self.topic_options: dict[str, dict[str, Any]] = {}
         for location in lakes:
@@ -44,19 +44,19 @@ class Catalog:
             self.topic_options[topic] = {"lake": location, "catalog": iceberg_catalog}
 
     def topics(self) -> list[str]:
-        if isinstance(self._target, Snapshot):
-            return self._target.topics
-        if isinstance(self._target, PathLike):
-            found = (re.fullmatch(r"(.+)-\d+", folder.name) for folder in Path(self._target).iterdir())
+        if isinstance(self._cluster, Snapshot):
+            return self._cluster.topics
+        if isinstance(self._cluster, PathLike):
+            found = (re.fullmatch(r"(.+)-\d+", folder.name) for folder in Path(self._cluster).iterdir())
             return sorted({match[1] for match in found if match and not match[1].startswith("__")})
-        with Clients(self._target, self._options["config"]).admin() as admin:
+        with Clients(self._cluster, self._options["config"]).admin() as admin:
             return admin.list_topics()
 
     def open(self, name: str) -> Scan:
         table = self.scans.get(name)
         if isinstance(table, Topic):
-            return recognized_scan(table.name, table.target, self._options | {"config": table._config})
-        return table or recognized_scan(name, self._target, self._options | self.topic_options.get(name, {}))
+            return recognized_scan(table.name, table.cluster, self._options | {"config": table._config})
+        return table or recognized_scan(name, self._cluster, self._options | self.topic_options.get(name, {}))
 
 
 class Table:

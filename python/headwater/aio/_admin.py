@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from headwater._headwater import Admin as Native
-from headwater._types import Target
+from headwater._types import ClusterLike
 from headwater.aio._client import Client, awaited
 
 
 class Admin(Client):
     """[`headwater.Admin`][headwater.Admin] for asyncio. A cancelled change may still take effect."""
 
-    def __init__(self, target: Target, *, config: Mapping[str, Any] | None = None, **settings: Any) -> None:
-        self._native = Native(target, config=config, **settings)
+    def __init__(self, cluster: ClusterLike, *, config: Mapping[str, Any] | None = None, **settings: Any) -> None:
+        self._native = Native(cluster, config=config, **settings)
         self._native._use_asyncio()
 
     create_topic = awaited(Native.create_topic)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, cast
 from headwater._durations import Duration, seconds
 from headwater._headwater import Consumer as Native
 from headwater._headwater import Record
-from headwater._types import GroupMembership, GroupMetadata, Target, TopicPartition
+from headwater._types import ClusterLike, GroupMembership, GroupMetadata, TopicPartition
 from headwater.aio._client import Client, awaited, immediate, serializers
 from headwater.aio._loop import run
 from headwater.errors import MisuseError
@@ -35,7 +35,7 @@ class Consumer(Client):
 
     def __init__(
         self,
-        target: Target,
+        cluster: ClusterLike,
         topics: str | Sequence[str] | None = None,
         *,
         group: str | None = None,
@@ -45,7 +45,7 @@ class Consumer(Client):
         **settings: Any,
     ) -> None:
         settings |= serializers(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
-        self._native = Native(target, topics, group=group, config=config, **settings)
+        self._native = Native(cluster, topics, group=group, config=config, **settings)
         self._callbacks = _Callbacks(self)
         self._native._use_asyncio(self._callbacks.is_running)
 

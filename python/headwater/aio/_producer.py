@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from headwater._durations import Duration
 from headwater._headwater import Delivery, RecordMetadata
 from headwater._headwater import Producer as Native
-from headwater._types import GroupMetadata, OffsetAndMetadata, Target
+from headwater._types import ClusterLike, GroupMetadata, OffsetAndMetadata
 from headwater.aio._client import Client, awaited, can_wait, immediate, serializers
 from headwater.aio._consumer import Consumer
 from headwater.aio._loop import run
@@ -29,7 +29,7 @@ class Producer(Client):
 
     def __init__(
         self,
-        target: Target,
+        cluster: ClusterLike,
         *,
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
@@ -37,7 +37,7 @@ class Producer(Client):
         **settings: Any,
     ) -> None:
         settings |= serializers(key_serializer=key_serializer, value_serializer=value_serializer)
-        self._native = Native(target, config=config, **settings)
+        self._native = Native(cluster, config=config, **settings)
         self._native._use_asyncio()
         self._transactions: _Transactions | None = None
 

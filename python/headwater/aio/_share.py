@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 from headwater._headwater import Record
 from headwater._headwater import ShareConsumer as Native
 from headwater._share import Loop
-from headwater._types import Target
+from headwater._types import ClusterLike
 from headwater.aio._client import Client, awaited, immediate, serializers
 from headwater.aio._loop import run
 
@@ -26,7 +26,7 @@ class ShareConsumer(Client):
 
     def __init__(
         self,
-        target: Target,
+        cluster: ClusterLike,
         topics: str | Sequence[str],
         *,
         group: str | None = None,
@@ -36,7 +36,7 @@ class ShareConsumer(Client):
         **settings: Any,
     ) -> None:
         settings |= serializers(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
-        self._native = Native(target, topics, group=group, config=config, **settings)
+        self._native = Native(cluster, topics, group=group, config=config, **settings)
         self._native._use_asyncio()
 
     def __aiter__(self) -> AsyncIterator[Record]:

@@ -19,7 +19,7 @@ from headwater.connect._runner.topics import Cluster, status_topic
 def main(
     *,
     action: str,
-    target: str,
+    cluster: str,
     config: dict[str, Any],
     json: bool,
     file: str = "",
@@ -28,39 +28,39 @@ def main(
 ) -> int:
     """Returns the exit code."""
     if action == "status":
-        statuses = connect.status(target, config=config)
+        statuses = connect.status(cluster, config=config)
         _print(statuses, json)
         return int(any(each.state in ("failed", "lost") for each in statuses.values()))
     # A user's connector may be a module beside the file.
     sys.path.append(str(Path(file).resolve().parent))
     if action == "reset":
-        done = _reset(target, config, file, names)
+        done = _reset(cluster, config, file, names)
         lines = (f"{verb} {', '.join(names)}" for verb, names in done.items() if names)
         print(dumps(done) if json else "\n".join(lines))
         return 0
     pipelines = connect.load(file, *names)
     if action == "check":
-        problems = connect.check(pipelines, target, config=config)
+        problems = connect.check(pipelines, cluster, config=config)
         lines = (f"{name}: {problem or 'ok'}" for name, problem in problems.items())
         print(dumps(problems) if json else "\n".join(lines))
         return int(any(problems.values()))
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("headwater.connect").setLevel(logging.INFO)
-    runner = connect.Runner(pipelines, target, config=config)
+    runner = connect.Runner(pipelines, cluster, config=config)
     _print(runner.run() if follow else runner.catch_up(), json)
     return 0
 
 
-def _reset(target: str, config: dict[str, Any], file: str, names: Sequence[str]) -> dict[str, list[str]]:
+def _reset(cluster: str, config: dict[str, Any], file: str, names: Sequence[str]) -> dict[str, list[str]]:
     """Resets pipelines. For one that is no longer in the file, only clears the status."""
-    tables, statuses = read_tables(file), connect.status(target, config=config)
+    tables, statuses = read_tables(file), connect.status(cluster, config=config)
     ended = {name for name, each in statuses.items() if each.state in ("stopped", "failed", "lost")}
     removed = [name for name in names if name in ended and name not in tables]
     if others := [name for name in names if name not in removed]:
-        connect.reset(connect.load(file, *others), target, config=config)
+        connect.reset(connect.load(file, *others), cluster, config=config)
     for name in removed:
-        with closing(Cluster(target, config)) as cluster:
-            cluster.write(status_topic(name), {"status": None})
+        with closing(Cluster(cluster, config)) as opened:
+            opened.write(status_topic(name), {"status": None})
         print(
             f"warning: `{name}` is not in {file}, so only its status was cleared\n"
             "hint: to remove its position and any replication slot or MQTT session, put it back and reset it again",

@@ -103,7 +103,7 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
 
     options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
     options |= {"start": sink.start, "on_data_loss": sink.on_data_loss}
-    settings = lake.Exporter(sink.topic, clients.target, sink.to, **options)._settings
+    settings = lake.Exporter(sink.topic, clients.cluster, sink.to, **options)._settings
     settings.feed.warn = worker.warn
     transfer = Transfer(settings, set_aside, report)
     while await_topic(worker, sink.topic):

@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple
 from headwater import _html
 from headwater._durations import Duration
 from headwater._headwater import start_backup, start_backup_check, start_backup_description, start_restore
-from headwater._types import Position, Target
+from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
 from headwater.copies._progress import Progress
 
@@ -121,7 +121,7 @@ class BackupCheck(NamedTuple):
 
 def backup(
     location: str | PathLike[str],
-    target: Target,
+    cluster: ClusterLike,
     *,
     topics: str | Collection[str] = "*",
     exclude: str | Collection[str] = (),
@@ -141,7 +141,7 @@ def backup(
 
     Args:
         location: a directory, or `s3://BUCKET/PREFIX`. S3 uses the variables `AWS_*`, but no profile files.
-        target: the cluster to back up, which can also be Apache Kafka. It is never changed.
+        cluster: the cluster to back up, which can also be Apache Kafka. It is never changed.
         topics: names, or patterns in which `*` stands for any text.
         exclude: names or patterns of topics to leave out.
         retention: how long records stay after their upload; default: forever. Compacted topics keep all keys.
@@ -174,7 +174,7 @@ class Backup(Copier):
     def __init__(
         self,
         location: str | PathLike[str],
-        target: Target,
+        cluster: ClusterLike,
         *,
         topics: str | Collection[str] = "*",
         exclude: str | Collection[str] = (),
@@ -193,7 +193,7 @@ class Backup(Copier):
 
 def restore(
     location: str | PathLike[str],
-    target: Target,
+    cluster: ClusterLike,
     *,
     topics: str | Collection[str] | None = None,
     at: date | str | int | None = None,
@@ -221,7 +221,7 @@ def restore(
 
     Args:
         location: the directory or URL of the backup.
-        target: a Headwater cluster with any number of nodes.
+        cluster: a Headwater cluster with any number of nodes.
         topics: names or patterns; default: the whole cluster, with all schemas, its settings, quotas and ACLs. A
             deleted topic is only restored by its name.
         at: the number of a manifest, or a time; default: the newest manifest. A time selects the last manifest before

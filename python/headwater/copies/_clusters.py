@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from headwater._durations import Duration
 from headwater._headwater import Broker, mirror_status, start_copy, start_promotion, unlock_topics
-from headwater._types import Position, Target
+from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
 from headwater.copies._progress import MirrorStatus, Progress, read_status
 from headwater.errors import MisuseError
@@ -18,9 +18,9 @@ from headwater.errors import MisuseError
 
 def clone(
     topics: str | Collection[str],
-    target: Target,
+    cluster: ClusterLike,
     *,
-    source: Target,
+    source: ClusterLike,
     start: Position | None = None,
     end: Position | None = None,
     exclude: str | Collection[str] = (),
@@ -41,7 +41,7 @@ def clone(
     timeout: Duration | None = None,
     progress: bool | Callable[[Progress], object] = True,
 ) -> Progress:
-    """Copies topics from `source` to `target` with the same offsets, and makes the copies writable.
+    """Copies topics from `source` to `cluster` with the same offsets, and makes the copies writable.
 
     Timestamps, transactions, settings and schema ids also stay the same. Transactions that are open at the end are
     aborted in the copy, with a warning. After an interruption, the same call continues where it stopped. A topic that
@@ -49,7 +49,7 @@ def clone(
 
     Args:
         topics: names, or patterns in which `*` stands for any text. Internal topics are never copied.
-        target: a Headwater cluster.
+        cluster: a Headwater cluster.
         source: any Kafka cluster. It is never changed. The records only need the permission Read.
         start: where a new copy begins, as in `scan`. A time stands for the first record at or after it.
         end: where it ends; default: the end when the call begins. The last batch is copied whole.
@@ -82,7 +82,7 @@ def clone(
 
 
 def cloned_broker(
-    topics: str | Collection[str], *, source: Target, data: str | PathLike[str] | None = None, **options: Any
+    topics: str | Collection[str], *, source: ClusterLike, data: str | PathLike[str] | None = None, **options: Any
 ) -> Broker:
     """Returns a new embedded broker with a clone of `topics`, for a notebook or a test.
 
@@ -112,15 +112,15 @@ class Mirror(Copier):
     schemas and group offsets. A second mirror of the same topics ends this one with a `BrokerError`.
 
     The arguments are those of `clone`. After a planned promotion between Headwater clusters, a mirror with `source` and
-    `target` swapped reverses the direction.
+    `cluster` swapped reverses the direction.
     """
 
     def __init__(
         self,
         topics: str | Collection[str],
-        target: Target,
+        cluster: ClusterLike,
         *,
-        source: Target,
+        source: ClusterLike,
         start: Position | None = None,
         exclude: str | Collection[str] = (),
         groups: str | Collection[str] = (),
@@ -142,9 +142,9 @@ class Mirror(Copier):
 
 def promote(
     topics: str | Collection[str],
-    target: Target,
+    cluster: ClusterLike,
     *,
-    source: Target | None = None,
+    source: ClusterLike | None = None,
     force: bool = False,
     observe: Duration = "5s",
     topic_config: Mapping[str, Any] | None = None,
@@ -157,8 +157,8 @@ def promote(
     """Makes mirrors writable. Retention begins then. The call is safe to repeat.
 
     Args:
-        topics: their names in `target`, or patterns.
-        target: the cluster with the mirrors.
+        topics: their names in `cluster`, or patterns.
+        cluster: the cluster with the mirrors.
         source: for a planned promotion, after its producers and consumers have stopped. The remaining records, schemas
             and group offsets are copied first. A Headwater source becomes read-only.
         force: promote without the source. `topics` and `warnings` of the result say what may be missing, and which
@@ -186,7 +186,7 @@ def promote(
 
 
 def status(
-    topics: str | Collection[str], target: Target, *, config: Mapping[str, Any] | None = None
+    topics: str | Collection[str], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
 ) -> dict[str, MirrorStatus]:
     """Returns the state of the copies with these names or patterns, by name.
 
@@ -196,10 +196,12 @@ def status(
     return {one["topic"]: read_status(one) for one in json.loads(mirror_status(_arguments(locals())))}
 
 
-def unlock(topics: str | Collection[str], target: Target, *, config: Mapping[str, Any] | None = None) -> list[str]:
+def unlock(
+    topics: str | Collection[str], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
+) -> list[str]:
     """Makes topics writable again that a planned promotion has made read-only, and returns their names.
 
-    `target` is the old source. Once both sides have new records, the direction cannot be reversed without a new copy.
+    `cluster` is the old source. Once both sides have new records, the direction cannot be reversed without a new copy.
     """
     return unlock_topics(_arguments(locals()))
 

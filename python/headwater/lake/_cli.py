@@ -8,7 +8,7 @@ import warnings
 from json import dumps
 from typing import Any
 
-from headwater._command import target_to_read, with_flags
+from headwater._command import cluster_to_read, with_flags
 from headwater.errors import BrokerError
 from headwater.lake._exporter import Exporter
 from headwater.lake._progress import Progress
@@ -45,7 +45,7 @@ class _CommitLines:
 
 def main(
     *,
-    target: str,
+    cluster: str,
     config: dict[str, Any],
     follow: bool,
     json: bool,
@@ -60,7 +60,7 @@ def main(
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
-    exporter = Exporter(target=target_to_read(target, data, backup, at), config=config, **options)
+    exporter = Exporter(cluster=cluster_to_read(cluster, data, backup, at), config=config, **options)
     try:
         if follow:
             progress = exporter.run(progress=not quiet if sys.stderr.isatty() else _CommitLines())

@@ -18,7 +18,7 @@ from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import waiting
 from headwater._runtime.worker import Worker
-from headwater._types import Position, ScanTarget
+from headwater._types import ClusterOrFiles, Position
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
 from headwater.lake._formats import Location
 from headwater.lake._progress import Progress
@@ -48,7 +48,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     not repeat them. It does not store `config`, `schema_registry` and `dead_letters`, so pass them each time.
 
     Args:
-        target: a `Broker`, the address of any Kafka-compatible cluster, a stopped broker's directory as a `Path`, or a
+        cluster: a `Broker`, the address of any Kafka-compatible cluster, a stopped broker's directory as a `Path`, or a
             backup as in `scan`.
         to: a directory, `s3://BUCKET/PREFIX`, or `NAMESPACE.TABLE` in a `catalog`. S3 uses the `AWS_*` variables.
         format: "parquet", "iceberg" or "delta"; default: that of the existing table, or "parquet".
@@ -83,7 +83,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     def __init__(
         self,
         topic: str,
-        target: ScanTarget,
+        cluster: ClusterOrFiles,
         to: Location,
         *,
         format: Format | None = None,
@@ -109,7 +109,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
                 )
         _check_names(options)
         super().__init__(topic)
-        is_offline = isinstance(target, os.PathLike) or is_backup(target)
+        is_offline = isinstance(cluster, os.PathLike) or is_backup(cluster)
         for name, is_wrong, problem in [
             ("commit_records", commit_records is not None and not commit_records >= 1, "must be at least 1"),
             ("partition_by", not isinstance(partition_by, str | None), "must be the name of one column with times"),
@@ -120,10 +120,10 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         ]:
             if is_wrong:
                 raise MisuseError(f"`{name}` {problem}", arguments={name: None, "dead_letters": None})
-        self._clients = Clients(target, config)  # type: ignore[arg-type]
+        self._clients = Clients(cluster, config)  # type: ignore[arg-type]
         self._can_follow = end is None and not is_offline
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
-        feed = Feed(topic, target, on_data_loss, options | {"config": self._clients.for_scans})
+        feed = Feed(topic, cluster, on_data_loss, options | {"config": self._clients.for_scans})
         kept = None if retention is None else seconds("retention", retention, DAY_SECONDS)
         self._settings = Settings(
             feed, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level, kept
@@ -210,7 +210,7 @@ class _ExportWorker(Worker):
 
 def export(
     topic: str,
-    target: ScanTarget,
+    cluster: ClusterOrFiles,
     to: Location,
     *,
     timeout: Duration | None = None,
@@ -219,7 +219,7 @@ def export(
 ) -> Progress:
     """Writes the records of a topic to Parquet files in the directory `to`. The next call adds only the new records.
 
-    Short for `lake.Exporter(topic, target, to, **options).catch_up()`, which describes all options and errors.
+    Short for `lake.Exporter(topic, cluster, to, **options).catch_up()`, which describes all options and errors.
 
     Args:
         timeout: how long to wait; default: no limit.
@@ -227,4 +227,4 @@ def export(
         options: for example `value_format="json"` for a column per field, `partition_by="timestamp"` for a folder per
             day, `start`, `end`, `overwrite=True`, or `format="iceberg"`.
     """
-    return Exporter(topic, target, to, **options).catch_up(timeout=timeout, progress=progress)
+    return Exporter(topic, cluster, to, **options).catch_up(timeout=timeout, progress=progress)

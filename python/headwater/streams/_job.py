@@ -14,7 +14,7 @@ from headwater._query.scan import scan
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
-from headwater._types import Position, Target
+from headwater._types import ClusterLike, Position
 from headwater.errors import MisuseError
 from headwater.streams._mistakes import warn_of_unwritten_input
 from headwater.streams._operators.inputs import OPERATION, Source, TableSource
@@ -38,7 +38,7 @@ class Job(Runnable[Instance, Progress]):
 
     Args:
         name: the consumer group, and the prefix of the transactional ids and the internal topics.
-        target: a `Broker`, or the address of any Kafka-compatible cluster. `Stream.test` needs none.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster. `Stream.test` needs none.
         dead_letters: a topic for records that are invalid, make a transformation fail or cannot be written, with the
             headers `headwater.error`, `headwater.topic`, `headwater.partition` and `headwater.offset`. By default they
             stop the job with a `RecordError`.
@@ -58,7 +58,7 @@ class Job(Runnable[Instance, Progress]):
     def __init__(
         self,
         name: str,
-        target: Target | None = None,
+        cluster: ClusterLike | None = None,
         *,
         dead_letters: str | None = None,
         idle: Duration | None = None,
@@ -81,7 +81,7 @@ class Job(Runnable[Instance, Progress]):
         self.name = name
         self._settings = Settings(
             name,
-            target,
+            cluster,
             config=dict(config or {}),
             dead_letters=dead_letters,
             idle_ms=None if idle is None else milliseconds("idle", idle, 1),

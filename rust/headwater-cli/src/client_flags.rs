@@ -61,7 +61,7 @@ pub(crate) struct ClientFlags {
     pub(crate) client_config: Vec<(String, String)>,
 }
 
-// The source gets none of the target's settings, so the credentials of one cluster are never sent to the other.
+// The source gets none of the cluster's settings, so the credentials of one cluster are never sent to the other.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Source")]
 pub(crate) struct SourceFlags {
@@ -119,11 +119,11 @@ fn read_file(path: &str) -> Result<Arc<ConfigFile>, ConfigError> {
     Ok(Arc::new(file))
 }
 
-/// Writes the Python arguments `target` and `config`.
+/// Writes the Python arguments `cluster` and `config`.
 impl Serialize for ClientFlags {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let config: serde_json::Value = self.settings(&[], &AdminConfig::keys(), &[]).into_iter().collect();
-        serde_json::json!({ "target": self.bootstrap(), "config": config }).serialize(to)
+        serde_json::json!({ "cluster": self.bootstrap(), "config": config }).serialize(to)
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) fn start_backup(arguments: &Bound<'_, PyDict>, follows: bool) -> PyRe
     };
     let registry = given(arguments, "schema_registry")?.as_ref().map(schema_registry::open).transpose()?;
     let (bucket, admin, job) =
-        (bucket(arguments)?, admin_in(arguments, "target", "config")?, Job::new(&env()?, follows));
+        (bucket(arguments)?, admin_in(arguments, "cluster", "config")?, Job::new(&env()?, follows));
     CopyJob::spawn(job.clone(), async move {
         backup(&admin, registry, bucket, &options, &job).await.map(|stored| json!({"backup": stored}))
     })
@@ -57,7 +57,7 @@ pub(crate) fn start_restore(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> 
     if options.groups.include.is_empty() {
         options.groups.exclude.push("*".into());
     }
-    let (target, job) = (admin_in(arguments, "target", "config")?, Job::new(&env()?, false));
+    let (target, job) = (admin_in(arguments, "cluster", "config")?, Job::new(&env()?, false));
     CopyJob::spawn(job.clone(), async move {
         restore(bucket, at, &target, &options, &job).await.map(|report| json!(report))
     })

@@ -14,9 +14,9 @@ use pyo3::types::{PyDict, PyString};
 use serde_json::{Value, json};
 
 use crate::convert::client_settings::{ClientSettings, merged, warn};
+use crate::convert::cluster;
 use crate::convert::config::text_map;
 use crate::convert::duration::duration_seconds;
-use crate::convert::target;
 use crate::errors::{ExceptionClass, IntoPyErr, choice, in_context, invalid_argument};
 use crate::runtime::{OwnerProcess, env};
 use crate::tables::{schema_registry, selection};
@@ -98,7 +98,7 @@ impl Drop for CopyJob {
 
 #[pyfunction]
 pub(crate) fn start_copy(arguments: &Bound<'_, PyDict>, follows: bool) -> PyResult<CopyJob> {
-    let (options, target) = (options(arguments)?, admin_in(arguments, "target", "config")?);
+    let (options, target) = (options(arguments)?, admin_in(arguments, "cluster", "config")?);
     let source = admin_in(arguments, "source", "source_config")?;
     let registry = given(arguments, "schema_registry")?.as_ref().map(schema_registry::open).transpose()?;
     let job = Job::new(&env()?, follows);
@@ -110,7 +110,7 @@ pub(crate) fn start_copy(arguments: &Bound<'_, PyDict>, follows: bool) -> PyResu
 #[pyfunction]
 pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
     let Options { topics, topic_config, .. } = options(arguments)?;
-    let (target, job, mut plan) = (admin_in(arguments, "target", "config")?, Job::new(&env()?, false), None);
+    let (target, job, mut plan) = (admin_in(arguments, "cluster", "config")?, Job::new(&env()?, false), None);
     if given(arguments, "source")?.is_some() {
         plan = Some(Plan {
             source: admin_in(arguments, "source", "source_config")?,
@@ -130,13 +130,13 @@ pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob
 
 #[pyfunction]
 pub(crate) fn mirror_status(arguments: &Bound<'_, PyDict>) -> PyResult<String> {
-    let (topics, target) = (options(arguments)?.topics, admin_in(arguments, "target", "config")?);
+    let (topics, target) = (options(arguments)?.topics, admin_in(arguments, "cluster", "config")?);
     wait(arguments.py(), headwater_copier::status(&target, &topics)).map(|mirrors| json!(mirrors).to_string())
 }
 
 #[pyfunction]
 pub(crate) fn unlock_topics(arguments: &Bound<'_, PyDict>) -> PyResult<Vec<String>> {
-    let (topics, target) = (options(arguments)?.topics, admin_in(arguments, "target", "config")?);
+    let (topics, target) = (options(arguments)?.topics, admin_in(arguments, "cluster", "config")?);
     wait(arguments.py(), headwater_copier::unlock(&target, &topics))
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn admin(cluster: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyAny>
     let settings =
         ClientSettings::read(cluster, Some(&config), &AdminConfig::keys())?.parse(py, &DEFAULTS)?;
     let admin =
-        Admin::new(env()?, target::bootstrap(cluster)?, settings).map_err(|error| error.into_py_err(py))?;
+        Admin::new(env()?, cluster::bootstrap(cluster)?, settings).map_err(|error| error.into_py_err(py))?;
     warn(py, admin.client().warnings())?;
     Ok(admin)
 }

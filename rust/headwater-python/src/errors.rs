@@ -202,7 +202,7 @@ impl IntoPyErr for ConfigError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         let hint = match &self {
             Self::Unknown { key, nearest: None } if key.starts_with("bootstrap") => {
-                Some("pass the address as the first argument, target")
+                Some("pass the address as the first argument, cluster")
             }
             Self::Unknown { key, .. } if key == "start" => {
                 Some("a consumer starts at `auto_offset_reset` or after `seek()`, and `scan` takes `start`")

@@ -12,7 +12,7 @@ from typing import Any
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import watched
-from headwater._types import Target
+from headwater._types import ClusterLike
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, Context, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
@@ -65,7 +65,7 @@ class Runner(Runnable[PipelineWorker, Statuses]):
 
     Args:
         pipelines: connectors by name. A pipeline continues at the position that is stored under its name.
-        target: a `Broker`, or the address of any Kafka-compatible cluster.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         config: connection settings, such as those for TLS and SASL, or `config_file`. Also settings that only
             affect speed, such as `compression_type`. Only the connection settings of a file are used.
 
@@ -74,14 +74,14 @@ class Runner(Runnable[PipelineWorker, Statuses]):
     """
 
     def __init__(
-        self, pipelines: Mapping[str, Connector], target: Target, *, config: Mapping[str, Any] | None = None
+        self, pipelines: Mapping[str, Connector], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
     ) -> None:
         super().__init__("pipelines")
-        self._pipelines, self._target, self._config = _validated(pipelines), target, config
+        self._pipelines, self._cluster, self._config = _validated(pipelines), cluster, config
 
     def _create_workers(self) -> list[PipelineWorker]:
         workers = [
-            PipelineWorker(Cluster(self._target, self._config), name, connector, _transfer(connector))
+            PipelineWorker(Cluster(self._cluster, self._config), name, connector, _transfer(connector))
             for name, connector in _validated(self._pipelines).items()
         ]
         return sorted(workers, key=lambda worker: not isinstance(worker.connector, Source))
@@ -128,7 +128,7 @@ def _problem(
 
 
 def check(
-    pipelines: Mapping[str, Connector], target: Target, *, config: Mapping[str, Any] | None = None
+    pipelines: Mapping[str, Connector], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
 ) -> dict[str, str | None]:
     """Tests settings and connections without moving data. Returns the problem of each pipeline, or None.
 
@@ -138,9 +138,9 @@ def check(
         HeadwaterError: a setting is invalid, or the cluster is not reachable.
     """
     pipelines = _validated(pipelines)
-    with closing(Cluster(target, config)) as cluster:
-        topics: set[str | None] = set(watched("check", cluster.topics, log))
-        errors = {name: _problem(_check, cluster, name, connector) for name, connector in pipelines.items()}
+    with closing(Cluster(cluster, config)) as opened:
+        topics: set[str | None] = set(watched("check", opened.topics, log))
+        errors = {name: _problem(_check, opened, name, connector) for name, connector in pipelines.items()}
     problems = {name: str(error) if error else None for name, error in errors.items()}
     for name, connector in pipelines.items():
         topics.add(connector.dead_letters)
@@ -159,7 +159,7 @@ def _check(cluster: Cluster, name: str, connector: Connector) -> None:
     connector.check(Context(name, {}, lambda text: log.warning("%s: %s", name, redact(text)), cluster.admin))
 
 
-def reset(pipelines: Mapping[str, Connector], target: Target, *, config: Mapping[str, Any] | None = None) -> None:
+def reset(pipelines: Mapping[str, Connector], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None) -> None:
     """Stops pipelines wherever they run, and removes their position, status, replication slot and MQTT session.
 
     The data that they have moved stays, so the next run moves it a second time.
@@ -169,9 +169,9 @@ def reset(pipelines: Mapping[str, Connector], target: Target, *, config: Mapping
             the position cannot be removed.
     """
     pipelines = _validated(pipelines)
-    with closing(Cluster(target, config)) as cluster:
+    with closing(Cluster(cluster, config)) as opened:
         for name, connector in pipelines.items():
-            if problem := _problem(_reset, cluster, name, connector):
+            if problem := _problem(_reset, opened, name, connector):
                 raise problem.reworded(f"cannot reset `{name}`: {problem.message}")
 
 

@@ -11,7 +11,7 @@ from typing import Any, get_type_hints
 
 from headwater import _html
 from headwater._runtime.waits import watched
-from headwater._types import Target
+from headwater._types import ClusterLike
 from headwater.connect._config import fits
 from headwater.connect._runner.topics import Cluster, status_topic
 from headwater.errors import AuthorizationError
@@ -110,15 +110,15 @@ def read_status(entries: Mapping[str, Any]) -> Status | None:
     return found
 
 
-def status(target: Target, *, config: Mapping[str, Any] | None = None) -> Statuses:
+def status(cluster: ClusterLike, *, config: Mapping[str, Any] | None = None) -> Statuses:
     """Returns the last report of each pipeline that you may see. The lag of sinks is current, even if they are stopped.
 
-    `target` and `config` are as in `Runner`.
+    `cluster` and `config` are as in `Runner`.
     """
 
     def read_all() -> Statuses:
-        with closing(Cluster(target, config)) as cluster:
-            return Statuses({name: each for name in cluster.pipelines() if (each := _last_report(cluster, name))})
+        with closing(Cluster(cluster, config)) as opened:
+            return Statuses({name: each for name in opened.pipelines() if (each := _last_report(opened, name))})
 
     return watched("status", read_all, log)
 

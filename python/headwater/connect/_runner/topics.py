@@ -17,7 +17,7 @@ from headwater._headwater import Producer, Record
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater._runtime.waits import sleep, waiting
-from headwater._types import Target
+from headwater._types import ClusterLike
 from headwater.connect._json import dumps
 
 CLOSE_SECONDS_MAX = 5
@@ -70,8 +70,8 @@ class Entries(dict[str, Any]):
 class Cluster:
     """The clients of a pipeline, and access to its topics."""
 
-    def __init__(self, target: Target, config: Mapping[str, Any] | None) -> None:
-        self.clients = Clients(target, config)
+    def __init__(self, cluster: ClusterLike, config: Mapping[str, Any] | None) -> None:
+        self.clients = Clients(cluster, config)
         self.admin = self.clients.admin()
 
     def close(self) -> None:

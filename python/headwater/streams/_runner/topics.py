@@ -14,7 +14,7 @@ from headwater._runtime.checkpoints import accept
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import Waits
-from headwater._types import Target
+from headwater._types import ClusterLike
 from headwater.errors import AuthorizationError, BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._operators.inputs import Source
@@ -36,7 +36,7 @@ class Settings:
     """The arguments of `Job`."""
 
     name: str
-    cluster: Target | None
+    cluster: ClusterLike | None
     config: Mapping[str, Any] = field(repr=False)
     dead_letters: str | None
     idle_ms: int | None
@@ -46,12 +46,6 @@ class Settings:
     state_bytes_max: int
     on_data_loss: str
     on_topic_change: Literal["fail", "warn"]
-
-    @property
-    def target(self) -> Target:
-        if self.cluster is None:
-            raise MisuseError(f"the job `{self.name}` has no cluster", hint="pass a broker or an address to `Job`")
-        return self.cluster
 
     @property
     def changelog(self) -> str:
@@ -68,7 +62,9 @@ class Settings:
 
     @cached_property
     def clients(self) -> Clients:
-        return Clients(self.target, self.config)
+        if self.cluster is None:
+            raise MisuseError(f"the job `{self.name}` has no cluster", hint="pass a broker or an address to `Job`")
+        return Clients(self.cluster, self.config)
 
     def accept(self, losses: list[Loss]) -> None:
         """Logs the losses of an input, or raises a `DataLossError`."""

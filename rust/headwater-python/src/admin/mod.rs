@@ -21,10 +21,10 @@ use pyo3::types::{PyDict, PyString};
 use crate::admin::settings::{config_value, read_changes};
 use crate::call::{Client, Outcome, Style, call};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
+use crate::convert::cluster;
 use crate::convert::config::text_map;
 use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_offset_spec;
-use crate::convert::target;
 use crate::convert::tuples::{self, by_partition, make, read_partition, read_partitions};
 use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
@@ -34,7 +34,7 @@ use crate::runtime::{OwnerProcess, env};
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Admin {
     inner: headwater_client::Admin,
-    target: Py<PyAny>,
+    cluster: Py<PyAny>,
     style: Style,
     owner: OwnerProcess,
 }
@@ -42,21 +42,21 @@ pub(crate) struct Admin {
 #[pymethods]
 impl Admin {
     #[new]
-    #[pyo3(signature = (target, *, config=None, **settings))]
+    #[pyo3(signature = (cluster, *, config=None, **settings))]
     fn new(
-        target: &Bound<'_, PyAny>,
+        cluster: &Bound<'_, PyAny>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = target.py();
+        let py = cluster.py();
         let config = Some(&merged(py, config, settings)?);
-        let settings = ClientSettings::read(target, config, &AdminConfig::keys())?.parse(py, &[])?;
-        let inner = headwater_client::Admin::new(env()?, target::bootstrap(target)?, settings)
+        let settings = ClientSettings::read(cluster, config, &AdminConfig::keys())?.parse(py, &[])?;
+        let inner = headwater_client::Admin::new(env()?, cluster::bootstrap(cluster)?, settings)
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         Ok(Self {
             inner,
-            target: target.clone().unbind(),
+            cluster: cluster.clone().unbind(),
             style: Style::default(),
             owner: OwnerProcess::current(),
         })
@@ -551,7 +551,7 @@ impl Admin {
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
-        Ok(format!("Admin({})", self.target.bind(py).repr()?))
+        Ok(format!("Admin({})", self.cluster.bind(py).repr()?))
     }
 }
 

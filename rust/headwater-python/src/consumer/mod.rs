@@ -36,10 +36,10 @@ use crate::consumer::poll_arrow::{Decoding, poll_arrow};
 use crate::consumer::poll_warning::PollWarning;
 use crate::consumer::record::{Deserializers, Record};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
+use crate::convert::cluster;
 use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
-use crate::convert::target;
 use crate::convert::tuples::{self, by_partition, read_offsets, read_partition, read_partitions};
 use crate::dropped;
 use crate::errors::{IntoPyErr, misuse};
@@ -111,21 +111,21 @@ impl State {
 #[pymethods]
 impl Consumer {
     #[new]
-    #[pyo3(signature = (target, topics=None, *, group=None, config=None, **settings))]
+    #[pyo3(signature = (cluster, topics=None, *, group=None, config=None, **settings))]
     fn new(
-        target: &Bound<'_, PyAny>,
+        cluster: &Bound<'_, PyAny>,
         topics: Option<&Bound<'_, PyAny>>,
         group: Option<String>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = target.py();
+        let py = cluster.py();
         let config = Some(&merged(py, config, settings)?);
         let deserializers = Deserializers {
             key: Serializer::take(config, "key_deserializer")?,
             value: Serializer::take(config, "value_deserializer")?,
         };
-        let mut given = ClientSettings::read(target, config, &ConsumerConfig::keys())?;
+        let mut given = ClientSettings::read(cluster, config, &ConsumerConfig::keys())?;
         given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
         // A misspelled name must not create a topic.
         let mut defaults = vec![("allow.auto.create.topics", "false")];
@@ -133,7 +133,7 @@ impl Consumer {
             defaults.extend([("auto.offset.reset", "earliest"), ("enable.auto.commit", "false")]);
         }
         let settings = given.parse(py, &defaults)?;
-        let inner = headwater_client::Consumer::new(env()?, target::bootstrap(target)?, settings)
+        let inner = headwater_client::Consumer::new(env()?, cluster::bootstrap(cluster)?, settings)
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         let consumer = Self {

@@ -24,7 +24,7 @@ use crate::call::{Client, Outcome, Style, call, now};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::duration::Timeout;
 use crate::convert::serializer::Serializer;
-use crate::convert::{target, tuples};
+use crate::convert::{cluster, tuples};
 use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::runtime::{OwnerProcess, env};
@@ -64,27 +64,27 @@ impl Drop for Lock {
 #[pymethods]
 impl ShareConsumer {
     #[new]
-    #[pyo3(signature = (target, topics, *, group=None, config=None, **settings))]
+    #[pyo3(signature = (cluster, topics, *, group=None, config=None, **settings))]
     fn new(
-        target: &Bound<'_, PyAny>,
+        cluster: &Bound<'_, PyAny>,
         topics: &Bound<'_, PyAny>,
         group: Option<String>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = target.py();
+        let py = cluster.py();
         let config = Some(&merged(py, config, settings)?);
         let deserializers = Deserializers {
             key: Serializer::take(config, "key_deserializer")?,
             value: Serializer::take(config, "value_deserializer")?,
         };
-        let mut given = ClientSettings::read(target, config, &ShareConsumerConfig::keys())?;
+        let mut given = ClientSettings::read(cluster, config, &ShareConsumerConfig::keys())?;
         given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
         py.import("headwater._share")?.call_method1("check_settings", (Vec::from_iter(given.pairs()),))?;
         let (settings, topics) = (given.parse(py, &[])?, names_of(topics)?);
         let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
         let inner =
-            headwater_client::ShareConsumer::new(env()?, target::bootstrap(target)?, settings, &topics)
+            headwater_client::ShareConsumer::new(env()?, cluster::bootstrap(cluster)?, settings, &topics)
                 .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         Ok(Self {

@@ -29,13 +29,13 @@ pub(crate) struct ClientSettings {
 impl ClientSettings {
     /// Reads keyword arguments, and the settings among `keys` of the file that they or the environment name.
     pub(crate) fn read(
-        target: &Bound<'_, PyAny>,
+        cluster: &Bound<'_, PyAny>,
         config: Option<&Bound<'_, PyDict>>,
         keys: &[ConfigKey],
     ) -> PyResult<Self> {
-        let py = target.py();
+        let py = cluster.py();
         let mut of_file = Vec::new();
-        if let Some(path) = file_path(target, config)? {
+        if let Some(path) = file_path(cluster, config)? {
             let file = ConfigFile::read(&Disk::REAL, &path).map_err(|error| error.into_py_err(py))?;
             warn(py, file.warning.as_slice())?;
             of_file = file.settings(keys);
@@ -96,12 +96,12 @@ pub(crate) fn merged<'py>(
 
 /// Returns the connection settings in the file that a client with these arguments would read.
 #[pyfunction]
-#[pyo3(signature = (target, **config))]
+#[pyo3(signature = (cluster, **config))]
 pub(crate) fn connection_settings(
-    target: &Bound<'_, PyAny>,
+    cluster: &Bound<'_, PyAny>,
     config: Option<&Bound<'_, PyDict>>,
 ) -> PyResult<Vec<(String, String)>> {
-    Ok(ClientSettings::read(target, config, &AdminConfig::keys())?.of_file)
+    Ok(ClientSettings::read(cluster, config, &AdminConfig::keys())?.of_file)
 }
 
 /// The settings of a producer, a consumer or an admin client.
@@ -134,10 +134,13 @@ fn take_dotted<'py>(config: Option<&Bound<'py, PyDict>>, name: &str) -> PyResult
 }
 
 /// Returns `config_file`, or else the path in the environment, which only applies to addresses. Empty means none.
-fn file_path(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Option<PathBuf>> {
+fn file_path(cluster: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Option<PathBuf>> {
     let path = match take_dotted(config, "config.file")? {
-        Some(path) => Some(path.extract().map_err(|_| misuse(target.py(), "config_file expects a path"))?),
-        None if target.is_instance_of::<Broker>() || target.hasattr("__fspath__")? || is_backup(target) => {
+        Some(path) => Some(path.extract().map_err(|_| misuse(cluster.py(), "config_file expects a path"))?),
+        None if cluster.is_instance_of::<Broker>()
+            || cluster.hasattr("__fspath__")?
+            || is_backup(cluster) =>
+        {
             None
         }
         None => std::env::var_os(ConfigFile::VARIABLE).map(PathBuf::from),

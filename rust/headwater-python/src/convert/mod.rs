@@ -2,9 +2,9 @@
 
 pub(crate) mod bytes_like;
 pub(crate) mod client_settings;
+pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod duration;
 pub(crate) mod offset_spec;
 pub(crate) mod serializer;
-pub(crate) mod target;
 pub(crate) mod tuples;

@@ -25,10 +25,10 @@ use crate::call::{Client, Outcome, Style, call, now};
 use crate::consumer::Consumer;
 use crate::convert::bytes_like::{OwnedHeaders, bytes_like, check_serialized, headers};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
+use crate::convert::cluster;
 use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
-use crate::convert::target;
 use crate::convert::tuples::{read_group_metadata, read_offsets};
 use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
@@ -90,19 +90,19 @@ enum Receipt {
 #[pymethods]
 impl Producer {
     #[new]
-    #[pyo3(signature = (target, *, config=None, **settings))]
+    #[pyo3(signature = (cluster, *, config=None, **settings))]
     fn new(
-        target: &Bound<'_, PyAny>,
+        cluster: &Bound<'_, PyAny>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = target.py();
+        let py = cluster.py();
         let config = Some(&merged(py, config, settings)?);
         let key_serializer = Serializer::take(config, "key_serializer")?;
         let value_serializer = Serializer::take(config, "value_serializer")?;
-        let settings = ClientSettings::read(target, config, &ProducerConfig::keys())?.parse(py, &[])?;
+        let settings = ClientSettings::read(cluster, config, &ProducerConfig::keys())?.parse(py, &[])?;
         let reports = Arc::new(Reports::default());
-        let bootstrap = target::bootstrap(target)?;
+        let bootstrap = cluster::bootstrap(cluster)?;
         let env = env()?;
         let sink = Arc::clone(&reports);
         let inner = headwater_client::Producer::with_sink(env, bootstrap, settings, sink)

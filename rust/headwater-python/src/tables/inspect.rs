@@ -29,16 +29,16 @@ const READ_BYTES: usize = 64 << 10;
 #[pyfunction]
 pub(crate) fn partition_bounds(
     topic: &str,
-    target: &Bound<'_, PyAny>,
+    cluster: &Bound<'_, PyAny>,
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<Vec<(i32, i64, i64)>> {
-    let py = target.py();
+    let py = cluster.py();
     let interrupt = python_interrupt();
     let sources = sources::open(
-        target,
+        cluster,
         topic,
         BytesLayout::Binary,
-        &ReadConfig::read(target, config, Some("read_uncommitted"))?,
+        &ReadConfig::read(cluster, config, Some("read_uncommitted"))?,
         &interrupt,
     )?;
     let bounds = without_gil(py, || {
@@ -62,14 +62,14 @@ pub(crate) fn replica_end_offset(py: Python<'_>, folder: PathBuf) -> Option<i64>
 #[pyfunction]
 pub(crate) fn read_records(
     topic: &str,
-    target: &Bound<'_, PyAny>,
+    cluster: &Bound<'_, PyAny>,
     ranges: BTreeMap<i32, (i64, i64)>,
     limit: usize,
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<BTreeMap<i32, Vec<Py<Record>>>> {
     let interrupt = python_interrupt();
-    let (py, config) = (target.py(), ReadConfig::read(target, config, None)?);
-    let sources = sources::open(target, topic, BytesLayout::Binary, &config, &interrupt)?;
+    let (py, config) = (cluster.py(), ReadConfig::read(cluster, config, None)?);
+    let sources = sources::open(cluster, topic, BytesLayout::Binary, &config, &interrupt)?;
     let mut found = BTreeMap::new();
     for mut source in sources {
         if let Some((start, end)) = ranges.get(&source.partition()) {

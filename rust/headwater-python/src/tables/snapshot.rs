@@ -1,4 +1,4 @@
-//! `Snapshot`: a backup at one manifest, as the target of scans.
+//! `Snapshot`: a backup at one manifest, as the cluster of scans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -33,26 +33,26 @@ pub(crate) struct Snapshot {
     owner: OwnerProcess,
 }
 
-/// Returns whether `target` is a snapshot, the URL of a bucket, or a directory with a backup.
+/// Returns whether `cluster` is a snapshot, the URL of a bucket, or a directory with a backup.
 #[pyfunction]
-pub(crate) fn is_backup(target: &Bound<'_, PyAny>) -> bool {
+pub(crate) fn is_backup(cluster: &Bound<'_, PyAny>) -> bool {
     let has_backup = |path: PathBuf| {
         let text = path.to_string_lossy();
         text.starts_with("s3://")
             || text.starts_with("file://")
             || (!text.is_empty() && Disk::REAL.exists(&path.join(IDENTITY_KEY)).unwrap_or(false))
     };
-    target.is_instance_of::<Snapshot>() || target.extract::<PathBuf>().is_ok_and(has_backup)
+    cluster.is_instance_of::<Snapshot>() || cluster.extract::<PathBuf>().is_ok_and(has_backup)
 }
 
 /// Replaces the location of a backup with its latest snapshot. Returns other targets as they are.
 #[pyfunction]
-pub(crate) fn pinned<'py>(target: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
-    if target.is_instance_of::<Snapshot>() || !is_backup(target) {
-        return Ok(target.clone());
+pub(crate) fn pinned<'py>(cluster: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    if cluster.is_instance_of::<Snapshot>() || !is_backup(cluster) {
+        return Ok(cluster.clone());
     }
-    let py = target.py();
-    Ok(Bound::new(py, Snapshot::new(py, target.extract()?, None)?)?.into_any())
+    let py = cluster.py();
+    Ok(Bound::new(py, Snapshot::new(py, cluster.extract()?, None)?)?.into_any())
 }
 
 #[pymethods]

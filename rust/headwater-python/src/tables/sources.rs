@@ -16,7 +16,7 @@ use pyo3::types::PyString;
 
 use crate::broker::Broker;
 use crate::convert::client_settings::{ClientSettings, merged, warn};
-use crate::convert::target;
+use crate::convert::cluster;
 use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{env, runtime};
@@ -32,12 +32,12 @@ impl ReadConfig {
     /// Reads a mapping of Kafka's consumer settings, names with dots or underscores. Of a `client.properties` file, only
     /// the settings of connections apply.
     pub(crate) fn read(
-        target: &Bound<'_, PyAny>,
+        cluster: &Bound<'_, PyAny>,
         config: Option<&Bound<'_, PyAny>>,
         isolation_level: Option<&str>,
     ) -> PyResult<ReadConfig> {
-        let py = target.py();
-        let given = ClientSettings::read(target, Some(&merged(py, config, None)?), &AdminConfig::keys())?
+        let py = cluster.py();
+        let given = ClientSettings::read(cluster, Some(&merged(py, config, None)?), &AdminConfig::keys())?
             .for_reading();
         if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
             return Err(misuse(
@@ -59,30 +59,30 @@ impl ReadConfig {
 
 /// Opens the sources of a topic's partitions, in order.
 pub(crate) fn open(
-    target: &Bound<'_, PyAny>,
+    cluster: &Bound<'_, PyAny>,
     topic: &str,
     layout: BytesLayout,
     config: &ReadConfig,
     interrupt: &Arc<dyn Interrupt>,
 ) -> PyResult<Sources> {
-    let py = target.py();
+    let py = cluster.py();
     let isolation = config.0.isolation_level;
-    if let Ok(broker) = target.cast::<Broker>()
+    if let Ok(broker) = cluster.cast::<Broker>()
         && let Some(logs) = broker.get().local_logs(py, topic)?
     {
         // It only connects if a checkpoint needs more than the logs.
-        let admin = Admin::with_client(client(target, ClientConfig::default())?, AdminConfig::default());
+        let admin = Admin::with_client(client(cluster, ClientConfig::default())?, AdminConfig::default());
         let cluster = Cluster { admin, runtime: runtime()?.handle().clone() };
         let source = |(partition, log)| -> Box<dyn PartitionSource> {
             Box::new(LogSource::new(topic, partition, log, isolation, layout).in_cluster(cluster.clone()))
         };
         return Ok(logs.into_iter().map(source).collect());
     }
-    if let Ok(snapshot) = pinned(target)?.cast::<Snapshot>() {
+    if let Ok(snapshot) = pinned(cluster)?.cast::<Snapshot>() {
         return snapshot.get().sources(py, topic, isolation);
     }
-    if is_directory(target)? {
-        let directory: PathBuf = target.extract()?;
+    if is_directory(cluster)? {
+        let directory: PathBuf = cluster.extract()?;
         let env = env()?;
         let opened = without_gil(py, || {
             ReadOnlySources::open(env, &directory)
@@ -90,27 +90,27 @@ pub(crate) fn open(
         });
         return opened.map_err(|error| error.into_py_err(py));
     }
-    of_cluster(target, topic, config, interrupt)
+    of_cluster(cluster, topic, config, interrupt)
 }
 
-fn is_directory(target: &Bound<'_, PyAny>) -> PyResult<bool> {
-    Ok(!target.is_instance_of::<PyString>() && target.hasattr("__fspath__")?)
+fn is_directory(cluster: &Bound<'_, PyAny>) -> PyResult<bool> {
+    Ok(!cluster.is_instance_of::<PyString>() && cluster.hasattr("__fspath__")?)
 }
 
-/// Returns the given schema registry, or that of `target`.
+/// Returns the given schema registry, or that of `cluster`.
 pub(crate) fn registry(
     given: Option<&Bound<'_, PyAny>>,
-    target: &Bound<'_, PyAny>,
+    cluster: &Bound<'_, PyAny>,
     config: &ReadConfig,
 ) -> PyResult<Option<Schemas>> {
     if given.is_some() {
         return given.map(schema_registry::at_url).transpose();
     }
-    if let Ok(snapshot) = pinned(target)?.cast::<Snapshot>() {
+    if let Ok(snapshot) = pinned(cluster)?.cast::<Snapshot>() {
         return snapshot.get().schemas().map(Some);
     }
-    if is_directory(target)? {
-        let (py, directory) = (target.py(), target.extract::<PathBuf>()?);
+    if is_directory(cluster)? {
+        let (py, directory) = (cluster.py(), cluster.extract::<PathBuf>()?);
         let all = ReadOnlySources::open(env()?, &directory);
         let sources = match all
             .and_then(|all| all.of_topic("_schemas", IsolationLevel::default(), BytesLayout::Binary))
@@ -122,23 +122,23 @@ pub(crate) fn registry(
             .map(Some)
             .map_err(|error| error.into_py_err(py));
     }
-    schema_registry::in_cluster(client(target, config.0.client.clone())?).map(Some)
+    schema_registry::in_cluster(client(cluster, config.0.client.clone())?).map(Some)
 }
 
-fn client(target: &Bound<'_, PyAny>, config: ClientConfig) -> PyResult<Client> {
-    let client = Client::new(env()?, target::bootstrap(target)?, config);
-    client.map_err(|error| error.into_py_err(target.py()))
+fn client(cluster: &Bound<'_, PyAny>, config: ClientConfig) -> PyResult<Client> {
+    let client = Client::new(env()?, cluster::bootstrap(cluster)?, config);
+    client.map_err(|error| error.into_py_err(cluster.py()))
 }
 
 fn of_cluster(
-    target: &Bound<'_, PyAny>,
+    cluster: &Bound<'_, PyAny>,
     topic: &str,
     config: &ReadConfig,
     interrupt: &Arc<dyn Interrupt>,
 ) -> PyResult<Sources> {
-    let py = target.py();
+    let py = cluster.py();
     let settings = config.0.clone();
-    let consumer = ClusterSources::consumer(env()?, target::bootstrap(target)?, settings)
+    let consumer = ClusterSources::consumer(env()?, cluster::bootstrap(cluster)?, settings)
         .map_err(|error| error.into_py_err(py))?;
     warn(py, consumer.client().warnings())?;
     let sources = ClusterSources::new(consumer, runtime()?.handle().clone());

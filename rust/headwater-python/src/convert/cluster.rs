@@ -1,4 +1,4 @@
-//! Reads `target` arguments: an embedded [`Broker`] or `"host:port,…"`.
+//! Reads `cluster` arguments: an embedded [`Broker`] or `"host:port,…"`.
 
 use headwater_client::Bootstrap;
 use headwater_error::Explain;
@@ -8,25 +8,25 @@ use pyo3::types::PyString;
 use crate::broker::Broker;
 use crate::errors::{ExceptionClass, misuse};
 
-/// Returns the bootstrap of a `target` argument.
-pub(crate) fn bootstrap(target: &Bound<'_, PyAny>) -> PyResult<Bootstrap> {
-    let py = target.py();
-    if let Ok(broker) = target.cast::<Broker>() {
+/// Returns the bootstrap of a `cluster` argument.
+pub(crate) fn bootstrap(cluster: &Bound<'_, PyAny>) -> PyResult<Bootstrap> {
+    let py = cluster.py();
+    if let Ok(broker) = cluster.cast::<Broker>() {
         return broker.get().bootstrap(py);
     }
-    if let Ok(servers) = target.cast::<PyString>() {
+    if let Ok(servers) = cluster.cast::<PyString>() {
         return parse(py, servers.to_str()?);
     }
-    if let Ok(servers) = target.extract::<Vec<String>>() {
+    if let Ok(servers) = cluster.extract::<Vec<String>>() {
         return parse(py, &servers.join(","));
     }
-    let kind = target.get_type().name()?;
+    let kind = cluster.get_type().name()?;
     if kind.to_str()? == "Cluster" {
-        return Err(misuse(py, &"target cannot be a Cluster".with_hint("pass `cluster.bootstrap_servers`")));
+        return Err(misuse(py, &"cluster cannot be a Cluster".with_hint("pass `cluster.bootstrap_servers`")));
     }
     Err(misuse(
         py,
-        &format!("target expects a Broker, \"host:port,…\" or a list of \"host:port\", got {kind}"),
+        &format!("cluster expects a Broker, \"host:port,…\" or a list of \"host:port\", got {kind}"),
     ))
 }
 
@@ -42,7 +42,7 @@ fn parse(py: Python<'_>, servers: &str) -> PyResult<Bootstrap> {
         "write host and port, such as \"localhost:9092\""
     };
     let invalid = || {
-        let message = format!("target expects a Broker or \"host:port,…\", got {servers:?}").with_hint(hint);
+        let message = format!("cluster expects a Broker or \"host:port,…\", got {servers:?}").with_hint(hint);
         ExceptionClass::Config.error(py, &message, None, false, false)
     };
     if servers.contains('/') {
