@@ -225,6 +225,7 @@ def test_mistakes(saved: Saved, tmp_path: Path) -> None:
         (lambda: headwater.scan(f"{saved.topic}x", snapshot).count(), "has no topic .*did you mean"),
         (lambda: headwater.Topic(saved.topic, saved.location).describe(), "needs a running broker"),
         (lambda: copies.backup(Path("s3://bucket/backup"), saved.broker), "expected a local directory"),
+        (lambda: copies.backup("dbfs:/mnt/backup", saved.broker), "expected a local directory .* got `dbfs:/…`"),
         (lambda: copies.backup("https://user:secret@host/bucket", saved.broker), "got `https://…`"),
         (lambda: headwater.Admin("s3://bucket/backup"), "restore the backup"),
     ]:

@@ -45,7 +45,7 @@ pub(crate) fn is_backup(cluster: &Bound<'_, PyAny>) -> bool {
     cluster.is_instance_of::<Snapshot>() || cluster.extract::<PathBuf>().is_ok_and(has_backup)
 }
 
-/// Replaces the location of a backup with its latest snapshot. Returns other targets as they are.
+/// Replaces the location of a backup with its latest snapshot. Returns anything else as it is.
 #[pyfunction]
 pub(crate) fn pinned<'py>(cluster: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     if cluster.is_instance_of::<Snapshot>() || !is_backup(cluster) {
@@ -133,7 +133,7 @@ pub(crate) fn bucket(py: Python<'_>, location: &str) -> PyResult<Arc<dyn Bucket>
 /// Makes a directory absolute, because the working directory can change, and differs in other processes.
 pub(crate) fn absolute(location: &Path) -> PyResult<String> {
     let text = location.to_string_lossy();
-    if text.contains("://") || text.starts_with("s3:") || text.is_empty() {
+    if text.contains(":/") || text.starts_with("s3:") || text.is_empty() {
         return Ok(text.into_owned());
     }
     Ok(std::path::absolute(location)?.to_string_lossy().into_owned())
