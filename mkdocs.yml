@@ -175,6 +175,7 @@ nav:
       - Command line: reference/cli.md
       - Records in the console and REST: reference/records.md
       - REST API: reference/rest.md
+      - Column names: reference/columns.md
       - Types and schemas: reference/types.md
       - Checkpoints and data loss: reference/checkpoints.md
       - SQL and lazy frames: reference/sql.md

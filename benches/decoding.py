@@ -56,7 +56,7 @@ def with_confluent(address, topic, count, deserialize, getter, *, schema):
 def cpu_seconds(name, address, schema):
     """Returns the CPU time of one scan, including that of the broker."""
     started = time.process_time()
-    pa.table(headwater.scan(name, address, value_format=name, value_schema=schema, columns=["value"]))
+    pa.table(headwater.scan(name, address, value_format=name, value_schema=schema, columns=["__fields"]))
     return time.process_time() - started
 
 
@@ -83,13 +83,13 @@ def main():
                 address, name, min(count, arguments.confluent_records), deserialize, getter, schema=flights.schema
             )
             started = time.perf_counter()
-            ours = pa.table(headwater.scan(name, address, value_format=name, columns=["value"]))
+            ours = pa.table(headwater.scan(name, address, value_format=name, columns=["__fields"]))
             rate, other = count / (time.perf_counter() - started), len(theirs) / seconds
             assert len(ours) == count
             assert ours.slice(1, len(theirs)).equals(theirs)
             print(f"{name}: {rate:,.0f} records/s, confluent-kafka {other:,.0f}: {rate / other:.1f}x (aim: {aim}x)")
             started = time.perf_counter()
-            typed = headwater.scan(name, address, value_format=name, value_schema=flights.schema, columns=["value"])
+            typed = headwater.scan(name, address, value_format=name, value_schema=flights.schema, columns=["__fields"])
             rate = len(pa.table(typed)) / (time.perf_counter() - started)
             print(f"{name} without inference: {rate:,.0f} records/s: {rate / other:.1f}x")
             pairs = [[cpu_seconds(name, address, schema) for schema in (flights.schema, None)] for _ in range(5)]

@@ -64,9 +64,9 @@ def read_parts(server: str, minute: datetime, gigabytes: float) -> None:
     topic = headwater.Topic("large", server)
     queries = {
         "SQL: LIMIT 10": lambda: headwater.sql("FROM large LIMIT 10", server),
-        "SQL: the last minute": lambda: headwater.sql(f"FROM large WHERE timestamp >= '{minute}'", server),
+        "SQL: the last minute": lambda: headwater.sql(f"FROM large WHERE __timestamp >= '{minute}'", server),
         "Polars: head(10)": lambda: topic.lazy(sample=100).head(10).collect(),
-        "Polars: the last minute": lambda: topic.lazy(sample=100).filter(pl.col("timestamp") >= minute).collect(),
+        "Polars: the last minute": lambda: topic.lazy(sample=100).filter(pl.col("__timestamp") >= minute).collect(),
     }
     for name, query in queries.items():
         print(f"{name} of {gigabytes:g} GB: {seconds(query):.3f} s (aim: under 1 s)")

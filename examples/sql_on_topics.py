@@ -11,7 +11,7 @@ import polars as pl
 
 QUERY = """
     SELECT city, sum(amount)
-    FROM orders JOIN current_state('customers') USING (key)
+    FROM orders JOIN current_state('customers') USING (__key)
     GROUP BY city
 """
 
@@ -25,5 +25,5 @@ with headwater.Broker() as broker:
     print(headwater.sql(QUERY, broker).fetchall())
 
     customers = broker.topics["customers"].lazy(current_state=True)
-    orders = broker.topics["orders"].lazy().join(customers, on="key")
+    orders = broker.topics["orders"].lazy().join(customers, on="__key")
     print(orders.group_by("city").agg(pl.sum("amount")).collect().rows())

@@ -348,8 +348,11 @@ class Producer:
         `send_arrow("copy", headwater.scan("events", broker), key="key", value="value", headers="headers")` copies a
         topic.
 
+        Without `value`, the record's columns of a decoded scan do not become fields. Instead `__key`, `__headers`,
+        `__timestamp` and, unless you give `key`, `__partition` are the defaults of those arguments.
+
         Args:
-            topic: name of the topic; None reads it from the column `topic` of each row.
+            topic: name of the topic; None reads it from the column `__topic`, or with `value` also from `topic`.
             data: anything with `__arrow_c_stream__` or `__arrow_c_array__`: a pyarrow Table, RecordBatch or
                 RecordBatchReader, a Polars or pandas DataFrame, a DuckDB relation, `headwater.scan(...)`. A stream is
                 read batch by batch.
@@ -1351,6 +1354,8 @@ class TableColumns:
     def to_text(self) -> str: ...
     def widen(self, records: object) -> TableColumns:
         """Returns the columns of a table that also holds records with this Arrow schema."""
+    def distinct(self, earlier: TableColumns | None = None, taken: str | None = None) -> TableColumns:
+        """Numbers the names that differ only in case, or equal `taken`. The names of an `earlier` result stay."""
     def with_metadata(self, metadata: dict[str, str]) -> TableColumns: ...
     def without(self, names: Sequence[str]) -> TableColumns: ...
     def __arrow_c_schema__(self) -> object: ...
@@ -1365,6 +1370,8 @@ class TableRows:
     def nbytes(self) -> int: ...
     def convert(self, columns: TableColumns, constant: tuple[str, int | str] | None = None) -> TableRows:
         """Returns the rows with these columns. `constant` fills the column that it names with a day or a text."""
+    def renamed(self, columns: TableColumns) -> TableRows:
+        """Returns the rows with the names of these columns, which match by position."""
     def split_bad(self) -> tuple[TableRows, list[_BadRecord]]:
         """Returns the good rows, and the partition, offset, key, value, headers and error of each other one."""
     @staticmethod

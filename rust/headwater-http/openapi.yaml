@@ -135,7 +135,7 @@ paths:
         - $ref: "#/components/parameters/partitions"
         - $ref: "#/components/parameters/start"
         - $ref: "#/components/parameters/end"
-        - {name: columns, in: query, description: "Names of columns, separated by commas.", schema: {type: string}}
+        - {name: columns, in: query, description: "Names of columns, separated by commas. With a format, those of the record begin with `__`, and `__fields` selects all fields.", schema: {type: string}}
         - {name: value_format, in: query, description: Decodes the values., schema: {$ref: "#/components/schemas/Format"}}
         - {name: key_format, in: query, description: Decodes the keys., schema: {$ref: "#/components/schemas/Format"}}
         - {name: envelope, in: query, description: Reads the row inside each value., schema: {enum: [connect, debezium]}}
@@ -1019,7 +1019,7 @@ components:
       in: query
       description: >-
         What to do with a key or value that cannot be decoded. `column` keeps the record with the reason, in `decoded.error`
-        or in the column `value_error` of a table. It is the default with `decode`, and if inference finds bad values.
+        or in the column `__value_error` of a table. It is the default with `decode`, and if inference finds bad values.
       schema: {enum: [fail, column]}
     isolation_level: {name: isolation_level, in: query, description: Whether to hide open and aborted transactions., schema: {enum: [read_committed, read_uncommitted], default: read_committed}}
     schema_subject: {name: subject, in: path, required: true, schema: {type: string}, example: "orders-value"}

@@ -51,7 +51,7 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.Re
         for batch in _scan(task, layout, read, zone or "UTC"):
             if zone is None and layout.uses_zone:
                 # A batch never contains two partitions.
-                part, offsets = parts[batch.column("partition")[0].as_py()], batch.column("offset")
+                part, offsets = parts[batch.column("__partition")[0].as_py()], batch.column("__offset")
                 part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
                 _reject_local_times(batch, replace(task, ranges=(part,)), layout, read)
             yield batch

@@ -8,11 +8,11 @@ from typing import Any
 
 FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double")
 #: The columns that a typed read has on request.
-OPTIONAL_COLUMNS = ("__key", "__value", "__tombstone", "__schema_id", "__type")
+OPTIONAL_COLUMNS = ("__key_bytes", "__value", "__tombstone", "__schema_id", "__type")
 
 
 def key_type(schema: str) -> str:
-    """Returns the type of the column `key` for a type such as `long`, or for fields such as `id long`."""
+    """Returns the type of the column `__key` for a type such as `long`, or for fields such as `id long`."""
     return f"struct<{schema}>" if re.match(r"\s*(`|\w+[\s:]+\w)", schema) else schema
 
 

@@ -20,7 +20,7 @@ class Fields:
     values: Any
     #: The same for the keys, with the one field `key`; None without `keyFormat`.
     keys: Any
-    #: The columns that `headwater.scan` makes of them: `key`, and one for each field of the values.
+    #: The columns that `headwater.scan` makes of them: `__key`, and one for each field of the values.
     columns: pa.Schema
 
     @property
@@ -41,7 +41,7 @@ def find_fields(read: ReadOptions) -> Fields:
             hint=f"list the types in the option {'valueSchema' if read.value_schema is None else 'keySchema'}",
         )
     formats = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
-    options = {"columns": ["key", "value"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}
+    options = {"columns": ["__key", "__fields"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}
     so_far = None
     for topic in topics:
         scan = plan_of(topic, read, **options).after(so_far)

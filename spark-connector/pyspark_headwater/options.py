@@ -310,7 +310,8 @@ OPTIONS = (
         "none",
         "`json`, `avro`, `protobuf`, `json-schema` or `auto`: reads replace the column `value` with one typed column "
         "per field. `string`, `short`, `int`, `long`, `float` and `double` read what the serializers of Kafka write. "
-        "Writes (`json` or `avro`) without a column `value` encode all columns without another role.",
+        "Writes (`json` or `avro`) encode each column as a field. The [columns](#columns) of the record begin with "
+        "`__`.",
         Relation.ADDED,
     ),
     Option(
@@ -323,7 +324,7 @@ OPTIONS = (
         "the text of an `.avsc` or `.proto` file, or its path on all machines.",
         Relation.ADDED,
     ),
-    Option("keyFormat", Use.READ, "none", "Decodes the column `key`, with the same formats.", Relation.ADDED),
+    Option("keyFormat", Use.READ, "none", "Decodes the column `__key`, with the same formats.", Relation.ADDED),
     Option(
         "keySchema",
         Use.READ,
@@ -387,7 +388,7 @@ OPTIONS = (
         Use.READ,
         "`column` if inference finds bad values or the schema has one of its columns, otherwise `fail`",
         "What to do with values that do not fit the schema: `fail` reports topic, partition and offset; `column` sets "
-        "the bad fields to null, and keeps the value in a column `value_raw`, with the reason in `value_error`.",
+        "the bad fields to null, and keeps the value in a column `__value_raw`, with the reason in `__value_error`.",
         Relation.ADDED,
     ),
 )

@@ -28,18 +28,17 @@ Reads return the columns of spark-sql-kafka, in the same order and with the same
 `topic` string, `partition` int, `offset` bigint, `timestamp` timestamp, `timestampType` int, and with `includeHeaders`
 also `headers` array<struct<key: string, value: binary>>.
 
-With `valueFormat=json` the fields of the value replace the column `value`. A field with the same name as a record
-column or another field is renamed to `value_<name>`. Names are compared without case: a field `Offset` becomes
-`value_Offset`. With `.schema("carrier string, delay long, offset long")` a DataFrame has only the given columns: names
-of record columns refer to the record, all others to fields of the value. The schema of a DataFrame can also be given to
-another query: its metadata stores the original names of renamed fields. A null value (a tombstone) becomes a row of
-nulls.
+With `valueFormat`, the fields of the value replace the column `value` and [keep their names](reference/columns.md). The
+record's columns then begin with `__`, as in `__key` and `__timestampType`. With `.schema("delay long, __offset long")`
+a DataFrame has only the given columns. Inferred fields that differ only in case get numbers and a warning: `userId_1`
+and `userID_2`. The schema of a DataFrame can be given to another query: its metadata stores the original names. A
+null value (a tombstone) becomes a row of nulls.
 
 A typed read can have these optional columns. Name them in `includeColumns` or in `.schema(…)`:
 
 | column | type | content |
 |---|---|---|
-| `__key`, `__value` | binary | the bytes of the key and the value |
+| `__key_bytes`, `__value` | binary | the bytes of the key and the value |
 | `__tombstone` | boolean | whether the value is null |
 | `__schema_id` | int | the id of the value's schema |
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
@@ -49,8 +48,9 @@ stops a query without `__type`. Call `load()` again, or restart the stream, to g
 chosen the fields, a second record type causes a warning in the standard error of the executor.
 
 Writes use the columns `value` (string or binary, required), `key` (string or binary), `topic` (string), `partition`
-(int) and `headers`, and ignore other columns. With `valueFormat=json` a column `value` of any type is written as JSON;
-without a column `value`, all other columns are written as one JSON object per row.
+(int) and `headers`, and ignore other columns. With `valueFormat`, these roles belong to `__key`, `__topic`,
+`__partition` and `__headers`, and `__timestamp` sets the time of the record. `__offset` and `__timestampType` are
+ignored, and all other columns are the fields of the value. A column `__value` of any type is encoded instead of them.
 With `valueFormat=avro`, rows use a registered schema of the topic if they fit one. Otherwise a version is added.
 
 ## Types

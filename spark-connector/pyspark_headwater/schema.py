@@ -50,22 +50,20 @@ _RECORD: dict[str, tuple[str, DataType]] = {
 }
 #: The columns that a typed read has on request.
 _OPTIONAL: dict[str, DataType] = {
-    "__key": BinaryType(),
+    "__key_bytes": BinaryType(),
     "__value": BinaryType(),
     "__tombstone": BooleanType(),
     "__schema_id": IntegerType(),
     "__type": StringType(),
 }
 #: The columns that report bad values.
-_BAD_ROWS: dict[str, DataType] = {"value_error": StringType(), "value_raw": BinaryType()}
-_BAD_KEYS: dict[str, DataType] = {"key_error": StringType(), "key_raw": BinaryType()}
-#: Column names of `headwater.scan`. It adds the prefix `value_` to fields of the value with one of these names.
-_RESERVED = {name for name, _ in _RECORD.values()} | _BAD_ROWS.keys() | _BAD_KEYS.keys()
+_BAD_ROWS: dict[str, DataType] = {"__value_error": StringType(), "__value_raw": BinaryType()}
+_BAD_KEYS: dict[str, DataType] = {"__key_error": StringType(), "__key_raw": BinaryType()}
 #: Key in the metadata of a column, or of a field inside it: its name in the JSON objects, if that does not follow from
 #: the column name. This way the inferred schema of one query can be passed to another.
 _JSON_NAME = "headwater.json.name"
 #: The columns by lower-case name, because Spark compares names without case.
-_BY_LOWER_NAME = {name.lower(): column for name, column in _RECORD.items()}
+_BY_LOWER_NAME = {f"__{name.lower()}": (f"__{source}", kind) for name, (source, kind) in _RECORD.items()}
 _BY_LOWER_NAME |= {name: (name, kind) for name, kind in _OPTIONAL.items()}
 
 
@@ -77,34 +75,37 @@ def fixed_schema(*, headers: bool) -> StructType:
 def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
     """Returns the columns of a read with `valueFormat` and without a schema from the user."""
     keeps_bad_rows = read.bad_rows == "column" or (read.bad_rows is None and fields.has_bad_records)
-    key, *columns = spark_schema(fields.columns)
+    key, *columns = spark_schema(_distinct(fields.columns))
     found = [key if fields.keys is None else _with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key")]
     if keeps_bad_rows and fields.keys is not None:
         found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
     for column, original in zip(columns, spark_schema(pa.schema(fields.values)), strict=True):
-        name = _rename_timestamp_type(column.name, fields.columns)
-        found.append(_with_json_names(StructField(name, column.dataType), original, _default_json_name(name)))
+        found.append(_with_json_names(column, original, _default_json_name(column.name)))
     by_default = ["__type"] if len(fields.values.record_types) > 1 else []
     found += [StructField(name, _OPTIONAL[name]) for name in dict.fromkeys([*by_default, *read.include_columns])]
-    found += [column for column in fixed_schema(headers=read.include_headers) if column.name not in ("key", "value")]
+    record = [column for column in fixed_schema(headers=read.include_headers) if column.name not in ("key", "value")]
+    found += [StructField(f"__{column.name}", column.dataType) for column in record]
     if keeps_bad_rows:
         found += [StructField(name, kind) for name, kind in _BAD_ROWS.items()]
     return StructType(found)
 
 
-def _rename_timestamp_type(name: str, columns: pa.Schema) -> str:
-    """Renames a field called `timestampType`. A scan does not, because its own column is called `timestamp_type`."""
-    if name.lower() == "timestamptype":
-        taken = {other.lower() for other in columns.names}
-        while name.lower() in taken:
-            name = f"value_{name}"
-    return name
+def _distinct(schema: pa.Schema) -> pa.Schema:
+    """Numbers the fields that differ only in case, and warns of their new names."""
+    from headwater._headwater import TableColumns
+    from headwater._scan.names import renamings
+
+    fields = TableColumns(schema)
+    columns = fields.distinct()
+    if renamed := renamings(fields, columns):
+        warn(f"Spark ignores case, so {', '.join(renamed)}")
+    return pa.schema(columns)
 
 
 def _default_json_name(column: str) -> str:
     """Returns the field that a column reads, unless its metadata names another one."""
-    plain = column.removeprefix("value_")
-    return plain if plain.lower() in _BY_LOWER_NAME or plain.lower() in _RESERVED else column
+    is_reserved = column.lower().rstrip("_") in (*_BY_LOWER_NAME, *_BAD_ROWS, *_BAD_KEYS, "__fields")
+    return column.removesuffix("_") if is_reserved else column
 
 
 def _with_json_names(column: StructField, field: StructField, default: str) -> StructField:
@@ -171,7 +172,7 @@ class Layout:
         sources: list[str | int] = []
         fields: list[StructField] = []
         for column in schema:
-            if read.decoding.key_format and column.name.lower() in ("key", *_BAD_KEYS):
+            if read.decoding.key_format and column.name.lower() in ("__key", *_BAD_KEYS):
                 sources.append(column.name.lower())
             elif column.name.lower() in _BY_LOWER_NAME:
                 sources.append(_record_column(column))
@@ -184,19 +185,22 @@ class Layout:
         if read.bad_rows == "column" and not has_reports:
             raise OptionError(
                 "option badRows=column needs columns for the bad values",
-                hint="add `value_error string, value_raw binary` to the schema",
+                hint="add `__value_error string, __value_raw binary` to the schema",
             )
         bad_rows = read.bad_rows or ("column" if has_reports else "fail")
-        if bad_rows == "column" and read.decoding.key_format and "key" in sources and "key_error" not in sources:
+        if bad_rows == "column" and read.decoding.key_format and "__key" in sources and "__key_error" not in sources:
             raise OptionError(
-                "the schema has no columns for bad keys", hint="add `key_error string, key_raw binary` to the schema"
+                "the schema has no columns for bad keys",
+                hint="add `__key_error string, __key_raw binary` to the schema",
             )
         only_type = None
         if known is None:
             if read.value_schema or read.key_schema or read.value_sample or set(read.include_columns) - set(sources):
                 warn("`.schema(…)` overrides includeColumns, valueSample, and the types in valueSchema and keySchema")
             values = pa.schema(map(headwater_field, fields)) if fields or has_reports else None
-            keys = _key_schema(schema[sources.index("key")]) if read.decoding.key_format and "key" in sources else None
+            keys = (
+                _key_schema(schema[sources.index("__key")]) if read.decoding.key_format and "__key" in sources else None
+            )
         else:
             values = known.values if read.value_schema is None else pa.schema(known.values)
             keys = known.keys if read.key_schema is None else pa.schema(known.keys)
@@ -207,12 +211,13 @@ class Layout:
 
     @property
     def columns(self) -> list[str]:
-        """The columns to request from `headwater.scan`. Includes partition and offset, to continue after a gap."""
+        """The columns to request from `headwater.scan`. Includes partition and offset, to read a batch again."""
         names = [name for name in self.sources if isinstance(name, str) and name not in _BAD_ROWS]
-        names += [name for name in ("partition", "offset") if name not in names]
+        is_typed = self.values is not None or self.keys is not None
+        names += [name for name in ("__partition", "__offset") if name not in names and is_typed]
         names += ["__type"] if self.compares_types else []
-        # `value` selects all fields in order, followed by the columns for bad values.
-        return names if self.values is None else [*names, "value"]
+        # `__fields` selects all fields in order, followed by the columns for bad values.
+        return names if self.values is None else [*names, "__fields"]
 
     @property
     def uses_zone(self) -> bool:
@@ -232,27 +237,24 @@ class Layout:
         arrays = []
         for source, column in zip(self.sources, self.arrow, strict=True):
             array = batch.column(first_field + source if isinstance(source, int) else source)
-            arrays.append(_headers(array, column.type) if source == "headers" else convert(array, column))
+            arrays.append(
+                _headers(array, column.type) if source in ("headers", "__headers") else convert(array, column)
+            )
         return pa.RecordBatch.from_arrays(arrays, schema=self.arrow)
 
 
 def _key_schema(column: StructField) -> pa.Schema:
     if column.dataType.typeName() == "variant":
-        raise OptionError("column `key` cannot be a variant", hint="read it as a string, and use `parse_json`")
+        raise OptionError("column `__key` cannot be a variant", hint="read it as a string, and use `parse_json`")
     return pa.schema([headwater_field(_json_field(column, "key"))])
 
 
 def _record_column(field: StructField) -> str:
     scan_name, kind = _BY_LOWER_NAME[field.name.lower()]
-    if scan_name == "value":
-        raise OptionError(
-            "valueFormat=json replaces the `value` column with its fields",
-            hint="use `__value` for its bytes, or `value_value` to select a field called value",
-        )
     if field.dataType != kind:
         raise OptionError(
             f"column `{field.name}` of the schema is a record column with the type {kind.simpleString()}",
-            hint=f"use the name value_{field.name} to select a field of the value called {field.name}",
+            hint=f"use the name {field.name}_ to select a field of the value called {field.name}",
         )
     return scan_name
 

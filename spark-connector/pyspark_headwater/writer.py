@@ -14,7 +14,7 @@ from typing import Any
 import pyarrow as pa
 from pyspark.sql import datasource
 from pyspark.sql.datasource import DataSourceArrowWriter, DataSourceStreamWriter, WriterCommitMessage
-from pyspark.sql.types import BinaryType, DataType, IntegerType, StringType, StructType
+from pyspark.sql.types import BinaryType, DataType, IntegerType, LongType, StringType, StructType, TimestampType
 
 from pyspark_headwater.conversion import convert, headwater_field
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, warn, without_traceback
@@ -25,13 +25,18 @@ from pyspark_headwater.schema import HEADERS, fixed_schema
 
 @dataclass(frozen=True)
 class Columns:
-    """Maps columns to the parts of a record. Other columns are ignored, as by spark-sql-kafka."""
+    """Maps columns to the parts of a record.
+
+    Without `valueFormat`, they have the names of spark-sql-kafka, and other columns are ignored. With it, their names
+    begin with `__`, and other columns are the fields of the value.
+    """
 
     topic: str | None
     key: str | None
     value: str | None
     partition: str | None
     headers: str | None
+    timestamp: str | None
     #: The columns that `valueFormat` encodes, with the types that `send_arrow` needs.
     encoded: tuple[pa.Field, ...]
 
@@ -44,20 +49,22 @@ class Columns:
         """
         encodes = write.value_format is not None
         text = (StringType(), BinaryType())
-        topic = _column(schema, "topic", (StringType(),))
-        value = None if encodes and "value" not in schema.names else _column(schema, "value", () if encodes else text)
+        prefix = "__" if encodes else ""
+        topic = _column(schema, f"{prefix}topic", (StringType(),))
+        value = _column(schema, f"{prefix}value", () if encodes else text)
         if write.topic is None and topic is None:
-            raise OptionError("option `topic` is required if there is no `topic` column")
+            raise OptionError(f"option `topic` is required if there is no `{prefix}topic` column")
         if value is None and not encodes:
             raise OptionError(
                 "a `value` column is required", hint="to write all columns as a JSON object, set valueFormat=json"
             )
         return cls(
             topic=topic if write.topic is None else None,
-            key=_column(schema, "key", text),
+            key=_column(schema, f"{prefix}key", text),
             value=value,
-            partition=_column(schema, "partition", (IntegerType(),)),
-            headers=_column(schema, "headers", (HEADERS,)),
+            partition=_column(schema, f"{prefix}partition", (IntegerType(),)),
+            headers=_column(schema, f"{prefix}headers", (HEADERS,)),
+            timestamp=_column(schema, "__timestamp", (TimestampType(), LongType())) if encodes else None,
             encoded=_encoded(schema, write.value_format) if write.value_format else (),
         )
 
@@ -65,15 +72,15 @@ class Columns:
 def _encoded(schema: StructType, value_format: str) -> tuple[pa.Field, ...]:
     if twice := [name for name, count in Counter(schema.names).items() if count > 1]:
         raise OptionError(f"there are several columns called `{twice[0]}`", hint="rename or drop all but one")
-    if "value" in schema.names:
-        if ignored := sorted(set(schema.names) - set(fixed_schema(headers=True).names)):
+    record = {f"__{name}" for name in fixed_schema(headers=True).names}
+    if "__value" in schema.names:
+        if ignored := sorted(set(schema.names) - record):
             warn(
-                f"the column `value` is the whole value, so these columns are not written: {', '.join(ignored)}",
-                hint="to write them, make `value` a struct of all fields",
+                f"the column `__value` is the whole value, so these columns are not written: {', '.join(ignored)}",
+                hint="to write them, drop `__value` or make it a struct of all fields",
             )
-        return (headwater_field(schema["value"], value_format),)
-    roles = ("topic", "key", "partition", "headers")
-    return tuple(headwater_field(column, value_format) for column in schema if column.name not in roles)
+        return (headwater_field(schema["__value"], value_format),)
+    return tuple(headwater_field(column, value_format) for column in schema if column.name not in record)
 
 
 def _column(schema: StructType, name: str, allowed: tuple[DataType, ...]) -> str | None:
@@ -96,7 +103,7 @@ class _Write(SentToWorkers):
 
     def write(self, iterator: Iterator[pa.RecordBatch]) -> WriterCommitMessage:
         """Writes the batches of one task and waits until all records are acknowledged."""
-        write, to = self.write_options, self.write_options.topic or "the topics in the `topic` column"
+        write, to = self.write_options, self.write_options.topic or f"the topics in the `{self.columns.topic}` column"
         with (
             without_traceback(f"writing to {to}"),
             import_headwater().Producer(write.bootstrap, **write.settings) as producer,
@@ -109,9 +116,17 @@ class _Write(SentToWorkers):
     def _send(self, producer: Any, batch: pa.RecordBatch) -> None:
         columns, topic = self.columns, self.write_options.topic
         if columns.topic is not None and batch.column(columns.topic).null_count:
-            raise SourceError("column `topic` has nulls", hint="fill them, or set option `topic`")
+            raise SourceError(f"column `{columns.topic}` has nulls", hint="fill them, or set option `topic`")
         encoded = {field.name: field for field in columns.encoded}
-        used = {columns.topic, columns.key, columns.value, columns.partition, columns.headers, *encoded}
+        used = {
+            columns.topic,
+            columns.key,
+            columns.value,
+            columns.partition,
+            columns.headers,
+            columns.timestamp,
+            *encoded,
+        }
         batch = batch.select([index for index, name in enumerate(batch.schema.names) if name in used])
         if encoded:
             schema = pa.schema(encoded.get(field.name, field) for field in batch.schema)
@@ -123,6 +138,7 @@ class _Write(SentToWorkers):
             value=columns.value,
             headers=columns.headers,
             partition=columns.partition,
+            timestamp=columns.timestamp,
             value_format=self.write_options.value_format,
             schema_registry=self.write_options.registry,
         )

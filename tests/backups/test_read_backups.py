@@ -85,7 +85,7 @@ def test_a_backup_reads_like_its_broker(saved: Saved, store: str, request: pytes
     query = f"SELECT count(*), max(n) FROM current_state('{saved.topic}')"
     assert headwater.sql(query, saved.location).fetchall() == [(4, 59)]
     topic = headwater.Topic(saved.topic, saved.location)
-    assert topic.lazy().filter(pl.col("offset") == 20).collect()["n"].to_list() == [40, 41]
+    assert topic.lazy().filter(pl.col("__offset") == 20).collect()["n"].to_list() == [40, 41]
     assert [record.offset for record in topic.tail(2)] == [29, 29]
 
 
@@ -163,11 +163,11 @@ def test_only_the_needed_objects_and_ranges_are_read(saved: Saved) -> None:
     assert saved.read(start=5, end=7) == [10, 11, 12, 13]
     assert saved.read(start={0: 9, 1: 5}) == [11, 13, 15, 17, 18, 19, 20, 21]
     tables = {"t": headwater.scan(saved.topic, saved.location, value_format="json", value_schema="n long")}
-    assert headwater.sql('SELECT min(n) FROM t WHERE "offset" >= 9', saved.location, tables=tables).fetchall() == [
+    assert headwater.sql("SELECT min(n) FROM t WHERE __offset >= 9", saved.location, tables=tables).fetchall() == [
         (18,)
     ]
     with pytest.raises(headwater.StorageError, match=f"^{saved.topic}-0: cannot read offsets 7 to 8: .* is damaged"):
-        headwater.sql('SELECT min(n) FROM t WHERE "offset" >= 5', saved.location, tables=tables)
+        headwater.sql("SELECT min(n) FROM t WHERE __offset >= 5", saved.location, tables=tables)
 
 
 def test_an_end_time_skips_objects_but_no_late_record(saved: Saved) -> None:
@@ -184,7 +184,7 @@ def test_an_end_time_skips_objects_but_no_late_record(saved: Saved) -> None:
     assert saved.read(end=f"@{TIME_MS + 10}") == list(range(5))
     saved.assert_same(end=f"@{TIME_MS + 10}")
     tables = {"t": headwater.scan(saved.topic, saved.location, value_format="json", value_schema="n long")}
-    query = "SELECT sum(n) FROM t WHERE timestamp < '2026-03-01 00:00:00.008Z'"
+    query = "SELECT sum(n) FROM t WHERE __timestamp < '2026-03-01 00:00:00.008Z'"
     assert headwater.sql(query, saved.location, tables=tables).fetchall() == [(10,)]
     with pytest.raises(headwater.StorageError, match="is missing"):
         saved.read(end=f"@{TIME_MS + 11}")

@@ -265,11 +265,11 @@ def test_integers_with_nulls_stay_exact(target: Target, topic: str) -> None:
         producer.produce_many(topic, [f'{{"id":{large},"small":1}}', None], partition=0)
     typed = headwater.Topic(topic, target)
     options: dict[str, Any] = {"value_format": "json", "value_schema": "id long, small tinyint"}
-    frame = typed.to_pandas(**options, columns=["offset", "id", "partition", "small"])
+    frame = typed.to_pandas(**options, columns=["__offset", "id", "__partition", "small"])
     assert {name: str(kind) for name, kind in frame.dtypes.items()} == {
-        "offset": "int64",
+        "__offset": "int64",
         "id": "Int64",
-        "partition": "int32",
+        "__partition": "int32",
         "small": "Int8",
     }
     assert frame["id"][0] == large

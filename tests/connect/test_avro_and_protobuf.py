@@ -19,8 +19,8 @@ from support.protos import message_class
 def scanned(pipeline, records, format):
     pipeline.send(*records)
     options = {"value_format": format, "key_format": format, "envelope": "debezium", "bad_rows": "column"}
-    table = pa.table(headwater.scan(pipeline.name, pipeline.target, columns=["key", "value"], **options))
-    varying = ["__source_ts_ms", "value_error", "value_raw"]
+    table = pa.table(headwater.scan(pipeline.name, pipeline.target, columns=["__key", "__fields"], **options))
+    varying = ["__source_ts_ms", "__value_error", "__value_raw"]
     # As text, because NaN differs from itself.
     rows = [
         {name: bool(each) if name in varying else repr(each) for name, each in row.items()} for row in table.to_pylist()
@@ -81,8 +81,8 @@ def test_a_topic_that_moves_from_json_to_avro(pipeline, broker, pg):
 
 
 def test_fields_keep_names_that_a_scan_changes(pipeline, broker, pg):
-    first = {"n": 0, "value_key": 1, "offset": 2}
-    second = {"key": 3, "value_error": 4, "value_raw": 5, "N": 6} | first
+    first = {"n": 0, "__key": 1, "offset": 2}
+    second = {"key": 3, "__value_error": 4, "__value_raw": 5, "N": 6} | first
     with headwater.Producer(broker) as producer:
         producer.send_arrow(pipeline.name, pa.Table.from_pylist([first]), value_format="avro")
         producer.flush()

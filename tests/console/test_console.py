@@ -245,7 +245,7 @@ def test_the_form_encodes_with_the_schema_of_the_topic(console, broker, topic):
     console.click("Offset 1 of partition 0", "link")
     console.submit("Send again", {"Value": '{"id": 9}'}, "Send")
     table = pyarrow.table(headwater.scan(topic, broker, value_format="avro", key_format="long"))
-    assert table.select(["key", "id"]).to_pydict() == {"key": [None, 5, 5], "id": [7, 8, 9]}
+    assert table.select(["__key", "id"]).to_pydict() == {"__key": [None, 5, 5], "id": [7, 8, 9]}
 
 
 @pytest.mark.parametrize("topic", [6], indirect=True)

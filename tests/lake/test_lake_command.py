@@ -57,7 +57,8 @@ def test_the_same_plain_command_continues(directory: Lake, options: list[str]) -
     for count in (3, 2):
         directory.send(count)
         assert json.loads(run(directory, "--json", *options).stdout)["records"] == count
-    rows = directory.polars().select("partition", "offset").collect().rows()
+    prefix = "__" if options else ""
+    rows = directory.polars().select(f"{prefix}partition", f"{prefix}offset").collect().rows()
     assert sorted(rows) == [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)]
 
 
@@ -83,7 +84,7 @@ def test_errors_name_the_flags(directory: Lake) -> None:
     directory.send(4)
     headwater.Admin(directory.target).delete_records({(directory.topic, 0): 2})
     assert "`--on-data-loss deleted` accepts this loss" in run(directory, code=1).stderr
-    assert "created without `--partition-by`" in run(directory, "--partition-by", "timestamp", code=2).stderr
+    assert "created without `--partition-by`" in run(directory, "--partition-by", "__timestamp", code=2).stderr
     accepted = run(directory, "--on-data-loss", "warn", "--json")
     assert f"warning: {directory.topic}-0: offsets 0 to 1" in accepted.stderr
     assert "offsets 0 to 1" in json.loads(accepted.stdout)["warnings"][-1]
@@ -100,7 +101,7 @@ def test_a_missing_package_names_its_extra(directory: Lake, monkeypatch: pytest.
 
 
 def test_days_widening_merging_and_dead_letters_need_no_extra(directory: Lake) -> None:
-    options = ["--value-format", "json", "--partition-by", "timestamp", "--merge", "--dead-letters", "dead"]
+    options = ["--value-format", "json", "--partition-by", "__timestamp", "--merge", "--dead-letters", "dead"]
     for amount in (1, 0.5):
         directory.send([{"amount": amount}] * 2, days=[0, 1])
         with headwater.Producer(directory.target) as producer:
@@ -119,8 +120,8 @@ def test_typed_values(directory: Lake) -> None:
     assert "unknown type `number`" in run(directory, *typed[:3], "a number", code=2).stderr
     assert "unknown column `n`" in run(directory, "--columns", "n", code=2).stderr
     assert not Path(directory.to).exists()
-    assert run(directory, *typed, "--bad-rows", "column", "--columns", "offset,value", "--quiet").stderr == ""
-    assert lake.describe(directory.to).columns == ["offset", "n", "value_error", "value_raw"]
+    assert run(directory, *typed, "--bad-rows", "column", "--columns", "__offset,__fields", "--quiet").stderr == ""
+    assert lake.describe(directory.to).columns == ["__offset", "n", "__value_error", "__value_raw"]
     stderr = run(directory, *typed[:2], "--overwrite", "--end", "1").stderr
     assert "value schema: n long\nexported 2 records" in stderr
 

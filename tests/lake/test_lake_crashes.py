@@ -109,7 +109,7 @@ def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
 
 def test_power_fails_while_days_expire(local: Lake, tmp_path: Path) -> None:
     local.send(3, days=[-1000, -999, today()])
-    local.export(partition_by="timestamp")
+    local.export(partition_by="__timestamp")
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
@@ -152,7 +152,7 @@ def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypat
 
     seen: set[float] = set()
     directory.send([{"amount": 1}] * 2, days=[0, 1])
-    directory.export(partition_by="timestamp")
+    directory.export(partition_by="__timestamp")
     directory.send([{"amount": 19.99}] * 2, days=[1, 2])
     monkeypatch.setattr("headwater._durable._flush", read_as_after_a_kill)
     directory.export()
@@ -191,7 +191,7 @@ def test_power_fails_after_a_kill_before_the_manifest_was_synced(directory: Lake
 def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: str) -> None:
     table, call = new_lake(format, "s3"), BaseClient._make_api_call
     table.send(2)
-    exporter = table.exporter(partition_by="timestamp")
+    exporter = table.exporter(partition_by="__timestamp")
     exporter.catch_up()
 
     def call_and_die(client: BaseClient, operation: str, arguments: object) -> object:
@@ -236,7 +236,7 @@ def kill_two_exporters(table: Lake, rounds: int) -> None:
     # S3 cannot replace several plain files at once.
     command += ["--merge"] if table.is_local or table.format != "parquet" else []
     table.send(2)
-    table.export(partition_by="timestamp")
+    table.export(partition_by="__timestamp")
     for _ in range(rounds):
         table.send(150, days=[0, 1])
         with ExitStack() as stack:

@@ -6,7 +6,7 @@ import json
 import re
 import warnings
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import date, datetime, timezone
 from decimal import Decimal
 from pathlib import Path
 
@@ -102,7 +102,9 @@ def test_change_events_by_the_day_of_the_change(directory: Lake) -> None:
             producer.produce(directory.topic, json.dumps(event), partition=0)
     directory.export(envelope="debezium", partition_by="__source_ts_ms", commit_records=5)
     times = [datetime.fromtimestamp(event["payload"]["source"]["ts_ms"] / 1000, timezone.utc) for event in events]
-    assert directory.polars().sort("offset").collect()["source_ts_ms_day"].to_list() == [at.date() for at in times]
+    assert directory.polars().sort("__offset").collect()["record_source_ts_ms_day"].to_list() == [
+        at.date() for at in times
+    ]
 
 
 def test_a_record_with_nanoseconds_as_its_time(local: Lake) -> None:
@@ -110,9 +112,9 @@ def test_a_record_with_nanoseconds_as_its_time(local: Lake) -> None:
     headwater.Admin(local.target).create_topic(local.topic, config={"message.timestamp.after.max.ms": 2**63 - 1})
     with headwater.Producer(local.target) as producer:
         producer.produce(local.topic, '{"n": 0}', timestamp=MARCH_1_MS * 1_000_000)
-    with pytest.warns(RuntimeWarning, match="`timestamp` loses times"):
+    with pytest.warns(RuntimeWarning, match="`__timestamp` loses times"):
         local.export()
-    assert local.column("timestamp") == [None]
+    assert local.column("__timestamp") == [None]
 
 
 def test_names_that_a_format_cannot_have(new_lake: Callable[..., Lake]) -> None:
@@ -124,21 +126,32 @@ def test_names_that_a_format_cannot_have(new_lake: Callable[..., Lake]) -> None:
         headwater.export(iceberg.topic, iceberg.target, f"{iceberg.to}%20", format="delta")
 
 
-def test_a_column_keeps_its_field(directory: Lake) -> None:
-    for value in ({"topic": "a"}, {"value_topic": "b", "topic": "a"}):
-        directory.send([value])
-        directory.export()
-    directory.send([value])
-    for schema, message in [
-        ("n long, value_topic string", "`value_topic` holds the field `topic`"),
-        ("n long, value_topic string, topic string", "`value_topic` holds the field `topic`"),
-        ("N long", "`n` and `N` differ only in case"),
-    ]:
-        with pytest.raises(MisuseError, match=message):
-            directory.export(value_schema=schema)
-    directory.export(value_schema="topic string, value_topic string, n long")
-    assert directory.column("value_topic") == ["a"] * 3
-    assert directory.column("value_value_topic") == [None, "b", "b"]
+@pytest.mark.parametrize("partition_by", [None, "timestamp"])
+def test_fields_keep_their_names(local: Lake, partition_by: str | None) -> None:
+    fields = {"topic": "sports", "offset": "far", "partition": 7, "key": 1.5, "value": True, "timestamp_day": "Friday"}
+    for _ in range(3):
+        local.send([fields | {"timestamp": "2024-03-01T10:00:00Z"}])
+        local.export(partition_by=partition_by, merge=True)
+    local.check_complete()
+    for rows in (local.read(), local.scan(start=date(2026, 1, 1))):
+        assert rows.select(list(fields)).to_pylist() == [fields] * 3
+        assert (rows["__topic"].to_pylist(), rows["__offset"].to_pylist()) == ([local.topic] * 3, [0, 0, 1])
+    if partition_by:
+        assert local.column("timestamp_day_") == [date(2024, 3, 1)] * 3
+
+
+def test_a_column_keeps_its_field(local: Lake) -> None:
+    first = {"userId": 1, "userID": 2, "legs": [{"a": 3}]}
+    second = {"userID_2": 4, "userID": 5, "legs": [{"A": 6}], "record_topic": "own"}
+    for value, warning in ((first, "`userId` is `userId_1`"), (second, "`legs.element.A` is `legs.element.A_2`")):
+        local.send([value])
+        with pytest.warns(RuntimeWarning, match=warning):
+            local.export(merge=True)
+    assert (local.column("userID_2"), local.column("userID_2_1")) == ([2, 5], [None, 4])
+    local.send([second])
+    assert local.scan()["userID"].to_pylist() == [2, 5, 5]
+    assert local.scan()["legs"][1].as_py() == [{"a": None, "A": 6}]
+    assert local.column("record_topic_1") == [None, "own"]
 
 
 def test_a_decimal_with_a_larger_scale_stays_a_decimal(local: Lake) -> None:

@@ -29,7 +29,7 @@ def test_the_slower_of_two_exporters_adds_nothing(anywhere: Lake, caplog: pytest
 def test_two_exporters_create_a_directory_with_different_folders(directory: Lake) -> None:
     directory.send(4)
     with pytest.raises(headwater.MisuseError, match="created without `partition_by`"):
-        directory.export(partition_by="timestamp", before_commit=directory.export)
+        directory.export(partition_by="__timestamp", before_commit=directory.export)
     directory.send(1)
     directory.export()
     directory.check_complete()
@@ -48,7 +48,7 @@ def test_an_exporter_that_is_older_than_all_iceberg_versions(
 def test_an_iceberg_catalog(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
     iceberg = Lake(directory.target, directory.topic, "shop.orders", "iceberg")
-    options = {"catalog": catalog, "partition_by": "timestamp"}
+    options = {"catalog": catalog, "partition_by": "__timestamp"}
     for amount in (1, 0.5, 2):
         iceberg.send([{"amount": amount}])
         assert iceberg.export(**options, before_commit=lambda: iceberg.export(**options)).records == 0
@@ -184,5 +184,5 @@ def test_an_exporter_continues_a_table_that_was_overwritten_meanwhile(directory:
     directory.send(2)
     directory.export()
     directory.send(2)
-    directory.export(before_commit=lambda: directory.export(overwrite=True, end=1, partition_by="timestamp"))
+    directory.export(before_commit=lambda: directory.export(overwrite=True, end=1, partition_by="__timestamp"))
     directory.check_complete()

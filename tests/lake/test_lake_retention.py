@@ -56,7 +56,7 @@ def test_days_expire(anywhere: Lake, clock: Mock) -> None:
 
 def test_late_records_and_an_empty_table(local: Lake) -> None:
     local.send([{"amount": 1}] * 2)
-    local.export(partition_by="timestamp")
+    local.export(partition_by="__timestamp")
     local.export(retention="2d")
     assert lake.describe(local.to).records == 0
     assert not list(Path(local.to).rglob("*=2026*"))
@@ -71,7 +71,7 @@ def test_mistakes_delete_nothing(new_lake: Callable[..., Lake]) -> None:
     table.send(2)
     with pytest.raises(MisuseError, match="not partitioned by day"):
         table.export(retention="1d")
-    table.export(partition_by="timestamp")
+    table.export(partition_by="__timestamp")
     with pytest.raises(MisuseError, match="must be at least"):
         table.export(retention=90)
     DeltaTable(table.to).alter.set_table_properties({"delta.appendOnly": "true"})
@@ -82,7 +82,7 @@ def test_mistakes_delete_nothing(new_lake: Callable[..., Lake]) -> None:
 
 def test_foreign_files_stay(directory: Lake) -> None:
     directory.send(1)
-    directory.export(partition_by="timestamp")
+    directory.export(partition_by="__timestamp")
     (foreign := next(Path(directory.to).glob("*=*")) / "mine.parquet").touch()
     directory.export(retention="1d")
     assert list(foreign.parent.iterdir()) == [foreign]
@@ -90,7 +90,7 @@ def test_foreign_files_stay(directory: Lake) -> None:
 
 def test_deleted_days(local: Lake) -> None:
     local.send([{"amount": 1}] * 4, days=range(4))
-    local.export(partition_by="timestamp")
+    local.export(partition_by="__timestamp")
     local.send([{"amount": 0.5, "new": 1}], days=[3])
     for day, action in enumerate([local.export, lambda: lake.merge(local.to), local.export], 1):
         delete_day(local.to, day)
@@ -104,7 +104,7 @@ def test_deleted_days(local: Lake) -> None:
 
 def test_a_day_is_deleted_while_an_exporter_merges(directory: Lake, recwarn: pytest.WarningsRecorder) -> None:
     directory.send(9)
-    with directory.exporter(partition_by="timestamp", commit_records=1, merge=True) as running:
+    with directory.exporter(partition_by="__timestamp", commit_records=1, merge=True) as running:
         running.catch_up()
         delete_day(directory.to, 1)
         directory.send(1)
@@ -117,7 +117,7 @@ def test_a_catalog_keeps_the_files(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
     iceberg = Lake(directory.target, directory.topic, "shop.orders", "iceberg")
     iceberg.send(3, days=[0, 3, 4])
-    iceberg.export(catalog=catalog, partition_by="timestamp")
+    iceberg.export(catalog=catalog, partition_by="__timestamp")
     delete_day(tmp_path, 4)
     with pytest.warns(DataLossWarning, match="2026-03-04"):
         iceberg.export(catalog=catalog, retention="1d")
@@ -133,7 +133,7 @@ def test_the_current_state_needs_all_days(directory: Lake, first_retention: str 
     with headwater.Producer(directory.target) as producer:
         for n in (0, 4):
             producer.produce(directory.topic, f'{{"n": {n}}}', key=str(n), timestamp=MARCH_1_MS + n * DAY * 1000)
-    directory.export(partition_by="timestamp", retention=first_retention)
+    directory.export(partition_by="__timestamp", retention=first_retention)
     directory.export(retention="1d")
     with pytest.raises(DataLossError, match="keys may be missing"):
         headwater.scan(directory.topic, directory.target, lake=directory.to, current_state=True).count()

@@ -17,10 +17,10 @@ from support.lakes import MARCH_1_MS, Lake
 SELECTIONS: list[dict[str, Any]] = [
     {},
     {"partitions": [1], "columns": ["n"]},
-    {"start": 2, "end": 8, "columns": ["value", "offset"]},
+    {"start": 2, "end": 8, "columns": ["__fields", "__offset"]},
     {"start": {0: 1, 1: 7}, "end": {0: 3}, "columns": ["user.id", "n"]},
     {"start": date(2026, 3, 2), "end": date(2026, 3, 3)},
-    {"start": (3, f"@{MARCH_1_MS + 1}"), "partitions": [0], "columns": ["offset"]},
+    {"start": (3, f"@{MARCH_1_MS + 1}"), "partitions": [0], "columns": ["__offset"]},
     {"start": -7, "end": -1},
     {"start": "earliest", "end": "latest", "columns": ["n"]},
     {"end": 0, "columns": ["n"]},
@@ -34,7 +34,7 @@ def contents(scan: headwater.Scan) -> object:
 def test_columns_partitions_and_bounds(local: Lake) -> None:
     topic = headwater.Topic(local.topic, local.target)
     local.send([{"user": {"id": 7}}, {}, {"user": {"id": 8}}] * 4, days=[0, 2, 1])
-    local.export(partition_by="timestamp")
+    local.export(partition_by="__timestamp")
     local.send(8, days=[1, 0, 2])
     expected = [contents(topic.scan(value_format="json", **selection)) for selection in SELECTIONS]
     headwater.Admin(local.target).delete_records({(local.topic, 0): 6, (local.topic, 1): 4})
@@ -57,9 +57,9 @@ def test_only_a_gap_inside_the_bounds_is_an_error(directory: Lake) -> None:
 
 def test_mistakes(directory: Lake) -> None:
     directory.send(2)
-    directory.export(columns=["n", "partition"], partitions=[0], value_schema="n long")
+    directory.export(columns=["n", "__partition"], partitions=[0], value_schema="n long")
     for selection, message in [
-        ({"start": 1}, "without the column `offset`"),
+        ({"start": 1}, "without the column `__offset`"),
         ({"partitions": [1]}, "has no partition 1"),
         ({"start": 1, "end": 0}, "after the end"),
         ({"columns": ["n.x"]}, "unknown column"),

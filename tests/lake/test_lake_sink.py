@@ -32,7 +32,7 @@ def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | 
         status = pipeline.run(sink)
         assert (status.records, status.dead_letters) == counts
     directory.check_complete()
-    assert "value_error" not in directory.read().column_names
+    assert "__value_error" not in directory.read().column_names
     letters = pipeline.records(pipeline.dead)
     assert [(letter.key, letter.value) for letter in letters] == [(b'{"id": 1}', b"{"), (b"\xff", b'{"n": -1}')]
     headers = dict(letters[0].headers)

@@ -28,7 +28,7 @@ from pyspark.sql import SparkSession
 
 settings = {"spark.driver.extraClassPath": sys.argv[1], "spark.driver.host": "127.0.0.1", "spark.ui.enabled": "false"}
 with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() as spark:
-    table = spark.read.format("iceberg").load(sys.argv[2]).where("timestamp_day = '2026-03-01'")
+    table = spark.read.format("iceberg").load(sys.argv[2]).where("record_timestamp_day = '2026-03-01'")
     print(*table.select("n", "amount", "tags").sort("n").toJSON().collect())
 """
 # Continues a stream for each line of its input, and prints the new rows.
@@ -77,7 +77,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
 
 def with_changes(local: Lake) -> str:
     local.send([{"amount": 20}] * 2, days=[0, 1])
-    local.export(partition_by="timestamp")
+    local.export(partition_by="__timestamp")
     local.send([{"amount": 0.5}])
     local.export(merge=True)
     local.send([{"tags": ["new"]}])
@@ -89,10 +89,10 @@ def with_changes(local: Lake) -> str:
 def test_spark_reads_a_table_that_has_changed(spark: SparkSession, new_lake: Callable[..., Lake], format: str) -> None:
     table = spark.read.format(format).load(with_changes(new_lake(format)))
     first, second = date(2026, 3, 1), date(2026, 3, 2)
-    rows = table.select("n", "amount", "tags", "timestamp_day", table.headers[0].key).collect()
+    rows = table.select("n", "amount", "tags", "record_timestamp_day", table["__headers"][0].key).collect()
     expected = [(0, 20, None, first), (1, 20, None, second), (2, 0.5, None, first), (3, None, ["new"], first)]
     assert sorted(map(tuple, rows)) == [(*row, "h") for row in expected]
-    assert [row.n for row in table.where("timestamp = '2026-03-02' AND amount > 1").collect()] == [1]
+    assert [row.n for row in table.where("__timestamp = '2026-03-02' AND amount > 1").collect()] == [1]
 
 
 def test_spark_restores_and_compacts_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:
@@ -127,7 +127,7 @@ def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_
     with subprocess.Popen(**iceberg_spark(STREAM_ICEBERG, table.to, tmp_path), **pipes) as process:
         for n, amount in enumerate([20, 30, 0.5, 7]):
             table.send([{"amount": amount}])
-            table.export(partition_by="timestamp", merge=True)
+            table.export(partition_by="__timestamp", merge=True)
             assert new_rows({}) == [[n, amount]]
         table.send([{"amount": 8}], days=[today()])
         table.export(retention="1d")
@@ -138,7 +138,7 @@ def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_
 def test_spark_streams_from_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake], tmp_path: Path) -> None:
     table, rows = new_lake("delta"), []
     table.send([{"amount": 0.5}, {"amount": 1}])
-    table.export(partition_by="timestamp", commit_records=1)
+    table.export(partition_by="__timestamp", commit_records=1)
     stream = spark.readStream.format("delta").load(table.to, ignoreDeletes=True)
     writer = stream.writeStream.foreachBatch(lambda batch, _: rows.extend(batch.collect())).trigger(availableNow=True)
     writer.start(checkpointLocation=str(tmp_path / "checkpoint")).awaitTermination()

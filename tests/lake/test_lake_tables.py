@@ -85,18 +85,18 @@ def test_a_type_that_cannot_widen_has_a_remedy(directory: Lake) -> None:
     with pytest.raises(headwater.CorruptRecordError, match="offset 0"):
         directory.export(value_schema="n long, amount long")
     directory.export(value_schema="n long, amount long", bad_rows="column")
-    assert directory.column("value_raw") == [None, b'{"n": 1, "amount": "n/a"}']
+    assert directory.column("__value_raw") == [None, b'{"n": 1, "amount": "n/a"}']
 
 
 def test_late_records_join_their_day(local: Lake) -> None:
     local.send(6, days=[0, 1, 2])
-    local.export(partition_by="timestamp")
+    local.export(partition_by="__timestamp")
     local.send(2, days=[3, 0])
     local.export(merge=True)
-    assert local.column("timestamp_day") == [date(2026, 3, day) for day in (1, 2, 3, 1, 2, 3, 4, 1)]
+    assert local.column("record_timestamp_day") == [date(2026, 3, day) for day in (1, 2, 3, 1, 2, 3, 4, 1)]
     assert lake.describe(local.to).files == 4
     midnight = datetime(2026, 3, 1, tzinfo=timezone.utc)
-    for condition in (pl.col("timestamp_day") == midnight.date(), pl.col("timestamp") == midnight):
+    for condition in (pl.col("record_timestamp_day") == midnight.date(), pl.col("__timestamp") == midnight):
         assert sorted(local.polars().filter(condition).collect()["n"]) == [0, 3, 7]
 
 
@@ -118,7 +118,7 @@ def test_limits_start_new_files(directory: Lake, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("headwater.lake._files.SORT_BYTES_MAX", 1)
     monkeypatch.setattr(f"headwater.lake._files.{limit}", 2)
     directory.send(30, days=range(5))
-    assert directory.export(partition_by="timestamp").files > 5
+    assert directory.export(partition_by="__timestamp").files > 5
     directory.check_complete()
 
 
@@ -139,14 +139,14 @@ def test_history_and_tail_are_one_table(local: Lake) -> None:
     offsets = local.export().end_offsets
     headwater.Admin(local.target).delete_records({(local.topic, 0): offsets[0]})
     local.send([{"new": 1}] * 4)
-    union = headwater.scan(local.topic, local.target, lake=local.to, columns=["n", "topic", "new"])
+    union = headwater.scan(local.topic, local.target, lake=local.to, columns=["n", "__topic", "new"])
     assert union.count() == 10
     local.send(1)
     local.export()
     expected = [(n, local.topic, 1 if n >= 6 else None) for n in range(10)]
     assert duckdb.sql('FROM "union" ORDER BY n').fetchall() == sorted(pl.DataFrame(union).rows()) == expected
     assert (union.count(), union.end_offsets) == (10, {0: 5, 1: 5})
-    assert pa.table(headwater.scan(local.topic, local.target, lake=local.to, columns=["topic"])).num_rows == 11
+    assert pa.table(headwater.scan(local.topic, local.target, lake=local.to, columns=["__topic"])).num_rows == 11
 
 
 def test_bytes_a_start_and_selected_partitions(directory: Lake) -> None:
@@ -165,7 +165,7 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
     assert b"secret" not in next(Path(directory.to).rglob("table.parquet")).read_bytes()
     for options, message in [
         ({"format": "delta"}, "has the format parquet"),
-        ({"partition_by": "timestamp", "value_schema": "n long"}, "created without `partition_by`"),
+        ({"partition_by": "__timestamp", "value_schema": "n long"}, "created without `partition_by`"),
         ({"partitions": [0], "value_schema": "n long"}, "created without `partitions`"),
         ({}, "pass it again"),
         ({"end": "2026-03-02", "value_schema": "n long"}, "created without `end`"),
@@ -188,7 +188,7 @@ def test_delta_offsets_survive_maintenance(
     delta.send([{"city": "Oslo"}] * 5)
     delta.export(commit_records=1)
     table = deltalake.DeltaTable(delta.to, storage_options={"AWS_ALLOW_HTTP": "true"})
-    wanted = (pc.field("city") == "Oslo") & (pc.field("n") > 1) & (pc.field("offset") > 0)
+    wanted = (pc.field("city") == "Oslo") & (pc.field("n") > 1) & (pc.field("__offset") > 0)
     assert table.to_pyarrow_dataset().to_table(filter=wanted).num_rows == 3
     table.optimize.compact()
     table.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False, full=True)
@@ -235,7 +235,7 @@ def test_duckdb_reads_the_files_that_a_table_lists(new_lake: Callable[..., Lake]
 def test_files_without_columns_would_lose_their_rows(directory: Lake) -> None:
     directory.send([{}])
     with pytest.raises(headwater.MisuseError, match="a column besides `topic`"):
-        directory.export(columns=["topic"])
+        directory.export(columns=["topic"], value_format=None)
 
 
 def test_an_end_offset_limits_one_run(directory: Lake) -> None:

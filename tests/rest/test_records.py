@@ -126,9 +126,9 @@ def test_a_long_is_not_taken_for_a_schema_id(rest, broker):
         options = {"key_format": "auto", "value_format": "string", "bad_rows": "column"}
         return pa.table(headwater.scan(topic, broker, **options)).to_pylist()[3]
 
-    assert "`long`" in scanned()["key_error"]
+    assert "`long`" in scanned()["__key_error"]
     register(rest, f"{topic}-key", '"string"')
-    assert scanned()["key"] == "ab"
+    assert scanned()["__key"] == "ab"
     assert rest.records(topic, decode="true")[3]["decoded"]["key"] == '"ab"'
 
 
@@ -140,7 +140,7 @@ def test_numbers_are_written_and_scanned(rest, broker, name, code, number):
     topic, formats = rest.topic(), {"key_format": name, "value_format": name}
     rest.call("POST", f"topics/{topic}/records", {"records": [{"key": number, "value": number}], **formats})
     assert headwater.Topic(topic, broker).head()[0].key == struct.pack(f">{code}", number)
-    [row] = pa.table(headwater.scan(topic, broker, columns=["key", "value"], **formats)).to_pylist()
+    [row] = pa.table(headwater.scan(topic, broker, columns=["__key", "__fields"], **formats)).to_pylist()
     assert list(row.values()) == [number, number]
     assert name in rejection(rest, topic, "1e999", name)
 

@@ -219,15 +219,28 @@ def test_downloads_equal_a_scan(rest: Rest, address: str, shuffled: Any) -> None
     assert parquet.to_pylist() == expected.to_pylist()
 
 
+def test_fields_keep_their_names_in_downloads(rest: Rest) -> None:
+    topic, row = rest.topic(), {"offset": "far", "value": 1.5, "id": 1, "ID": 2}
+    rest.produce(topic, {"value": row})
+    path, query = f"topics/{topic}/records", "value_format=json&columns=__fields"
+    assert rest.send("GET", f"{path}.jsonl?{query}").json() == row
+    parquet = pq.read_table(pa.BufferReader(rest.send("GET", f"{path}.parquet?{query}").content))
+    assert parquet.to_pylist() == [{"offset": "far", "value": 1.5, "id_1": 1, "ID_2": 2}]
+
+
 def test_text_downloads(rest: Rest) -> None:
     topic = rest.topic()
     rows = [{"n": 1, "text": 'a,"b"\nc', "tags": ["x"]}, {"n": 2, "text": None, "tags": []}]
     rest.produce(topic, *({"value": row, "headers": {"h": "é"}, "timestamp": HOUR_AGO} for row in rows))
     path = f"topics/{topic}/records"
-    frame = pd.read_csv(f"{rest.url}/api/v1/{path}.csv?value_schema=infer", parse_dates=["timestamp"])
-    assert (frame.text[0], frame.tags[0], frame.headers[0]) == (rows[0]["text"], '["x"]', '[{"key":"h","value":"é"}]')
-    assert frame.timestamp[0] == pd.Timestamp(HOUR_AGO, unit="ms", tz="UTC")
-    lines = rest.send("GET", f"{path}.jsonl?value_schema=infer&columns=value").content
+    frame = pd.read_csv(f"{rest.url}/api/v1/{path}.csv?value_schema=infer", parse_dates=["__timestamp"])
+    assert (frame.text[0], frame.tags[0], frame["__headers"][0]) == (
+        rows[0]["text"],
+        '["x"]',
+        '[{"key":"h","value":"é"}]',
+    )
+    assert frame["__timestamp"][0] == pd.Timestamp(HOUR_AGO, unit="ms", tz="UTC")
+    lines = rest.send("GET", f"{path}.jsonl?value_schema=infer&columns=__fields").content
     assert pl.read_ndjson(io.BytesIO(lines)).to_dicts() == rows
     assert rest.send("GET", f"{path}.csv?start=latest&columns=key,offset").text == "key,offset\n"
 

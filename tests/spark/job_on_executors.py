@@ -23,7 +23,7 @@ settings = {
     "spark.task.maxFailures": "1",
 }
 spark = local_session(work, quick=True, settings=settings)
-rows = spark.range(10).selectExpr("id", "int(id % 2) partition")
+rows = spark.range(10).selectExpr("id", "int(id % 2) __partition")
 write = rows.write.format("headwater").options(**options).mode("append").save
 stream = Stream(spark, work, options | {"startingOffsets": "earliest"})
 stream.source().explain(True)

@@ -23,4 +23,4 @@ def test_spark_reads_an_export(spark: SparkSession, bootstrap: str, topic: str, 
     assert len(rows) == len(expected)
     assert {tuple(row) for row in rows} == expected
     typed = spark.read.parquet(str(tmp_path / "typed"))
-    assert {tuple(row) for row in typed.select("partition", "number").collect()} == {(n % 3, n) for n in range(300)}
+    assert {tuple(row) for row in typed.select("__partition", "number").collect()} == {(n % 3, n) for n in range(300)}

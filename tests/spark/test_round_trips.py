@@ -90,9 +90,16 @@ def test_variants_are_json(spark: SparkSession, bootstrap: str, topic: str) -> N
         write_and_read(frame, bootstrap, topic, "avro")
 
 
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_fields_keep_their_names(spark: SparkSession, bootstrap: str, topic: str, value_format: str) -> None:
+    columns = "'a' sensor, timestamp'2024-03-01' timestamp, 42 offset, 'sports' topic, 21.5D value, 1 key, 9 partition"
+    frame = spark.sql(f"select {columns}, 'h' headers, 7 __offset_")
+    assert write_and_read(frame, bootstrap, topic, value_format).collect() == frame.collect()
+
+
 def test_a_variant_as_the_whole_value(spark: SparkSession, bootstrap: str, topic: str) -> None:
     fields = "double('nan') a, X'01' b, timestamp'2026-07-01 12:00:00' c"
-    frame = spark.sql(f"select to_variant_object(struct({fields})) value")
+    frame = spark.sql(f"select to_variant_object(struct({fields})) __value")
     options = {"kafka.bootstrap.servers": bootstrap, "valueFormat": "json", "topic": topic}
     frame.write.format("headwater").options(**options).mode("append").save()
     values = pa.table(headwater.scan(topic, bootstrap))["value"].to_pylist()

@@ -12,12 +12,12 @@ from pyspark.sql import SparkSession
 
 def test_two_versions_and_decoded_keys(spark: SparkSession, bootstrap: str, topic: str) -> None:
     options = {"kafka.bootstrap.servers": bootstrap, "valueFormat": "avro"}
-    frame = spark.sql("""select '{"id":7}' key, 1 n, 1.50 price, map('a', 1) tags""")
+    frame = spark.sql("""select '{"id":7}' __key, 1 n, 1.50 price, map('a', 1) tags""")
     frame.write.format("headwater").options(topic=topic, **options).mode("append").save()
     with headwater.Producer(bootstrap) as producer:
         producer.send_arrow(topic, pa.table({"n": [2], "clock": [dt.time(1, 2)]}), value_format="avro")
     read = spark.read.format("headwater").options(subscribe=topic, keyFormat="json", **options).load()
-    found = sorted(map(tuple, read.select("n", "key.id", "price", "tags", "clock").collect()))
+    found = sorted(map(tuple, read.select("n", "__key.id", "price", "tags", "clock").collect()))
     assert found == [(1, 7, Decimal("1.50"), {"a": 1}, None), (2, None, None, None, "01:02:00.000000")]
 
 

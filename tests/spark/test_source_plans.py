@@ -58,7 +58,7 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
         ({"maxTriggerDelay": "soon"}, 'option maxTriggerDelay expects a time with a unit, .* got "soon"'),
         ({"failOnDataLoss": "no"}, 'option failOnDataLoss expects true or false, got "no"'),
         ({"timeZone": "Mars/Olympus"}, 'option timeZone expects a zone .* got "Mars/Olympus"'),
-        ({"includeColumns": "type"}, "option includeColumns expects some of __key, "),
+        ({"includeColumns": "type"}, "option includeColumns expects some of __key_bytes, "),
         ({"valueFormat": "json", "keySchema": "long"}, "option keySchema needs keyFormat"),
         ({"schemaRegistry.user": "a"}, "option schemaRegistry.user needs schemaRegistry.url"),
         ({"schemaRegistry.url": "http://a", "schemaRegistry.user": "a"}, "must be set together"),

@@ -56,9 +56,9 @@ def test_a_key_gains_a_field(shop: Shop, key_format: str, options: dict[str, str
     strict, lenient = (shop.load(keyFormat=key_format, **options, **more) for more in ({}, {"badRows": "column"}))
     send(id=1, tenant=2)
     with pytest.raises(SourceError, match=r"tenant.*\nhint: .*`badRows=column`"):
-        strict.rows("key")
-    assert ["tenant" in (error or "") for (error,) in lenient.rows("key_error")] == [False, True]
-    keys = shop.load(keyFormat=key_format, **options).rows("key")
+        strict.rows("__key")
+    assert ["tenant" in (error or "") for (error,) in lenient.rows("__key_error")] == [False, True]
+    keys = shop.load(keyFormat=key_format, **options).rows("__key")
     assert keys == [({"id": 1, "tenant": None},), ({"id": 1, "tenant": 2},)]
 
 
@@ -67,7 +67,7 @@ def test_a_key_gains_a_field(shop: Shop, key_format: str, options: dict[str, str
 )
 def test_numbers_of_kafkas_serializers(shop: Shop, name: str, code: str, number: float) -> None:
     shop.send("a", struct.pack(code, number), struct.pack(code, number))
-    assert shop.load(keyFormat=name, valueFormat=name).rows("key", "value_value") == [(number, number)]
+    assert shop.load(keyFormat=name, valueFormat=name).rows("__key", "value") == [(number, number)]
 
 
 def test_columns_do_not_depend_on_the_retained_records(shop: Shop) -> None:
@@ -75,7 +75,7 @@ def test_columns_do_not_depend_on_the_retained_records(shop: Shop) -> None:
     shop.send("a", shop.avro("a-value", z=3, y=2), shop.avro("a-key", id=2))
     formats = {"keyFormat": "avro", "valueFormat": "avro"}
     schema = shop.load(**formats).schema
-    assert schema.names[:4] == ["key", "x", "y", "z"]
+    assert schema.names[:4] == ["__key", "x", "y", "z"]
     for offset in (1, 2):
         with headwater.Admin(shop.broker) as admin:
             admin.delete_records({("a", 0): offset})
@@ -89,10 +89,10 @@ def test_several_topics(shop: Shop) -> None:
     shop.send("b", '{"n": 2, "m": 3}', shop.avro("b-key", id=2, tenant=7))
     both = {"subscribe": "a,b", "keyFormat": "avro"}
     keys = [{"id": 1, "tenant": None}, {"id": 2, "tenant": 7}]
-    assert shop.load(**both, valueSchema="n long").rows("key", "n") == [(keys[0], 1), (keys[1], 2)]
-    assert shop.load(**both).rows("key", "m") == [(keys[0], None), (keys[1], 3)]
+    assert shop.load(**both, valueSchema="n long").rows("__key", "n") == [(keys[0], 1), (keys[1], 2)]
+    assert shop.load(**both).rows("__key", "m") == [(keys[0], None), (keys[1], 3)]
     for chosen in ("id long", "struct<id: long>"):
-        assert shop.load(**both, keySchema=chosen).rows("key") == [({"id": 1},), ({"id": 2},)]
+        assert shop.load(**both, keySchema=chosen).rows("__key") == [({"id": 1},), ({"id": 2},)]
 
 
 def test_the_advice_for_a_pattern_without_topics_works(shop: Shop) -> None:
@@ -103,7 +103,7 @@ def test_the_advice_for_a_pattern_without_topics_works(shop: Shop) -> None:
         options[name] = types
     frame = Frame(shop.bootstrap, **options)
     shop.send("later", '{"n": 1}', "7")
-    assert frame.rows("key", "n") == [(7, 1)]
+    assert frame.rows("__key", "n") == [(7, 1)]
 
 
 def test_record_types_and_optional_columns(shop: Shop) -> None:
@@ -118,7 +118,7 @@ def test_record_types_and_optional_columns(shop: Shop) -> None:
     chosen = StructType().add("id", "long").add("__type", "string")
     for frame in (prepared, shop.load(), shop.load(chosen), shop.load(valueSchema="id long", includeColumns="__type")):
         assert frame.rows("id", "__type") == [(1, "shop.Paid"), (1, "shop.Refunded"), (None, None)]
-    names = ["__key", "__value", "__tombstone", "__schema_id"]
+    names = ["__key_bytes", "__value", "__tombstone", "__schema_id"]
     frame = shop.load(includeColumns=", ".join(names))
     expected = [(b"k", paid, False, 1), (None, refunded, False, 2), (None, None, True, None)]
     assert frame.rows(*names) == expected
@@ -142,4 +142,4 @@ def test_a_field_with_the_name_of_an_optional_column(shop: Shop) -> None:
     shop.send("a", '{"__type": "own"}')
     frame = shop.load(includeColumns="__type")
     for read in (frame, shop.load(frame.schema)):
-        assert read.rows("value___type", "__type") == [("own", None)]
+        assert read.rows("__type_", "__type") == [("own", None)]

@@ -46,29 +46,31 @@ def produce(bootstrap: str, topic: str, values: list[Any]) -> None:
 
 @pytest.mark.every_spark
 def test_a_schema_names_the_columns(read: Read) -> None:
-    frame = read("offset long, carrier string, delay int, value_offset long, tags array<string>")
+    frame = read("__offset long, carrier string, delay int, offset long, tags array<string>")
     expected = [
         (number, value["carrier"], value["delay"], value["offset"], value["tags"])
         for number, value in enumerate(VALUES)
     ]
-    assert [tuple(row) for row in frame.orderBy("offset").collect()] == expected
+    assert [tuple(row) for row in frame.orderBy("__offset").collect()] == expected
 
 
 def test_an_option_names_the_fields(read: Read) -> None:
     frame = read(valueSchema="carrier string, delay long, offset long, timestampType string")
     assert frame.columns == [
-        *("key", "carrier", "delay", "value_offset", "value_timestampType"),
-        *("topic", "partition", "offset", "timestamp", "timestampType"),
+        *("__key", "carrier", "delay", "offset", "timestampType"),
+        *("__topic", "__partition", "__offset", "__timestamp", "__timestampType"),
     ]
-    row = frame.where("offset = 4").collect()[0]
-    assert (bytes(row.key), row.carrier, row.delay, row.value_offset, row.timestampType) == (b"k", "c1", 4, -4, 0)
+    row = frame.where("__offset = 4").collect()[0]
+    assert (bytes(row["__key"]), row.carrier, row.delay, row.offset, row["__timestampType"]) == (b"k", "c1", 4, -4, 0)
 
 
 def test_fields_are_inferred(read: Read) -> None:
     frame = read(includeHeaders="true")
-    typed = "struct<carrier:string,delay:bigint,value_offset:bigint,tags:array<string>>"
+    typed = "struct<carrier:string,delay:bigint,offset:bigint,tags:array<string>>"
     assert (
-        frame.drop("key", "topic", "partition", "offset", "timestamp", "timestampType", "headers").schema.simpleString()
+        frame.drop(
+            "__key", "__topic", "__partition", "__offset", "__timestamp", "__timestampType", "__headers"
+        ).schema.simpleString()
         == typed
     )
     assert frame.selectExpr("sum(delay)", "sum(size(tags))").collect()[0][:] == (36, 4)
@@ -78,26 +80,28 @@ def test_fields_are_inferred(read: Read) -> None:
 def test_fields_that_differ_from_columns_only_in_case(read: Read, bootstrap: str, topic: str, tmp_path: Path) -> None:
     value = {"Timestamp": "noon", "Partition": "sda7", "TimestampType": "x", "id": 1, "ID": 2, "leg": {"a": 3, "A": 4}}
     produce(bootstrap, topic, [json.dumps(value)])
-    frame = read().where("offset = 9")
-    names = ["value_Timestamp", "value_Partition", "value_TimestampType", "id", "value_ID", "leg"]
-    frame.select("partition", "timestamp", "timestamptype", *names).write.parquet(str(tmp_path / "out"))
+    frame = read().where("__offset = 9")
+    names = ["Timestamp", "Partition", "TimestampType", "id_1", "ID_2", "leg"]
+    frame.select("__partition", "__timestamp", "__timestamptype", *names).write.parquet(str(tmp_path / "out"))
     row = frame.sparkSession.read.parquet(str(tmp_path / "out")).collect()[0]
-    assert (row.partition, row.timestamptype) == (1, 0)
+    assert (row["__partition"], row["__timestamptype"]) == (1, 0)
     assert [row[name] for name in names] == ["noon", "sda7", "x", 1, 2, (3, 4)]
-    assert frame.select("leg.a", "leg.value_A").collect() == [(3, 4)]
-    # Names in the user's schema are case-insensitive.
-    row = read("Offset long, value_Partition string, id int").where("offset = 9").collect()[0]
-    assert tuple(row) == (9, "sda7", 1)
+    assert frame.select("leg.a_1", "leg.A_2").collect() == [(3, 4)]
+    with pytest.raises(AnalysisException, match="ID_2"):
+        frame.select("ID").collect()
+    # In the user's schema, only the names of the record's columns are case-insensitive.
+    row = read("__Offset long, Partition string, ID int").where("__offset = 9").collect()[0]
+    assert tuple(row) == (9, "sda7", 2)
 
 
 @pytest.mark.every_spark
 def test_an_inferred_schema_can_be_reused(read: Read, bootstrap: str, topic: str) -> None:
-    value = {"id": 1, "ID": 2, "topic": "b", "value_topic": "a", "leg": [{"a": 3, "A": 4}]}
+    value = {"id": 1, "ID": 2, "topic": "b", "__topic": "a", "leg": [{"a": 3, "A": 4}]}
     produce(bootstrap, topic, [json.dumps(value)])
     frame = read()
-    again = read(frame.schema).where("offset = 9")
+    again = read(frame.schema).where("__offset = 9")
     assert again.schema == frame.schema
-    row = again.selectExpr("id", "value_ID", "value_topic", "value_value_topic", "leg[0].a", "leg[0].value_A").collect()
+    row = again.selectExpr("id_1", "ID_2", "topic", "__topic_", "leg[0].a_1", "leg[0].A_2").collect()
     assert tuple(row[0]) == (1, 2, "b", "a", 3, 4)
 
 
@@ -132,8 +136,8 @@ def test_times_match_from_json(
         theirs = bytes_.selectExpr(f"from_json(cast(value as string), '{schema}') v").select("v.*").selectExpr(*ours)
         expected = theirs.collect()
         assert None not in [row.at for row in expected]
-        for frame in (read(f"{schema}, offset long"), read(valueSchema=schema)):
-            assert frame.where("offset >= 9").orderBy("offset").selectExpr(*ours).collect() == expected, zone
+        for frame in (read(f"{schema}, __offset long"), read(valueSchema=schema)):
+            assert frame.where("__offset >= 9").orderBy("__offset").selectExpr(*ours).collect() == expected, zone
 
 
 @pytest.mark.every_spark
@@ -144,7 +148,7 @@ def test_an_rdd_never_guesses_the_time_zone(
     zoned("Asia/Tokyo")
     local = "local array<map<string, timestamp>>"
     noon = [("2026-07-01 12:00:00",)]
-    frame = read(f"{local}, value_error string").selectExpr("string(local[0].at)").dropna()
+    frame = read(f"{local}, __value_error string").selectExpr("string(local[0].at)").dropna()
     assert frame.collect() == noon
     with pytest.raises(PythonException, match=r'has a time without a zone.*\nhint: add `.option\("timeZone"'):
         frame.rdd.collect()
@@ -156,15 +160,20 @@ def test_timestamp_ntz_keeps_local_times(read: Read, bootstrap: str, topic: str,
     produce(bootstrap, topic, [json.dumps({"at": time}) for time in TIMES])
     zoned("Asia/Tokyo")
     for frame in (
-        read("offset long, at timestamp_ntz, value_error string", badRows="column"),
+        read("__offset long, at timestamp_ntz, __value_error string", badRows="column"),
         read(valueSchema="at timestamp_ntz", badRows="column"),
     ):
-        rows = frame.where("offset >= 9").orderBy("offset").selectExpr("cast(at as string) at", "value_error").collect()
+        rows = (
+            frame.where("__offset >= 9")
+            .orderBy("__offset")
+            .selectExpr("cast(at as string) at", "__value_error")
+            .collect()
+        )
         assert rows[0].at == "2026-01-01 12:00:00"
         assert rows[6].at == "2026-03-29 02:30:00"
         # As in `from_json`.
         assert [row.at for row in rows[4:6]] == [None, None]
-        assert all("timestamp_ntz" in row.value_error for row in rows[4:6])
+        assert all("timestamp_ntz" in row["__value_error"] for row in rows[4:6])
 
 
 @pytest.mark.every_spark
@@ -185,8 +194,8 @@ def test_every_simple_type_of_spark(spark: SparkSession, read: Read, bootstrap: 
     )
     produce(bootstrap, topic, [value + '"inner":{"a":1,"b":[1.5,null]}}', None])
     schema = ", ".join(f"{name} {kind}" for name, kind in types.items())
-    frame = read(f"{schema}, offset long").where("offset >= 9").orderBy("offset")
-    assert [field.dataType.simpleString() for field in frame.drop("offset").schema] == list(types.values())
+    frame = read(f"{schema}, __offset long").where("__offset >= 9").orderBy("__offset")
+    assert [field.dataType.simpleString() for field in frame.drop("__offset").schema] == list(types.values())
     full, tombstone = frame.selectExpr("cast(t as string) at", "*").collect()
     assert full.at == "2024-02-29 12:00:00"
     assert (full.b, full.i, full.l, full.d, full.s, str(full.day), str(full.m)) == (
@@ -206,14 +215,14 @@ def test_bad_rows_fail_or_are_reported_in_a_column(read: Read, bootstrap: str, t
     assert "Traceback" not in str(error.value)
     assert "\nhint: `badRows=column` keeps" in str(error.value)
     rows = (
-        read("offset long, delay long, value_error string", badRows="column")
-        .where("offset >= 8")
-        .orderBy("offset")
+        read("__offset long, delay long, __value_error string", badRows="column")
+        .where("__offset >= 8")
+        .orderBy("__offset")
         .collect()
     )
-    assert [(row.offset, row.delay) for row in rows] == [(8, 8), (9, None), (10, None)]
-    assert rows[0].value_error is None
-    assert all(row.value_error for row in rows[1:])
+    assert [(row["__offset"], row.delay) for row in rows] == [(8, 8), (9, None), (10, None)]
+    assert rows[0]["__value_error"] is None
+    assert all(row["__value_error"] for row in rows[1:])
 
 
 def test_unusual_values_match_from_json(spark: SparkSession, read: Read, bootstrap: str, topic: str) -> None:
@@ -228,12 +237,16 @@ def test_unusual_values_match_from_json(spark: SparkSession, read: Read, bootstr
     ]
     produce(bootstrap, topic, odd)
     schema = "l long, d double, s string, a array<int>, inner struct<a: int, b: int>, m decimal(20, 0)"
-    ours = read(f"offset long, {schema}, value_error string", badRows="column").where("offset >= 9").orderBy("offset")
-    rows = ours.drop("offset", "value_error").collect()
+    ours = (
+        read(f"__offset long, {schema}, __value_error string", badRows="column")
+        .where("__offset >= 9")
+        .orderBy("__offset")
+    )
+    rows = ours.drop("__offset", "__value_error").collect()
     # from_json turns a number that is too large into infinity. We report it as a bad value.
     texts = spark.createDataFrame([(text.replace("1e400", "null"),) for text in odd], "value string")
     assert repr(rows) == repr(texts.selectExpr(f"from_json(value, '{schema}') v").select("v.*").collect())
-    assert [row.value_error is None for row in ours.collect()] == [False, True, False, False, False, False, False]
+    assert [row["__value_error"] is None for row in ours.collect()] == [False, True, False, False, False, False, False]
 
 
 def test_large_integers_are_inferred_as_by_spark(read: Read, bootstrap: str, topic: str) -> None:
@@ -246,9 +259,8 @@ def test_large_integers_are_inferred_as_by_spark(read: Read, bootstrap: str, top
 @pytest.mark.parametrize(
     ("schema", "options", "message"),
     [
-        ("a long, value binary", {}, "valueFormat=json replaces the `value` column with its fields"),
-        ("offset string", {}, "column `offset` of the schema is a record column with the type bigint"),
-        ("a long", {"badRows": "column"}, "add `value_error string, value_raw binary` to the schema"),
+        ("__offset string", {}, "column `__offset` of the schema is a record column with the type bigint"),
+        ("a long", {"badRows": "column"}, "add `__value_error string, __value_raw binary` to the schema"),
         (None, {"valueSchema": "a lung"}, "lung"),
     ],
 )
@@ -299,7 +311,7 @@ def test_inference_matches_read_json(spark: SparkSession, read: Read, bootstrap:
     totals = ["sum(amount)", "max(score)", "max(coupon)"]
     frame = read()
     theirs = spark.read.json(spark.sparkContext.parallelize(texts, 1))
-    assert frame.selectExpr(*totals, "max(string(value_raw))").first() == (*theirs.selectExpr(*totals).first(), "42")
+    assert frame.selectExpr(*totals, "max(string(__value_raw))").first() == (*theirs.selectExpr(*totals).first(), "42")
 
 
 @pytest.mark.every_spark
@@ -317,7 +329,7 @@ def test_a_stream_reports_what_its_inferred_schema_cannot_hold(
     with pytest.raises(StreamingQueryException, match="offset 9 is bad: field `new_0` is not in the inferred schema"):
         stream.run()
     stream.run(badRows="column", valueSample="9")
-    kept = stream.rows().where("value_error is not null").selectExpr("string(value_raw)").collect()
+    kept = stream.rows().where("__value_error is not null").selectExpr("string(__value_raw)").collect()
     # Spark 4.0 only repeats the failed batch; later versions also read the record of the second run.
     assert min(row[0] for row in kept) == '{"new_0": 1}'
 
@@ -325,6 +337,6 @@ def test_a_stream_reports_what_its_inferred_schema_cannot_hold(
 def test_the_option_declares_units_and_encodings(read: Read, bootstrap: str, topic: str) -> None:
     produce(bootstrap, topic, ['{"at": 1767323045678, "born": [-1000], "day": 20487, "price": "BNI="}'])
     schema = "at timestamp, born array<timestamp[ms, UTC]>, day date, price decimal(10, 2)[base64]"
-    frame = read(valueSchema=schema).where("offset = 9")
+    frame = read(valueSchema=schema).where("__offset = 9")
     found = frame.selectExpr("unix_millis(at)", "unix_millis(born[0])", "string(day)", "string(price)").first()
     assert found == (1767323045678, -1000, "2026-02-03", "12.34")

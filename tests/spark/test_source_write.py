@@ -91,7 +91,7 @@ def test_nulls_are_tombstones_and_headers_keep_their_order(
 @pytest.mark.every_spark
 def test_rows_as_json(spark: SparkSession, bootstrap: str, topic: str, write: Write) -> None:
     frame = spark.range(3).selectExpr(
-        "cast(id as string) key", "id as delay", "struct(id as a, 'x' as b) inner", "1 partition"
+        "cast(id as string) __key", "id as delay", "struct(id as a, 'x' as b) inner", "1 __partition"
     )
     write(frame, topic=topic, valueFormat="json")
     rows = written(bootstrap, topic, "key", "value", "partition")
@@ -201,5 +201,5 @@ def test_written_json_can_be_read_with_types(spark: SparkSession, bootstrap: str
 
 def test_columns_beside_an_encoded_value_are_reported(spark: SparkSession, capsys: pytest.CaptureFixture[str]) -> None:
     options = {"kafka.bootstrap.servers": "localhost:9092", "topic": "t", "valueFormat": "json"}
-    Columns.of(spark.sql("select 'k' key, 'a' sensor, 1.5 value").schema, WriteOptions.parse(options))
+    Columns.of(spark.sql("select 'k' __key, 'a' sensor, 1.5 __value").schema, WriteOptions.parse(options))
     assert "these columns are not written: sensor\nhint: " in capsys.readouterr().err

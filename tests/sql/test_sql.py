@@ -37,7 +37,7 @@ pytestmark = pytest.mark.strict_warnings
 BEGIN = datetime(2024, 1, 1, tzinfo=timezone.utc)
 BEGIN_MS = int(BEGIN.timestamp() * 1000)
 EVENT = {"before": None, "after": {"id": 1}, "source": {"ts_ms": 5}, "op": "c"}
-OFFSET, PARTITION, TIME = map(pl.col, ("offset", "partition", "timestamp"))
+OFFSET, PARTITION, TIME = map(pl.col, ("__offset", "__partition", "__timestamp"))
 
 
 def send(target: Any, topic: str, values: list[Any]) -> None:
@@ -86,16 +86,16 @@ def _large(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("condition", "predicate", "offsets", "decoded"),
     [
-        ("partition = 1", PARTITION == 1, 1000, 1000),
-        ("partition IN (0, 2, 9)", PARTITION.is_in([0, 2, 9]), 2000, 2000),
-        ('"offset" BETWEEN 10 AND 19', OFFSET.is_between(10, 19), 30, 30),
-        ('"offset" IN (10, 19)', OFFSET.is_in([10, 19]), 30, 30),
-        ('5 = "offset" AND partition > 1', (pl.lit(5) == OFFSET) & (PARTITION > 1), 1, 1),
-        ('"offset" > 5000', OFFSET > 5000, 0, 0),
-        ("timestamp > '2024-01-01 00:16:29.0005'", BEGIN + timedelta(seconds=989.0005) < TIME, 30, 30),
-        ("timestamp > now() - INTERVAL 1 MINUTE", TIME.dt.date() > BEGIN.date(), 0, 0),
+        ("__partition = 1", PARTITION == 1, 1000, 1000),
+        ("__partition IN (0, 2, 9)", PARTITION.is_in([0, 2, 9]), 2000, 2000),
+        ("__offset BETWEEN 10 AND 19", OFFSET.is_between(10, 19), 30, 30),
+        ("__offset IN (10, 19)", OFFSET.is_in([10, 19]), 30, 30),
+        ("5 = __offset AND __partition > 1", (pl.lit(5) == OFFSET) & (PARTITION > 1), 1, 1),
+        ("__offset > 5000", OFFSET > 5000, 0, 0),
+        ("__timestamp > '2024-01-01 00:16:29.0005'", BEGIN + timedelta(seconds=989.0005) < TIME, 30, 30),
+        ("__timestamp > now() - INTERVAL 1 MINUTE", TIME.dt.date() > BEGIN.date(), 0, 0),
         # An older record can follow at any offset.
-        ("timestamp < '2024-01-01 00:00:10'", BEGIN + timedelta(seconds=10) > TIME, 3000, 30),
+        ("__timestamp < '2024-01-01 00:00:10'", BEGIN + timedelta(seconds=10) > TIME, 3000, 30),
     ],
     ids=range(9),
 )
@@ -104,11 +104,11 @@ def test_only_what_a_condition_needs_is_read(
 ) -> None:
     options = {"value_format": "json", "value_schema": "n long, a long, b string"}
     found = rows(f"SELECT n FROM ordered WHERE {condition} AND a < 6", broker, **options)
-    assert [read[name] for name in ("offsets", "n", "a", "b", "key")] == [offsets, decoded, decoded, 0, 0]
+    assert [read[name] for name in ("offsets", "n", "a", "b", "__key")] == [offsets, decoded, decoded, 0, 0]
     read.clear()
     frame = Topic(ordered, broker).lazy(**options).filter(predicate, pl.col("a") < 6)
     assert frame.select("n").collect().rows() == found
-    assert [read[name] for name in ("offsets", "n", "a", "b", "key")] == [offsets, decoded, decoded, 0, 0]
+    assert [read[name] for name in ("offsets", "n", "a", "b", "__key")] == [offsets, decoded, decoded, 0, 0]
 
 
 @pytest.mark.usefixtures("_large")
@@ -152,7 +152,7 @@ def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]
 def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, select: str, capsys: Any) -> None:
     usual = [{"n": 1, "x": 0.5, "never": None, "s": {"a": 1}}] * 30
     send(broker, topic, [*usual, odd, *usual])
-    query = f'SELECT {select} FROM TOPIC WHERE "offset" > 20'.replace("TOPIC", f'"{topic}"')
+    query = f"SELECT {select} FROM TOPIC WHERE __offset > 20".replace("TOPIC", f'"{topic}"')
     found = rows(query, broker)
     assert "inferring the fields from" in capsys.readouterr().err
     assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
@@ -161,7 +161,7 @@ def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, sele
 @pytest.mark.usefixtures("_large")
 def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str, capsys: Any) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 2, "user": "Ann"}, *[{"n": 1}] * 30])
-    assert rows(f"""SELECT n FROM "{topic}" WHERE n::text = 'user' AND "offset" < 5""", broker) == []
+    assert rows(f"""SELECT n FROM "{topic}" WHERE n::text = 'user' AND "__offset" < 5""", broker) == []
     assert "all records" not in capsys.readouterr().err
     assert rows(f"""SELECT n FROM "{topic}" WHERE user = 'Ann'""", broker) == [(2,)]
 
@@ -175,7 +175,7 @@ def test_values_that_a_sample_has_missed_are_reported(broker: Any, topic: str) -
         assert rows(f'SELECT sum(n) FROM "{topic}"', broker) == [(60.5,)]
     with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
         frame = Topic(topic, broker).lazy()
-    assert frame.select(pl.sum("n"), pl.count("value_error")).collect().rows() == [(60.5, 1)]
+    assert frame.select(pl.sum("n"), pl.count("__value_error")).collect().rows() == [(60.5, 1)]
 
 
 @pytest.mark.usefixtures("_large")
@@ -189,7 +189,7 @@ def test_a_lazy_frame_has_the_fields_of_all_records(broker: Any, topic: str) -> 
 
 def test_a_field_can_have_a_name_that_pyarrow_uses(broker: Any, topic: str) -> None:
     send(broker, topic, [{"__filename": "a", "n": 1}, {"__filename": "b", "n": 2}])
-    assert rows(f"""SELECT n FROM "{topic}" WHERE __filename = 'b' AND "offset" < 5""", broker) == [(2,)]
+    assert rows(f"""SELECT n FROM "{topic}" WHERE __filename = 'b' AND "__offset" < 5""", broker) == [(2,)]
     assert rows(f'SELECT __filename FROM "{topic}" WHERE n = 1', broker) == [("a",)]
 
 
@@ -198,17 +198,17 @@ def test_a_narrow_terminal_shows_the_fields(broker: Any, topic: str, capsys: Any
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     cli.main(cluster=broker, config={}, lake=[], topic_option=[], raw=False, query=f'FROM "{topic}"')
-    assert {"carrier", "origin", "delay", "offset"} <= set(capsys.readouterr().out.split())
+    assert {"carrier", "origin", "delay", "__offset"} <= set(capsys.readouterr().out.split())
 
 
 def test_one_query_sees_one_range(target: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     send(target, topic, [{"n": 1}, {"n": 2}])
     frame, batches = Topic(topic, target).lazy(), TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", lambda *part: send(target, topic, [{"n": 9}]) or batches(*part))
-    query = f'SELECT sum(a.n), sum(b.offset), max(c.n) FROM "{topic}" a, "{topic}" b, current_state(\'{topic}\') c'
+    query = f'SELECT sum(a.n), sum(b.__offset), max(c.n) FROM "{topic}" a, "{topic}" b, current_state(\'{topic}\') c'
     assert rows(query, target) == [(6, 2, 2)]
     for _ in range(2):
-        assert frame.join(frame.filter(OFFSET > 0), on="key").select("n").sort("n").collect().rows() == [(1,), (2,)]
+        assert frame.join(frame.filter(OFFSET > 0), on="__key").select("n").sort("n").collect().rows() == [(1,), (2,)]
 
 
 def test_an_open_transaction_is_left_out(target: Any, topic: str) -> None:
@@ -256,14 +256,15 @@ def test_names(broker: Any, tmp_path: Path) -> None:
     for query, hint in {
         "FROM shop.orders": 'double quotes: "shop.orders"',
         "FROM Big-Orders": 'double quotes: "Big-Orders"',
-        "SELECT offset FROM orders": 'double quotes: "offset"',
+        "SELECT offset FROM orders": '`__offset`, or for a field or a raw topic: "offset"',
+        "SELECT key FROM orders": "as in `__key`",
         "FROM ordrs": "did you mean the topic `orders`",
         "FROM current_state('ordrs')": "name ordrs does not exist!\nhint",
         "orders": "to read the topic",
         "query.sql": "to run a file",
         "DELETE FROM orders": "read-only",
         "INSERT INTO orders (id) VALUES (1)": "read-only",
-        "FROM orders WHERE key LIKE 'a%'": "are bytes",
+        "FROM orders WHERE __key LIKE 'a%'": "are bytes",
         "SELECT value FROM orders": "--raw",
         "SELECT date_trunc('day', name) FROM orders": "cast them",
         "FROM orders EMIT CHANGES": "exist now",
@@ -335,7 +336,7 @@ def test_swapped_arguments_get_a_hint(target: Any, call: Any) -> None:
         (pa.table({"id": [1]}), "as Avro", "id"),
         (pa.Table.from_pylist([EVENT | {"before": {"id": 1}}]), "change events in Avro", "__op"),
         (["text", "17", b"\xff", ""], "as bytes", "value"),
-        ([], "as the format of each value", "key"),
+        ([], "as the format of each value", "__key"),
     ],
 )
 def test_formats_are_recognized(broker: Any, topic: str, capsys: Any, *, values: Any, shown: str, column: str) -> None:
@@ -399,9 +400,9 @@ def random_condition(rng: random.Random, depth: int = 2) -> tuple[str, pl.Expr]:
         (one, left), (other, right) = random_condition(rng, depth - 1), random_condition(rng, depth - 1)
         both = f"({one} AND {other})", left & right
         return rng.choice([both, both, (f"({one} OR {other})", left | right), (f"(NOT {one})", ~left)])
-    name, top = rng.choice([("partition", 3), ("offset", 70), ("timestamp", 200), ("n", 9), ("x", 3)])
+    name, top = rng.choice([("__partition", 3), ("__offset", 70), ("__timestamp", 200), ("n", 9), ("x", 3)])
     values: list[Any] = sorted(rng.randint(-1, top) for _ in range(2))
-    if name == "timestamp":
+    if name == "__timestamp":
         values = [BEGIN + timedelta(milliseconds=value + rng.choice([0, 0.5])) for value in values]
     column, (low, high) = pl.col(name), (f"'{value}'" for value in values)
     signs = {"<": "lt", "<=": "le", ">": "gt", ">=": "ge", "=": "eq", "<>": "ne"}
@@ -411,7 +412,7 @@ def random_condition(rng: random.Random, depth: int = 2) -> tuple[str, pl.Expr]:
         (f'{high} {sign} "{name}"', compare(pl.lit(values[1]), column)),
         (f'"{name}" BETWEEN {low} AND {high}', column.is_between(*values)),
     ]
-    if name in ("partition", "offset", "n"):
+    if name in ("__partition", "__offset", "n"):
         forms += [
             (f'"{name}" IN ({low}, {high})', column.is_in(values)),
             (f'"{name}" % 5 {sign} 1.5', compare(column % 5, 1.5)),
@@ -444,7 +445,7 @@ def compare_random_queries(target: Any, topic: str, folder: Path, count: int) ->
     eager = [Topic(topic, target).to_polars(value_format="json"), Topic(topic, target).to_polars(lake=folder / "2")]
     for _ in range(count):
         (one, first), (other, second) = random_condition(rng), random_condition(rng)
-        names, limit = rng.sample(["key", "n", "s", "partition", "offset", "timestamp"], 2), rng.randrange(60)
+        names, limit = rng.sample(["__key", "n", "s", "__partition", "__offset", "__timestamp"], 2), rng.randrange(60)
         columns, source = '"' + '", "'.join(names) + '"', f'FROM "{topic}" WHERE'
         query = rng.choice(
             [
@@ -452,8 +453,8 @@ def compare_random_queries(target: Any, topic: str, folder: Path, count: int) ->
                 f"SELECT {columns}, count(*), sum(s.a) {source} {one} GROUP BY ALL",
                 f"SELECT {columns} {source} {one} ORDER BY ALL DESC LIMIT {limit}",
                 f"SELECT count(*) FROM ({source} {one} LIMIT {limit})",
-                f"SELECT a.offset, b.n FROM ({source} {one}) a LEFT JOIN ({source} {other}) b USING (key)",
-                f'SELECT {columns} {source} "offset" IN (SELECT s.a {source} {one})',
+                f"SELECT a.__offset, b.n FROM ({source} {one}) a LEFT JOIN ({source} {other}) b USING (__key)",
+                f"SELECT {columns} {source} __offset IN (SELECT s.a {source} {one})",
             ]
         )
         has_lake, query = rng.random() < 0.3, f"FROM ({query}) ORDER BY ALL"
@@ -489,7 +490,7 @@ def test_apache_kafka(tmp_path: Path, request: pytest.FixtureRequest) -> None:
 def test_the_directory_of_a_stopped_broker(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path) as broker:
         send(broker, "a-1", [{"n": 1}, {"n": 2}])
-    assert rows('SELECT sum(a.n + b.offset) FROM "a-1" a, "a-1" b', tmp_path) == [(8,)]
+    assert rows('SELECT sum(a.n + b.__offset) FROM "a-1" a, "a-1" b', tmp_path) == [(8,)]
 
 
 def test_a_missing_library_names_the_extra(broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -498,11 +499,31 @@ def test_a_missing_library_names_the_extra(broker: Any, monkeypatch: pytest.Monk
         rows("SELECT 1", broker)
 
 
-def test_a_field_that_is_named_like_a_column_gets_a_note(broker: Any, topic: str, capsys: Any) -> None:
-    send(broker, topic, [{"timestamp": 1}])
-    for column, has_note in {"timestamp": True, "value_timestamp": False}.items():
-        rows(f'SELECT {column} FROM "{topic}"', broker)
-        assert ("`value_timestamp`" in capsys.readouterr().err) == has_note
+def test_fields_keep_their_names(broker: Any, topic: str) -> None:
+    fields = {"value": 21.5, "key": "k", "topic": "sports", "partition": 9, "offset": 42, "timestamp": 1}
+    send(broker, topic, [fields])
+    for table in (f'"{topic}"', f"current_state('{topic}')"):
+        query = f'SELECT avg(value), max(__offset) FROM {table} WHERE partition = 9 AND "offset" > 9 AND timestamp < 2'
+        assert rows(query, broker) == [(21.5, 0)]
+    assert Topic(topic, broker).lazy().filter(**fields).select(*fields).collect().to_dicts() == [fields]
+
+
+def test_no_spelling_answers_for_another(broker: Any, topic: str, capsys: Any) -> None:
+    send(broker, topic, [{"userId": 1, "userID": 2, "s": {"a": 3, "A": 4}}, {}])
+    query = f'SELECT userId_1, s.a_1 FROM "{topic}" WHERE userID_2 = 2 AND s.A_2 = 4'
+    assert rows(query, broker) == [(1, 3)]
+    assert "`userId` is `userId_1`, `userID` is `userID_2`" in capsys.readouterr().err
+    for name, candidate in {"userID": "userID_2", "userId": "userId_1", "s.A": "a_1"}.items():
+        with pytest.raises(headwater.QueryError, match=candidate):
+            rows(f'SELECT {name} FROM "{topic}"', broker)
+    assert Topic(topic, broker).lazy().select("userId", "userID").collect().row(0) == (1, 2)
+
+
+@pytest.mark.usefixtures("_large")
+def test_a_sample_does_not_hide_a_spelling(broker: Any, topic: str) -> None:
+    send(broker, topic, [{"userID" if n == 50 else "userId": n} for n in range(100)])
+    with pytest.raises(headwater.QueryError, match="userID_2"):
+        rows(f'SELECT sum(userID) FROM "{topic}"', broker)
 
 
 def test_a_failed_read_frees_its_database(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any) -> None:

@@ -129,7 +129,7 @@ def test_a_state_of_many_runs() -> None:
 def test_only_closed_windows_are_final() -> None:
     counts = streams.Job("test").stream("in", "v long", key="k").window("1h").agg(n=streams.count())
     times = [datetime(2013, 1, 1, hour, tzinfo=timezone.utc) for hour in (5, 6)]
-    rows = pl.DataFrame({"k": "a", "v": 1, "timestamp": times})
+    rows = pl.DataFrame({"k": "a", "v": 1, "__timestamp": times})
     assert counts.test(rows, close_windows=False).rows() == [("a", *times, 1)]
 
 

@@ -92,6 +92,16 @@ def test_deduplication_reports_a_clock_that_has_jumped(broker: Broker, caplog: p
     assert "offset 0 (key 'fast')" in caplog.text
 
 
+def test_fields_keep_their_names(broker: Broker) -> None:
+    fields = {"key": 1, "value": 2, "topic": 3, "partition": 4, "offset": 5, "timestamp": 6, "id": 7, "ID": 8}
+    send(broker, "one", pl.DataFrame([fields | {"__timestamp": 9}]))
+    job = streams.Job("job", broker)
+    job.stream("one", dict.fromkeys([*fields, "__offset", "__timestamp"], "long") | {"__topic": "string"}).to("out")
+    job.catch_up()
+    written = json.loads(pl.DataFrame(headwater.scan("out", broker))["value"].item())
+    assert written == fields | {"__offset": 0, "__timestamp": 9, "__topic": "one"}
+
+
 def test_the_type_of_a_record(broker: Broker) -> None:
     send(broker, "one", pl.DataFrame({"offset": [1]}), value_format="avro")
     name = pl.DataFrame(headwater.scan("one", broker, value_format="avro", columns=["__type"])).item()

@@ -32,12 +32,12 @@ def send(target: Any, topic: str, rows: pl.DataFrame, **columns: Any) -> None:
 
 
 def read(target: Any, topic: str, schema: Any) -> pl.DataFrame:
-    return pl.DataFrame(headwater.scan(topic, target, value_format="json", value_schema=schema, columns=["value"]))
+    return pl.DataFrame(headwater.scan(topic, target, value_format="json", value_schema=schema, columns=["__fields"]))
 
 
 def read_current(target: Any, topic: str, schema: Any, value_format: str = "json") -> pl.DataFrame:
     """Returns the rows that compaction would keep."""
-    columns = ["partition", "key", "__tombstone", "value"]
+    columns = ["__partition", "__key", "__tombstone", "__fields"]
     records = pl.DataFrame(
         headwater.scan(topic, target, value_format=value_format, value_schema=schema, columns=columns)
     )

@@ -16,7 +16,8 @@ import pyarrow as pa
 import pytest
 from headwater import MisuseError, Topic
 from headwater._query import state
-from headwater._scan.source import RECORD_COLUMNS, TopicSource
+from headwater._scan.names import DECODED
+from headwater._scan.source import TopicSource
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -43,7 +44,7 @@ def current(target: Any, topic: str, where: str = "true", **options: Any) -> lis
     "options",
     [
         {"envelope": "debezium", "key_format": "json"},
-        {"value_format": "json", "columns": ["key", "value", "partition", "offset", "__tombstone"]},
+        {"value_format": "json", "columns": ["__key", "__fields", "__partition", "__offset", "__tombstone"]},
     ],
 )
 def test_random_changes(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, options: Any) -> None:
@@ -71,8 +72,8 @@ def test_random_changes(broker: Any, topic: str, tmp_path: Path, monkeypatch: An
 def test_a_condition_does_not_bring_back_old_rows(broker: Any, topic: str) -> None:
     send(broker, topic, (0, "a", {"n": 1}), (0, "b", {"n": 2}), (0, "a", {"n": 3}), (0, "c", {}))
     assert current(broker, topic) == [2, 3, None]
-    assert current(broker, topic, '"offset" < 2') == current(broker, topic, "n < 3") == [2]
-    assert Topic(topic, broker).lazy(current_state=True).filter(pl.col("offset") < 2).collect().height == 1
+    assert current(broker, topic, "__offset < 2") == current(broker, topic, "n < 3") == [2]
+    assert Topic(topic, broker).lazy(current_state=True).filter(pl.col("__offset") < 2).collect().height == 1
     assert current(broker, topic, end=2) == [1, 2]
     raw = Topic(topic, broker).to_arrow(current_state=True, columns=["value", "__key"])
     assert raw.to_pylist()[-1] == {"value": b"{}", "__key": b'"c"'}
@@ -84,7 +85,7 @@ def test_a_table_without_tombstones_warns(broker: Any, topic: str, tmp_path: Pat
     with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
         assert current(broker, topic, lake=tmp_path) == [2]
     send(broker, topic, (0, "c", {"n": None}))
-    headwater.export(topic, broker, tmp_path, columns=[*RECORD_COLUMNS, "key", "value", "__tombstone"])
+    headwater.export(topic, broker, tmp_path, columns=[*DECODED[2:], "__key", "__fields", "__tombstone"])
     with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
         assert Topic(topic, broker).count(current_state=True, lake=tmp_path) == 2
     with pytest.raises(MisuseError, match="only applies to a scan"):
@@ -95,7 +96,7 @@ def test_a_moved_or_missing_key_stops_the_read(broker: Any, topic: str) -> None:
     assert Topic(topic, broker).count(current_state=True) == 0
     send(broker, topic, (0, "a", {"n": 1}), (2, "a", None))
     with pytest.raises(MisuseError, match="is in the partitions 0 and 2"):
-        current(broker, topic, "partition = 0")
+        current(broker, topic, "__partition = 0")
     send(broker, topic, (0, "a", None))
     assert current(broker, topic) == []
     send(broker, topic, (1, None, {"n": 1}))

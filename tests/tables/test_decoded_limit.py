@@ -30,7 +30,8 @@ def poll(consumer, options):
     if options is None:
         return [(record.partition, record.offset) for record in consumer.poll()]
     table = pa.table(consumer.poll_arrow(**options))
-    return list(zip(table["partition"].to_pylist(), table["offset"].to_pylist(), strict=True))
+    prefix = "__" if "value_format" in options else ""
+    return list(zip(table[f"{prefix}partition"].to_pylist(), table[f"{prefix}offset"].to_pylist(), strict=True))
 
 
 def test_a_large_batch_stops_every_reader(broker, topic, tmp_path):
@@ -110,7 +111,7 @@ def test_a_large_value_is_a_bad_row(broker, topic, value):
     with pytest.raises(pa.ArrowException, match=f"{topic}-0: the value at offset 1 is bad: .*{SETTING}"):
         pa.table(headwater.scan(topic, broker, config=CONFIG, **options))
     table = pa.table(headwater.scan(topic, broker, config=CONFIG, bad_rows="column", **options))
-    assert (table["a"].to_pylist(), table["value_raw"].to_pylist()) == ([[1], None, [2]], [None, text, None])
+    assert (table["a"].to_pylist(), table["__value_raw"].to_pylist()) == ([[1], None, [2]], [None, text, None])
     assert len(pa.table(headwater.scan(topic, broker, **options))) == 3
 
 

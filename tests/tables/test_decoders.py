@@ -28,7 +28,7 @@ def read(broker):
         with headwater.Producer(broker) as producer:
             producer.produce_many(topic, values, partition=0)
         scan = headwater.scan(
-            topic, broker, value_format=value_format, value_schema=schema, columns=["value"], **options
+            topic, broker, value_format=value_format, value_schema=schema, columns=["__fields"], **options
         )
         table = pa.table(scan)
         table.validate(full=True)
@@ -108,11 +108,11 @@ def check_mutations(broker, topic, rng, values, **options):
         ]
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, values * 5 + mixed, partition=0)
-    table = pa.table(headwater.scan(topic, broker, columns=["value"], bad_rows="column", **options))
+    table = pa.table(headwater.scan(topic, broker, columns=["__fields"], bad_rows="column", **options))
     table.validate(full=True)
     clean, table = table[: len(values) * 5], table[len(values) * 5 :]
     assert table[::2].equals(clean)
-    raw = table["value_raw"].to_pylist()
+    raw = table["__value_raw"].to_pylist()
     assert any(raw)
     assert all(kept in (None, value) for kept, value in zip(raw, mixed, strict=True))
 
@@ -153,7 +153,7 @@ def test_avro_unions_uuids_and_recursion(read):
     ids=range(6),
 )
 def test_hostile_avro_values(read, kind, value, reason):
-    assert reason in read([value], "avro", record("R", a=kind), bad_rows="column")[0]["value_error"]
+    assert reason in read([value], "avro", record("R", a=kind), bad_rows="column")[0]["__value_error"]
 
 
 def test_a_schema_of_exponential_size(read):
@@ -162,7 +162,7 @@ def test_a_schema_of_exponential_size(read):
         schema = record(f"R{level + 1}", a=schema, b=f"R{level}")
     with pytest.raises(headwater.CorruptRecordError, match="more than 4096"):
         read([b""], "avro", schema)
-    assert "too many values" in read([b""], "avro", (schema, "a string"), bad_rows="column")[0]["value_error"]
+    assert "too many values" in read([b""], "avro", (schema, "a string"), bad_rows="column")[0]["__value_error"]
 
 
 SCALARS = {
@@ -243,7 +243,7 @@ def test_well_known_types_and_deep_nesting(read, tmp_path):
         deep = bytes([10, len(deep) & 127 | 128, len(deep) >> 7]) + deep
     good, bad = read([message.SerializeToString(), deep], "protobuf", proto, bad_rows="column")
     assert (good["at"], good["count"], good["extra"]) == (EPOCH + dt.timedelta(0, -1, 5), 0, '{"a":[1.5,null,"x"]}')
-    assert "nested too deeply" in bad["value_error"]
+    assert "nested too deeply" in bad["__value_error"]
 
 
 def test_a_frame_that_also_reads_as_fields(read):
@@ -252,7 +252,7 @@ def test_a_frame_that_also_reads_as_fields(read):
     # As fields, this frame is four zeros and the length of the second record.
     assert read([b"\0\0\0\0\x7e" + avro(schema, row) for row in rows], "avro", schema) == rows
     (alone,) = read([b"\0\0\0\0\x7e" + avro(schema, rows[1])], "avro", schema, bad_rows="column")
-    assert "can be fields or the schema id 126" in alone["value_error"]
+    assert "can be fields or the schema id 126" in alone["__value_error"]
     plain = read([avro(schema, rows[0]), b"\0\0\0\0\x7e" + avro(schema, rows[1])], "avro", schema)
     assert [row["a"] for row in plain] == [1, 0]
 
@@ -266,7 +266,7 @@ def test_a_row_cannot_be_far_larger_than_its_record(read):
     values = [avro(NULLS, {"a": [None] * count, "n": count}) for count in (1, 500, 2)]
     rows = read(values, "avro", (NULLS, WIDE), bad_rows="column")
     assert [(row["a"], row["n"]) for row in rows] == [([None], 1), (None, 500), ([None] * 2, 2)]
-    assert "far larger than the record" in rows[1]["value_error"]
+    assert "far larger than the record" in rows[1]["__value_error"]
 
 
 def test_large_rows_are_spread_over_batches(broker, topic):
@@ -277,7 +277,7 @@ def test_large_rows_are_spread_over_batches(broker, topic):
     with headwater.Consumer(broker, [topic]) as consumer:
         for source in (headwater.scan(topic, broker, **options), consumer.poll_arrow(**options)):
             table = pa.table(source)
-            for name in ("key", "n", "offset"):
+            for name in ("__key", "n", "__offset"):
                 assert [chunk.to_pylist() for chunk in table[name].chunks] == [[0, 1, 2], [3, 4, 5], [6]]
 
 

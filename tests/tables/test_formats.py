@@ -40,7 +40,7 @@ def send(broker, topic, value, key=None, **serializers):
         producer.produce(topic, value, key=key, partition=0)
 
 
-def rows(topic, target, columns=("value",), **options):
+def rows(topic, target, columns=("__fields",), **options):
     return pa.table(headwater.scan(topic, target, columns=columns, **options)).to_pylist()
 
 
@@ -57,12 +57,12 @@ def orders(broker, registry, topic):
 
 def test_versions_become_one_table(target, orders):
     assert rows(orders, target, value_format="avro") == ORDERS
-    assert rows(orders, target, ["key", "to.city"], value_format="auto", key_format="avro") == [
-        {"key": "k", "to.city": city} for city in (None, "Oslo")
+    assert rows(orders, target, ["__key", "to.city"], value_format="auto", key_format="avro") == [
+        {"__key": "k", "to.city": city} for city in (None, "Oslo")
     ]
     assert rows(orders, target, value_format="avro", value_schema="id string") == [{"id": "1"}, {"id": str(2**40)}]
     with headwater.Consumer(target, [orders]) as consumer:
-        polls = [consumer.poll_arrow(max_records=1, value_format="avro", columns=["value"]) for _ in ORDERS]
+        polls = [consumer.poll_arrow(max_records=1, value_format="avro", columns=["__fields"]) for _ in ORDERS]
     assert [pa.table(poll).to_pylist() for poll in polls] == [ORDERS[:1], ORDERS[1:]]
 
 
@@ -103,8 +103,8 @@ def test_bad_records_affect_only_their_rows(broker, orders):
     send(broker, orders, b"\0\0\1\0\0\2")
     send(broker, orders, None, b"plain")
     with pytest.warns(RuntimeWarning, match="cannot be decoded: 2.*unknown schema id 65536"):
-        found = rows(orders, broker, ["key", "id"], value_format="avro", key_format="avro")
-    assert [(row["id"], row["value_raw"], row["key_raw"]) for row in found] == [
+        found = rows(orders, broker, ["__key", "id"], value_format="avro", key_format="avro")
+    assert [(row["id"], row["__value_raw"], row["__key_raw"]) for row in found] == [
         (1, None, None),
         (2**40, None, None),
         (None, b"\0\0\1\0\0\2", None),
@@ -112,7 +112,7 @@ def test_bad_records_affect_only_their_rows(broker, orders):
     ]
     assert (
         "the format `avro`, not `protobuf`"
-        in rows(orders, broker, value_format="protobuf", bad_rows="column")[0]["value_error"]
+        in rows(orders, broker, value_format="protobuf", bad_rows="column")[0]["__value_error"]
     )
 
 
@@ -134,22 +134,22 @@ def test_json_schema_keeps_undeclared_fields_and_plain_json_gets_a_hint(broker, 
     )
     assert rows(topic, broker, ["day"], value_format="json-schema") == [{"day": dt.date(2024, 2, 29)}]
     with pytest.warns(RuntimeWarning, match="begins with the schema id"):
-        assert "use the format `auto`" in rows(topic, broker, value_format="json")[0]["value_error"]
+        assert "use the format `auto`" in rows(topic, broker, value_format="json")[0]["__value_error"]
 
 
 @pytest.mark.parametrize("schemas", [True, False])
 def test_debezium(broker, topic, schemas):
     for event in debezium.recorded(schemas=schemas):
         send(broker, topic, event["value"] and json.dumps(event["value"]), json.dumps(event["key"]))
-    found = rows(topic, broker, ["key.id", "value"], envelope="debezium", key_format="json", bad_rows="column")
+    found = rows(topic, broker, ["__key.id", "__fields"], envelope="debezium", key_format="json", bad_rows="column")
     for row, event in zip(found, debezium.recorded(schemas=False), strict=True):
-        assert row["key.id"] == event["key"]["id"]
+        assert row["__key.id"] == event["key"]["id"]
         value = event["value"]
         assert (row["id"], row["__op"], row["__source_ts_ms"]) == (
-            (row["key.id"], value["op"], value["source"]["ts_ms"]) if value else (None,) * 3
+            (row["__key.id"], value["op"], value["source"]["ts_ms"]) if value else (None,) * 3
         )
         # Row 7 has infinite times.
-        assert row["value_error"] is None or row["id"] == 7
+        assert row["__value_error"] is None or row["id"] == 7
     assert 42 in [row["added"] for row in found]
     if schemas:
         moment = dt.datetime(2024, 2, 29, 13, 14, 15, 123456)
@@ -226,7 +226,7 @@ def test_the_rest_api(broker, orders):
     (record,) = get(f"records?decode=true&search={2**40}").json()["records"]
     assert json.loads(record["decoded"]["value"]) == ORDERS[1]
     assert r"{\"id\":1}" in get("tail?decode=true&start=earliest&limit=1").text
-    assert list(map(json.loads, get("records.jsonl?value_format=avro&columns=value").text.splitlines())) == ORDERS
+    assert list(map(json.loads, get("records.jsonl?value_format=avro&columns=__fields").text.splitlines())) == ORDERS
 
 
 def test_a_registry_with_tls_and_login(broker, topic):

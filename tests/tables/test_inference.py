@@ -19,7 +19,7 @@ import pytest
 pytestmark = pytest.mark.strict_warnings
 
 Target = headwater.Broker | str
-JSON: dict[str, Any] = {"value_format": "json", "columns": ["value"]}
+JSON: dict[str, Any] = {"value_format": "json", "columns": ["__fields"]}
 UTC = dt.timezone.utc
 
 
@@ -42,8 +42,8 @@ def test_a_late_surprise(broker: headwater.Broker, topic: str) -> None:
         with pytest.raises(headwater.CorruptRecordError, match=f"offset 1500 is bad: {problem}"):
             table(**JSON, **options)
         kept = table(**JSON, **options, bad_rows="column")
-        assert kept["value_error"].drop_null().to_pylist() == [problem]
-        assert [json.loads(raw) for raw in kept["value_raw"].drop_null().to_pylist()] == [late]
+        assert kept["__value_error"].drop_null().to_pylist() == [problem]
+        assert [json.loads(raw) for raw in kept["__value_raw"].drop_null().to_pylist()] == [late]
 
 
 def test_a_table_equals_that_of_duckdb(broker: headwater.Broker, target: Target, topic: str, tmp_path: Path) -> None:
@@ -68,11 +68,11 @@ def test_values_that_are_not_objects_are_kept(broker: headwater.Broker, target: 
     bad = [b"", b"42", b"[1]", b'"text"', b"null", b"\x00\xff", b'{"a": 1', b'{"a": 1, "a": 2}', b'{"a": nul}']
     bad += [b'{"\xff": 1}', b'{"a": 1, "b": "\xff"}', rb'{"a\u0000": 1}']
     fill(broker, topic, [{"a": 1, "b": "x"}, None, *bad])
-    with pytest.warns(RuntimeWarning, match=f"not valid JSON objects: {len(bad)}; the column `value_error`"):
+    with pytest.warns(RuntimeWarning, match=f"not valid JSON objects: {len(bad)}; the column `__value_error`"):
         table = headwater.Topic(topic, target).to_arrow(**JSON)
-    assert table.schema.names == ["a", "b", "value_error", "value_raw"]
-    assert table["value_raw"].to_pylist() == [None, None, *bad]
-    assert table["value_error"].null_count == 2
+    assert table.schema.names == ["a", "b", "__value_error", "__value_raw"]
+    assert table["__value_raw"].to_pylist() == [None, None, *bad]
+    assert table["__value_error"].null_count == 2
     with pytest.raises(headwater.CorruptRecordError, match="offset 2 is bad"):
         headwater.Topic(topic, target).to_arrow(**JSON, bad_rows="fail")
 
@@ -81,7 +81,7 @@ def test_a_topic_without_objects(broker: headwater.Broker, topic: str) -> None:
     assert broker.topics[topic].to_polars(value_format="json").shape == (0, 7)
     fill(broker, topic, ["1", "{}"])
     with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
-        assert broker.topics[topic].to_arrow(**JSON)["value_raw"].to_pylist() == [b"1", None]
+        assert broker.topics[topic].to_arrow(**JSON)["__value_raw"].to_pylist() == [b"1", None]
 
 
 def test_an_empty_range_has_the_columns_of_the_topic(broker: headwater.Broker, topic: str) -> None:
@@ -105,7 +105,7 @@ def test_the_schema_of_polls_grows(
     with headwater.Consumer(target, topic) as consumer:
         batches = [pa.table(consumer.poll_arrow(max_records=1, timeout=30, **JSON)) for _ in values]
         with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
-            assert pa.table(consumer.poll_arrow(timeout=30, **JSON))["value_raw"].to_pylist() == [b"junk"]
+            assert pa.table(consumer.poll_arrow(timeout=30, **JSON))["__value_raw"].to_pylist() == [b"junk"]
     table = pa.concat_tables(batches, promote_options="permissive")
     assert table.to_pylist() == [dict.fromkeys("abc") | value for value in values]
     assert capsys.readouterr().err.splitlines() == [
@@ -121,7 +121,7 @@ def export_day(broker: headwater.Broker, topic: str, to: Path, day: int, **optio
 
 
 def amounts(folder: Path) -> list[Any]:
-    return [row[0] for row in duckdb.sql(f"select amount from '{folder}/**/*.parquet' order by \"offset\"").fetchall()]
+    return [row[0] for row in duckdb.sql(f"select amount from '{folder}/**/*.parquet' order by __offset").fetchall()]
 
 
 def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
@@ -134,17 +134,17 @@ def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, t
     ]
     for day, values in enumerate(days, start=1):
         fill(broker, topic, values, day)
-        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
+        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="__timestamp")
     fill(broker, topic, ["junk"], 6)
     with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
-        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
-    headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
+        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="__timestamp")
+    headwater.export(topic, broker, tmp_path, value_format="json", partition_by="__timestamp")
 
     with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
         expected = broker.topics[topic].to_arrow(value_format="json")
     names, files = expected.schema.names, f"{tmp_path}/**/*.parquet"
-    assert ds.dataset(tmp_path).to_table().sort_by("offset").to_pylist() == expected.to_pylist()
-    assert pl.read_parquet(files).sort("offset").select(names).rows() == pl.DataFrame(expected).rows()
+    assert ds.dataset(tmp_path).to_table().sort_by("__offset").to_pylist() == expected.to_pylist()
+    assert pl.read_parquet(files).sort("__offset").select(names).rows() == pl.DataFrame(expected).rows()
     assert amounts(tmp_path) == [20, 0.4, 19.99, None, None]
     assert duckdb.sql(f"select max(score), max(coupon) from '{files}'").fetchall() == [(10, "A")]
 
@@ -182,7 +182,7 @@ def test_a_topic_of_the_same_name_changes_no_export(broker: headwater.Broker, to
 def test_selected_columns_still_show_bad_values(broker: headwater.Broker, topic: str) -> None:
     fill(broker, topic, [{"a": 1}, {"a": 1.5}])
     table = broker.topics[topic].to_arrow(value_format="json", sample=1, columns=["a"], bad_rows="column")
-    assert table.drop_columns("value_error").to_pydict() == {"a": [1, None], "value_raw": [None, b'{"a": 1.5}']}
+    assert table.drop_columns("__value_error").to_pydict() == {"a": [1, None], "__value_raw": [None, b'{"a": 1.5}']}
 
 
 def test_pandas_keeps_nested_integers(broker: headwater.Broker, topic: str) -> None:
@@ -236,4 +236,4 @@ def test_forms_of_times_and_decimals(broker: headwater.Broker, topic: str, tmp_p
     for table in (pa.table(scan), pa.table(again), ds.dataset(tmp_path / "out").to_table()):
         (row,) = table.to_pylist()
         assert [(kind, text, row[f"f{n}"]) for n, (kind, text, _) in enumerate(FORMS)] == FORMS
-        assert "expected timestamp, got 86400000 (name the unit of the number in the type" in row["value_error"]
+        assert "expected timestamp, got 86400000 (name the unit of the number in the type" in row["__value_error"]

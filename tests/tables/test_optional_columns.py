@@ -10,7 +10,7 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
 pytestmark = pytest.mark.strict_warnings
 
-OPTIONAL = ["__key", "__value", "__tombstone", "__schema_id", "__type"]
+OPTIONAL = ["__key_bytes", "__value", "__tombstone", "__schema_id", "__type"]
 PAID, REFUNDED = (
     {"type": "record", "name": name, "namespace": "shop", "fields": [{"name": "id", "type": "long"}]}
     for name in ("Paid", "Refunded")
@@ -47,11 +47,11 @@ def test_records_of_different_types_are_different_rows(broker):
     assert "__type" not in scan(broker, "events", value_format="avro", end=1)
     schema = pickle.loads(pickle.dumps(headwater.infer_schema("events", broker, value_format="avro")))
     assert schema.record_types == rows["__type"][:2]
-    assert scan(broker, "events", value_format="avro", value_schema=schema, columns=["value"]) == rows
+    assert scan(broker, "events", value_format="avro", value_schema=schema, columns=["__fields"]) == rows
 
-    rows |= {"key": [7] * 3, "__key": [b"7"] * 3, "__value": values, "__tombstone": [False, False, True]}
+    rows |= {"__key": [7] * 3, "__key_bytes": [b"7"] * 3, "__value": values, "__tombstone": [False, False, True]}
     rows["__schema_id"] = [value and value[4] for value in values]
-    options = {"value_format": "avro", "key_format": "json", "columns": ["key", "value", *OPTIONAL]}
+    options = {"value_format": "avro", "key_format": "json", "columns": ["__key", "__fields", *OPTIONAL]}
     assert scan(broker, "events", batch_size=2, **options) == rows
     with headwater.Consumer(broker, auto_offset_reset="earliest") as consumer:
         consumer.assign([("events", 0)])
@@ -76,8 +76,8 @@ def test_the_type_in_each_format_needs_no_valid_fields(broker):
 def test_a_field_with_the_name_of_an_optional_column_is_renamed(broker):
     send(broker, "names", b'{"__tombstone": "x"}', b"{}", None)
     flags = {"__tombstone": [False, False, True]}
-    rows = scan(broker, "names", value_format="json", columns=["value", *flags])
-    assert rows == flags | {"value___tombstone": ["x", None, None]}
+    rows = scan(broker, "names", value_format="json", columns=["__fields", *flags])
+    assert rows == flags | {"__tombstone_": ["x", None, None]}
     assert scan(broker, "names", columns=list(flags)) == flags
     with pytest.raises(ValueError, match="`__type` needs decoded values"):
         scan(broker, "names", columns=["__type"])

@@ -60,7 +60,7 @@ class Subject:
         self.producer.flush()
 
     def scan(self, **options):
-        return headwater.scan(self.topic, self.broker, **{"value_format": "auto", "columns": ["value"]} | options)
+        return headwater.scan(self.topic, self.broker, **{"value_format": "auto", "columns": ["__fields"]} | options)
 
     def rows(self, **options):
         return pa.table(self.scan(**options)).to_pylist(maps_as_pydicts="strict")
@@ -159,7 +159,7 @@ def test_names_that_are_in_use_stay(subject):
         consumer.poll_arrow(value_format="avro")
         subject.frame(record(field("b", aliases=["a"])))
         subject.avro(record(field("c", aliases=["b"])), {"c": 2})
-        assert pa.table(consumer.poll_arrow(value_format="avro", columns=["value"])).to_pylist() == [{"a": 2}]
+        assert pa.table(consumer.poll_arrow(value_format="avro", columns=["__fields"])).to_pylist() == [{"a": 2}]
     continued = TopicSource(source_of(subject.scan()).plan.after(stored))
     continued = headwater.Scan(continued, "continued")
     assert pa.table(continued).to_pylist() == subject.rows(value_schema=inferred) == [{"a": 1}, {"a": 2}]
@@ -173,7 +173,7 @@ def test_an_export_keeps_its_names_and_types(subject, tmp_path):
         schema = record(field(name, decimal(38, scale), aliases=["a"]), field("u", [*branches, UPDATED]))
         subject.avro(schema, {name: Decimal(price), "u": ("shop.Updated", {"n": scale})})
         headwater.export(subject.topic, subject.broker, tmp_path / "out", value_format="avro")
-    rows = pq.read_table(tmp_path / "out").sort_by("offset").to_pylist()
+    rows = pq.read_table(tmp_path / "out").sort_by("__offset").to_pylist()
     assert [(row["a"], row["u"]["Updated"]["n"]) for row in rows] == [(Decimal("9.5"), 2), (Decimal("10.25"), 3)]
     with pytest.warns(RuntimeWarning, match="value_schema has the field `price`"):
         headwater.export(
@@ -210,7 +210,7 @@ def test_a_replaced_branch_returns(subject, tmp_path):
     assert filled(subject.rows()) == expected
     with pytest.warns(RuntimeWarning, match="earlier rows have them in the same field"):
         headwater.export(subject.topic, subject.broker, tmp_path / "out")
-    assert filled(pq.read_table(tmp_path / "out").sort_by("offset").to_pylist())[2:] == expected[2:]
+    assert filled(pq.read_table(tmp_path / "out").sort_by("__offset").to_pylist())[2:] == expected[2:]
 
 
 def test_a_replaced_type_returns_in_a_union(subject):
@@ -339,19 +339,19 @@ def test_an_empty_topic_has_the_columns_of_its_subject(subject, kind, versions):
         subject.frame(version, kind)
         subject.frame(version, kind, "key")
     for start in (None, 1):
-        scan = subject.scan(key_format="auto", columns=["key", "value"], start=start)
-        assert scan.columns == ["key", "z", "a"]
+        scan = subject.scan(key_format="auto", columns=["__key", "__fields"], start=start)
+        assert scan.columns == ["__key", "z", "a"]
         assert [one.name for one in pa.schema(scan.key_schema).field("key").type] == ["z", "a"]
 
 
 def test_a_key_that_gains_a_field_is_not_cut(subject):
-    options = {"key_format": "avro", "columns": ["key"]}
+    options = {"key_format": "avro", "columns": ["__key"]}
     subject.send(None, subject.encoded(record(field("id")), {"id": 1}, "key"))
     schema = pickle.loads(pickle.dumps(subject.scan(**options).key_schema))
     subject.send(None, subject.encoded(record(field("id"), field("tenant", default=0)), {"id": 1, "tenant": 2}, "key"))
     with pytest.raises(pa.ArrowException, match=r"key at offset 1 is bad.*tenant"):
         subject.rows(key_schema=schema, **options)
-    assert [row["key"]["tenant"] for row in subject.rows(**options)] == [0, 2]
+    assert [row["__key"]["tenant"] for row in subject.rows(**options)] == [0, 2]
 
 
 def test_inference_reads_only_the_ids(subject):
@@ -359,7 +359,7 @@ def test_inference_reads_only_the_ids(subject):
     assert subject.scan().value_schema.bad_records == 0
     with pytest.raises(pa.ArrowException, match=r"(?s)offset 0 is bad.*bad_rows"):
         subject.rows()
-    assert "bytes are left" in subject.rows(bad_rows="column")[0]["value_error"]
+    assert "bytes are left" in subject.rows(bad_rows="column")[0]["__value_error"]
 
 
 def test_protobuf_with_extreme_floats(subject):
@@ -391,7 +391,7 @@ def test_times_out_of_range(subject, name, kind, stored, texts):
     assert subject.rows(value_schema="x long") == [{"x": 1}, {"x": stored}]
     if name == "MicroTime":
         assert subject.rows(value_schema="x duration[us]") == [{"x": dt.timedelta(0, 0, 1)}, {"x": dt.timedelta(1)}]
-    assert texts[1] in subject.rows(bad_rows="column")[1]["value_error"]
+    assert texts[1] in subject.rows(bad_rows="column")[1]["__value_error"]
     with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
         _ = source_of(subject.scan()).plan.after(source_of(subject.scan(end=1)).plan.inference).columns
 
@@ -434,7 +434,7 @@ def test_nullability_needs_no_new_version(subject, first):
 def test_a_renamed_column_of_a_scan_is_written_to_its_field(subject):
     subject.avro(record(field("timestamp"), field("key")), {"timestamp": 1, "key": 2})
     subject.write(pa.table(subject.scan()))
-    assert subject.rows() == [{"value_timestamp": 1, "value_key": 2}] * 2
+    assert subject.rows() == [{"timestamp": 1, "key": 2}] * 2
 
 
 def test_rows_are_written_with_the_registered_schema(subject):

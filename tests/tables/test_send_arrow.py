@@ -385,11 +385,11 @@ def test_wrong_tables(broker: headwater.Broker, topic: str) -> None:
     with pytest.raises(headwater.MisuseError, match="no column is left for the value\nhint: the data only has `k`"):
         send(broker, topic, pa.table({"k": ["a"]}), key="k")
     with pytest.raises(
-        headwater.MisuseError, match="topic is None, and the data has no column `topic`\nhint: it has `k`"
+        headwater.MisuseError, match="topic is None, and the data has no column `__topic`\nhint: it has `k`"
     ):
         send(broker, None, pa.table({"k": ["a"]}))
-    with pytest.raises(headwater.MisuseError, match="topic: column `topic` has type Binary, expected a string type"):
-        send(broker, None, pa.table({"topic": [b"a"]}))
+    with pytest.raises(headwater.MisuseError, match="topic: column `__topic` has type Binary, expected a string type"):
+        send(broker, None, pa.table({"__topic": [b"a"]}))
     numbers = pa.array([[(1, "a")]], pa.map_(pa.int32(), pa.string()))
     with pytest.raises(headwater.MisuseError, match=r"column `m` cannot be written as JSON: the keys of a map must be"):
         send(broker, topic, pa.table({"m": numbers}))
@@ -406,7 +406,7 @@ SECOND_FAILS: dict[str, tuple[pa.Table, dict[str, str], str]] = {
     "topic": (
         pa.table({"topic": pa.array([None, None], pa.string()), "v": ["a", "b"]}),
         {},
-        "column `topic` is null, expected a topic name",
+        "the topic column is null, expected a topic name",
     ),
     "partition": (
         pa.table({"p": pa.array([0, 3], pa.int8()), "v": ["a", "b"]}),
@@ -635,3 +635,14 @@ def test_ctrl_c_while_sending() -> None:
         """
     )
     assert done.stdout == "interrupted\n"
+
+
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_a_decoded_table_is_sent_as_it_was_read(broker: headwater.Broker, topic: str, value_format: Any) -> None:
+    fields = {"key": 1, "value": 2, "topic": "sports", "timestamp": 3, "__offset": 4}
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, json.dumps(fields), key="k", partition=1, headers=[("h", b"v")])
+    table = pa.table(headwater.scan(topic, broker, value_format="json"))
+    send(broker, None, table, value_format=value_format)
+    (row,) = table.to_pylist()
+    assert pa.table(headwater.scan(topic, broker, value_format="auto")).to_pylist() == [row, row | {"__offset": 1}]

@@ -34,7 +34,8 @@ def test_a_process_pool_shares_the_partitions(broker: Any, topic: str, tmp_path:
         for scan, share, count in zip(scans, shares, [4, 4, 2, 4], strict=True):
             tables = list(pool.map(pa.table, share))
             assert (len(tables), sum(map(len, tables))) == (3, count)
-            assert pa.concat_tables(tables) == pa.table(scan).sort_by("partition")
+            partition = "partition" if "partition" in scan.columns else "__partition"
+            assert pa.concat_tables(tables) == pa.table(scan).sort_by(partition)
 
 
 @pytest.mark.parametrize(

@@ -65,7 +65,7 @@ def expected(fields: list[str]) -> list[dict[str, Any]]:
 
 
 def by_time(table: pa.Table) -> list[dict[str, Any]]:
-    rows: list[dict[str, Any]] = table.sort_by("timestamp").to_pylist()
+    rows: list[dict[str, Any]] = table.sort_by("__timestamp").to_pylist()
     return rows
 
 
@@ -96,14 +96,14 @@ def test_typed_columns_replace_the_value(target: Target, flights: str, schema: A
     table = pa.table(headwater.scan(flights, target, value_format="json", value_schema=schema))
     fields = ["carrier", "delay", "distance", "cancelled", "departure"]
     assert table.schema.names == [
-        "key",
+        "__key",
         *fields,
-        "topic",
-        "partition",
-        "offset",
-        "timestamp",
-        "timestamp_type",
-        "headers",
+        "__topic",
+        "__partition",
+        "__offset",
+        "__timestamp",
+        "__timestamp_type",
+        "__headers",
     ]
     assert [table.schema.field(name).type for name in fields] == [
         pa.string(),
@@ -114,7 +114,7 @@ def test_typed_columns_replace_the_value(target: Target, flights: str, schema: A
     ]
     rows = by_time(table)
     assert [{name: row[name] for name in fields} for row in rows] == expected(fields)
-    assert [row["key"] for row in rows] == [f"{n}".encode() for n in range(COUNT)]
+    assert [row["__key"] for row in rows] == [f"{n}".encode() for n in range(COUNT)]
 
 
 def test_the_schema_is_inferred_and_printed_once(
@@ -165,7 +165,7 @@ def test_nested_types(broker: headwater.Broker, target: Target, topic: str) -> N
         "unknown": {"deep": [1, 2, 3]},
     }
     fill(broker, topic, [json.dumps(value), "{}", json.dumps(dict.fromkeys(value))])
-    table = pa.table(headwater.scan(topic, target, value_format="json", value_schema=ddl, columns=["value"]))
+    table = pa.table(headwater.scan(topic, target, value_format="json", value_schema=ddl, columns=["__fields"]))
     first, empty, nulls = table.to_pylist()
     assert first == {
         "price": Decimal("12.35"),
@@ -180,33 +180,34 @@ def test_nested_types(broker: headwater.Broker, target: Target, topic: str) -> N
     assert set(empty.values()) == set(nulls.values()) == {None}
 
 
-def test_fields_named_like_record_columns_get_a_prefix(broker: headwater.Broker, target: Target, topic: str) -> None:
-    fields = ["key", "value", "offset", "value_error", "value_key", "delay"]
+def test_fields_keep_their_names(broker: headwater.Broker, target: Target, topic: str) -> None:
+    fields = ["key", "value", "offset", "value_error", "__key", "__key_"]
     fill(broker, topic, [json.dumps({name: name.upper() for name in fields})])
     options: dict[str, Any] = {"value_format": "json", "value_schema": dict.fromkeys(fields, "string")}
     scan = headwater.scan(topic, target, bad_rows="column", **options)
-    typed = ["value_key", "value_value", "value_offset", "value_value_error", "value_value_key", "delay"]
-    assert scan.columns[1:8] == [*typed, "value_error"]
+    typed = [*fields[:4], "__key_", "__key__"]
+    assert scan.columns[1:8] == [*typed, "__value_error"]
     (row,) = pa.table(scan).to_pylist()
     assert [row[name] for name in typed] == [name.upper() for name in fields]
-    assert (row["key"], row["offset"], row["value_error"]) == (None, 0, None)
+    assert (row["__key"], row["__offset"], row["__value_error"]) == (None, 0, None)
 
 
-def test_column_names_are_unique_ignoring_case(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    """DuckDB and Spark ignore case and would confuse a field `Partition` with the column `partition`."""
+def test_exported_names_are_unique_ignoring_case(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    """DuckDB and Spark ignore case and would confuse the fields `id` and `ID`."""
     value = {"Partition": "sda7", "Key": 1, "TOPIC": 2, "id": 3, "ID": 4, "inner": [{"a": 5, "A": 6, "partition": 7}]}
     fill(broker, topic, [json.dumps(value)], partition=2)
     scan = headwater.scan(topic, broker, value_format="json")
-    names = ["value_Partition", "value_Key", "value_TOPIC", "id", "value_ID", "inner"]
-    assert scan.columns[1:7] == names
+    names = ["Partition", "Key", "TOPIC", "id_1", "ID_2", "inner"]
+    assert scan.columns[1:7] == list(value)
     assert scan.value_schema is not None
     assert scan.value_schema.names == list(value)
     to = tmp_path / "out"
-    headwater.export(topic, broker, to, value_format="json", progress=False)
+    with pytest.warns(RuntimeWarning, match="`ID` is `ID_2`"):
+        headwater.export(topic, broker, to, value_format="json", progress=False)
     duck = duckdb.sql(f"from read_parquet('{to}/*/*.parquet', hive_partitioning=true)")
     assert len({name.lower() for name in duck.columns}) == len(duck.columns)
-    assert duck.select("partition", *names).fetchall() == [
-        (2, "sda7", 1, 2, 3, 4, [{"a": 5, "value_A": 6, "partition": 7}])
+    assert duck.select("__partition", *names).fetchall() == [
+        (2, "sda7", 1, 2, 3, 4, [{"a_1": 5, "A_2": 6, "partition": 7}])
     ]
 
 
@@ -260,16 +261,16 @@ def test_bad_rows_as_a_column(broker: headwater.Broker, target: Target, topic: s
         topic, target, value_format="json", value_schema="carrier string, delay long", bad_rows="column"
     )
     table = pa.table(scan)
-    assert table.schema.names[1:4] == ["carrier", "delay", "value_error"]
-    rows = table.select(["carrier", "delay", "value_error", "offset"]).to_pylist()
-    assert rows[0] == {"carrier": None, "delay": None, "value_error": None, "offset": 0}
+    assert table.schema.names[1:4] == ["carrier", "delay", "__value_error"]
+    rows = table.select(["carrier", "delay", "__value_error", "__offset"]).to_pylist()
+    assert rows[0] == {"carrier": None, "delay": None, "__value_error": None, "__offset": 0}
     assert rows[1::2] == [
-        {"carrier": "UA", "delay": 1, "value_error": None, "offset": 1 + 2 * n} for n in range(len(bad))
+        {"carrier": "UA", "delay": 1, "__value_error": None, "__offset": 1 + 2 * n} for n in range(len(bad))
     ]
     for name, row in zip(BAD, rows[2::2], strict=True):
         assert (row["carrier"], row["delay"]) == (None, None), name
-        assert row["value_error"], name
-    reasons = dict(zip(BAD, (row["value_error"] for row in rows[2::2]), strict=True))
+        assert row["__value_error"], name
+    reasons = dict(zip(BAD, (row["__value_error"] for row in rows[2::2]), strict=True))
     assert reasons["fraction"] == "field `delay`: expected long, got 1.5"
     assert reasons["text for a number"] == 'field `delay`: expected long, got "soon"'
 
@@ -290,7 +291,9 @@ UNUSUAL_VALUES = {
 
 def test_unusual_values_are_accepted(broker: headwater.Broker, target: Target, topic: str) -> None:
     fill(broker, topic, [text for text, _ in UNUSUAL_VALUES.values()])
-    scan = headwater.scan(topic, target, value_format="json", value_schema="user long, text string", columns=["value"])
+    scan = headwater.scan(
+        topic, target, value_format="json", value_schema="user long, text string", columns=["__fields"]
+    )
     rows = pa.table(scan).to_pylist()
     assert rows == [{"user": 7, "text": text} for _, text in UNUSUAL_VALUES.values()]
 
@@ -305,12 +308,12 @@ def test_non_finite_numbers_are_doubles(broker: headwater.Broker, target: Target
 def test_a_bad_field_does_not_affect_the_others(broker: headwater.Broker, target: Target, topic: str) -> None:
     fill(broker, topic, ['{"a": NaN, "b": "kept", "c": {"d": "x", "e": 2}}', '{"a": 1, "b": "good", "c": {"d": 1}}'])
     schema = "a long, b string, c struct<d: int, e: int>"
-    options: dict[str, Any] = {"value_format": "json", "value_schema": schema, "columns": ["value"]}
+    options: dict[str, Any] = {"value_format": "json", "value_schema": schema, "columns": ["__fields"]}
     bad, good = pa.table(headwater.scan(topic, target, bad_rows="column", **options)).to_pylist()
     reason = 'field `a`: expected long, got NaN, field `c.d`: expected int, got "x"'
-    assert bad.pop("value_raw").startswith(b'{"a": NaN')
-    assert bad == {"a": None, "b": "kept", "c": {"d": None, "e": 2}, "value_error": reason}
-    assert good == {"a": 1, "b": "good", "c": {"d": 1, "e": None}, "value_error": None, "value_raw": None}
+    assert bad.pop("__value_raw").startswith(b'{"a": NaN')
+    assert bad == {"a": None, "b": "kept", "c": {"d": None, "e": 2}, "__value_error": reason}
+    assert good == {"a": 1, "b": "good", "c": {"d": 1, "e": None}, "__value_error": None, "__value_raw": None}
     with pytest.raises(Exception, match="offset 0 is bad: field `a`"):
         pa.table(headwater.scan(topic, target, **options))
 
@@ -321,7 +324,7 @@ def test_large_integers_keep_every_digit(broker: headwater.Broker, target: Targe
     with headwater.Producer(broker) as producer:
         producer.send_arrow(topic, sent)
     assert str(headwater.infer_schema(topic, target)) == "id decimal(20, 0), nested array<struct<id: decimal(20, 0)>>"
-    scan = headwater.scan(topic, target, value_format="json", columns=["value"])
+    scan = headwater.scan(topic, target, value_format="json", columns=["__fields"])
     table = pa.table(scan).sort_by("id")
     assert table.column("id").to_pylist() == sorted(numbers)
     assert table.column("nested").to_pylist() == [[{"id": number}] for number in sorted(numbers)]
@@ -331,7 +334,7 @@ def test_large_integers_keep_every_digit(broker: headwater.Broker, target: Targe
 
     assert int(pl.DataFrame(scan)["id"].max()) == 2**64 - 1
     assert table.to_pandas()["id"].max() == 2**64 - 1
-    headwater.export(topic, target, tmp_path / "t", value_format="json", columns=["value"], progress=False)
+    headwater.export(topic, target, tmp_path / "t", value_format="json", columns=["__fields"], progress=False)
     (found,) = duckdb.sql(f"SELECT max(id), max(nested[1].id) FROM '{tmp_path}/t/**/*.parquet'").fetchall()
     assert found == (2**64 - 1, 2**64 - 1)
 
@@ -339,25 +342,27 @@ def test_large_integers_keep_every_digit(broker: headwater.Broker, target: Targe
 def test_only_selected_fields_are_decoded(broker: headwater.Broker, target: Target, topic: str) -> None:
     fill(broker, topic, ['{"a": 1, "b": "x"}', '{"a": 2, "b": 3}', "not json"])
     options: dict[str, Any] = {"value_format": "json", "value_schema": "a long, b boolean", "end": 2}
-    read = pa.table(headwater.scan(topic, target, columns=["offset", "a"], **options))
-    assert read.to_pylist() == [{"offset": 0, "a": 1}, {"offset": 1, "a": 2}]
+    read = pa.table(headwater.scan(topic, target, columns=["__offset", "a"], **options))
+    assert read.to_pylist() == [{"__offset": 0, "a": 1}, {"__offset": 1, "a": 2}]
     with pytest.raises(Exception, match="offset 0 is bad: field `b`: expected boolean"):
         pa.table(headwater.scan(topic, target, columns=["b"], **options))
     # Without typed columns, values are not parsed at all.
     options["end"] = None
-    assert pa.table(headwater.scan(topic, target, columns=["offset"], **options)).num_rows == 3
+    assert pa.table(headwater.scan(topic, target, columns=["__offset"], **options)).num_rows == 3
     with pytest.raises(Exception, match="offset 2 is bad: not a JSON object"):
         pa.table(headwater.scan(topic, target, columns=["a"], **options))
-    errors = pa.table(headwater.scan(topic, target, columns=["value_error"], bad_rows="column", **options))
-    assert [bool(error) for error in errors.column("value_error").to_pylist()] == [True, True, True]
-    with pytest.raises(headwater.MisuseError, match=r"unknown column `c`\nhint: available columns: key, a, b, topic"):
+    errors = pa.table(headwater.scan(topic, target, columns=["__value_error"], bad_rows="column", **options))
+    assert [bool(error) for error in errors.column("__value_error").to_pylist()] == [True, True, True]
+    with pytest.raises(
+        headwater.MisuseError, match=r"unknown column `c`\nhint: available columns: __key, a, b, __topic"
+    ):
         headwater.scan(topic, target, columns=["c"], **options)
 
 
 def test_ranges_by_offset_and_time(target: Target, flights: str) -> None:
-    options: dict[str, Any] = {"value_format": "json", "value_schema": "delay long", "columns": ["offset", "delay"]}
+    options: dict[str, Any] = {"value_format": "json", "value_schema": "delay long", "columns": ["__offset", "delay"]}
     some = pa.table(headwater.scan(flights, target, start=10, end=13, partitions=[1], **options))
-    assert some.to_pylist() == [{"offset": o, "delay": flight(3 * o + 1).get("delay")} for o in (10, 11, 12)]
+    assert some.to_pylist() == [{"__offset": o, "delay": flight(3 * o + 1).get("delay")} for o in (10, 11, 12)]
     start = dt.datetime.fromtimestamp(1_000 + 2.995, UTC)
     late = pa.table(headwater.scan(flights, target, start=start, batch_size=2, **options))
     assert sorted(late.column("delay").to_pylist()) == [2895, 2896, 2897, 2898, 2899]
@@ -381,12 +386,12 @@ def test_other_readers(flights: str, broker: headwater.Broker) -> None:
 
 def test_microseconds_on_request(target: Target, flights: str) -> None:
     """The types that Spark requires: timestamps in microseconds, plain strings and binary."""
-    columns = ["key", "topic", "timestamp", "departure", "carrier"]
+    columns = ["__key", "__topic", "__timestamp", "departure", "carrier"]
     requested_schema = pa.schema(
         [
-            ("key", pa.binary()),
-            ("topic", pa.string()),
-            ("timestamp", pa.timestamp("us", "UTC")),
+            ("__key", pa.binary()),
+            ("__topic", pa.string()),
+            ("__timestamp", pa.timestamp("us", "UTC")),
             ("departure", pa.timestamp("us", "UTC")),
             ("carrier", pa.string()),
         ]
@@ -395,7 +400,7 @@ def test_microseconds_on_request(target: Target, flights: str) -> None:
     reader = pa.RecordBatchReader.from_stream(scan, schema=requested_schema)
     assert reader.schema.types == requested_schema.types
     table = reader.read_all()
-    assert sorted(table.column("timestamp").cast(pa.int64()).to_pylist()) == [
+    assert sorted(table.column("__timestamp").cast(pa.int64()).to_pylist()) == [
         1000 * (1_000_000 + n) for n in range(COUNT)
     ]
 
@@ -420,7 +425,7 @@ def test_polling_in_a_group(broker: headwater.Broker, target: Target, flights: s
             assert batch.num_rows, f"{len(rows)} rows"
             rows += batch.to_pylist()
         consumer.commit()
-    rows.sort(key=lambda row: row["timestamp"])
+    rows.sort(key=lambda row: row["__timestamp"])
     fields = ["carrier", "delay", "distance", "cancelled", "departure"]
     assert [{name: row[name] for name in fields} for row in rows] == expected(fields)
 
@@ -432,7 +437,7 @@ def test_a_failed_poll_returns_the_same_records_again(broker: headwater.Broker, 
         for _ in range(2):
             with pytest.raises(headwater.CorruptRecordError, match=f"{topic}-0: the value at offset 1 is bad"):
                 consumer.poll_arrow(timeout=30, **options)
-        columns = ["delay", "value_error"]
+        columns = ["delay", "__value_error"]
         batch = consumer.poll_arrow(timeout=30, **{**options, "columns": columns}, bad_rows="column")
         assert pa.table(batch).column("delay").to_pylist() == [1, None, 1]
 
@@ -440,11 +445,11 @@ def test_a_failed_poll_returns_the_same_records_again(broker: headwater.Broker, 
 def test_polling_with_an_inferred_schema(broker: headwater.Broker, target: Target, topic: str) -> None:
     fill(broker, topic, [None, '{"a": 1}', '{"a": 2, "b": "x"}', '{"a": 3, "c": 1}'])
     with headwater.Consumer(target, topic) as consumer:
-        first = pa.table(consumer.poll_arrow(max_records=3, timeout=30, columns=["value"], value_format="json"))
+        first = pa.table(consumer.poll_arrow(max_records=3, timeout=30, columns=["__fields"], value_format="json"))
         assert first.to_pylist() == [{"a": None, "b": None}, {"a": 1, "b": None}, {"a": 2, "b": "x"}]
-        rest = pa.table(consumer.poll_arrow(timeout=30, columns=["value"], value_format="json"))
+        rest = pa.table(consumer.poll_arrow(timeout=30, columns=["__fields"], value_format="json"))
         assert rest.to_pylist() == [{"a": 3, "b": None, "c": 1}]
-        assert pa.table(consumer.poll_arrow(timeout=0, columns=["value"], value_format="json")).schema == rest.schema
+        assert pa.table(consumer.poll_arrow(timeout=0, columns=["__fields"], value_format="json")).schema == rest.schema
 
 
 def test_export_and_read_back(target: Target, flights: str, tmp_path: Path) -> None:
@@ -453,10 +458,10 @@ def test_export_and_read_back(target: Target, flights: str, tmp_path: Path) -> N
     assert report.records == COUNT
     table = ds.dataset(to, partitioning="hive").to_table()
     fields = ["carrier", "delay", "distance", "cancelled", "departure"]
-    assert table.schema.names[:6] == ["key", *fields]
+    assert table.schema.names[:6] == ["__key", *fields]
     assert [{name: row[name] for name in fields} for row in by_time(table)] == expected(fields)
     inferred = tmp_path / "inferred.parquet"
-    columns = ["legs", "timestamp"]
+    columns = ["legs", "__timestamp"]
     headwater.export(flights, target, inferred, value_format="json", columns=columns, progress=False)
     nested = ds.dataset(inferred).to_table()
     assert nested.schema.names == columns
@@ -473,7 +478,7 @@ def test_export_of_bad_rows(broker: headwater.Broker, target: Target, topic: str
     headwater.export(topic, target, to, bad_rows="column", **options)
     table = ds.dataset(to).to_table()
     assert table.column("delay").to_pylist() == [1, None, 1]
-    assert table.column("value_error").is_null().to_pylist() == [True, False, True]
+    assert table.column("__value_error").is_null().to_pylist() == [True, False, True]
 
 
 def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> None:

@@ -12,12 +12,12 @@ from functools import partial
 from typing import Any
 
 from headwater._extras import require
+from headwater._scan.names import RecordColumns
 from headwater._scan.pushdown import ALL, Condition, where_of
 from headwater._scan.source import Source
 
 pl = require("polars", "streams")
 
-SEARCHED = ("partition", "offset", "timestamp")
 # The comparisons of `is_between` with its two limits.
 BETWEEN = {
     "both": (operator.ge, operator.le),
@@ -42,7 +42,7 @@ def _read(
         needed = list(dict.fromkeys([*columns, *predicate.meta.root_names()]))
         # Polars passes both for `head().filter()`, where the limit counts the rows before the condition.
         if limit is None:
-            where = where_of(_condition(predicate, schema), source.columns, source.pin())
+            where = where_of(_condition(predicate, schema, source.record), source.record, source.columns, source.pin())
     if limit == 0:
         return
     for batch in source.narrow(needed, where).batches(limit):
@@ -59,30 +59,30 @@ def _always(*_: object) -> bool:
     return True
 
 
-def _condition(predicate: Any, schema: Any) -> Condition:
+def _condition(predicate: Any, schema: Any, record: RecordColumns) -> Condition:
     names = set(predicate.meta.root_names())
-    if names == {"partition"}:
-        return lambda column, low, _: column != "partition" or _holds(predicate, schema, column, low)
-    if names.isdisjoint(SEARCHED):
+    if names == {record.partition}:
+        return lambda column, low, _: column != record.partition or _holds(predicate, schema, column, low)
+    if names.isdisjoint((record.partition, record.offset, record.timestamp)):
         return _always
     inputs = predicate.meta.pop()[::-1]
-    if (simpler := _as_comparisons(predicate, inputs)) is not None:
-        return _condition(simpler, schema)
+    if (simpler := _as_comparisons(predicate, inputs, record)) is not None:
+        return _condition(simpler, schema, record)
     if len(inputs) != 2:
         return _always
     for join, combine in ((operator.and_, all), (operator.or_, any)):
         if predicate.meta.eq(join(*inputs)):
-            return partial(_combined, combine, [_condition(each, schema) for each in inputs])
-    return _comparison(predicate, schema, *inputs)
+            return partial(_combined, combine, [_condition(each, schema, record) for each in inputs])
+    return _comparison(predicate, schema, record, *inputs)
 
 
 def _combined(combine: Any, conditions: list[Condition], *question: Any) -> bool:
     return bool(combine(condition(*question) for condition in conditions))
 
 
-def _as_comparisons(predicate: Any, inputs: list[Any]) -> Any:
+def _as_comparisons(predicate: Any, inputs: list[Any], record: RecordColumns) -> Any:
     """Returns a lower and an upper limit that follow from the predicate, or None."""
-    if not inputs or not any(map(_keeps_order, inputs[:2])):
+    if not inputs or not any(_keeps_order(each, record) for each in inputs[:2]):
         return None
     value, *others = inputs
     if len(others) == 1 and predicate.meta.eq(value == others[0]):
@@ -97,27 +97,27 @@ def _as_comparisons(predicate: Any, inputs: list[Any]) -> Any:
     return None
 
 
-def _comparison(predicate: Any, schema: Any, left: Any, right: Any) -> Condition:
+def _comparison(predicate: Any, schema: Any, record: RecordColumns, left: Any, right: Any) -> Condition:
     is_greater = predicate.meta.eq(left > right) or predicate.meta.eq(left >= right)
     if not (is_greater or predicate.meta.eq(left < right) or predicate.meta.eq(left <= right)):
         return _always
     if not left.meta.root_names():
         left, right, is_greater = right, left, not is_greater
-    if right.meta.root_names() or not _keeps_order(left):
+    if right.meta.root_names() or not _keeps_order(left, record):
         return _always
     (name,) = left.meta.root_names()
     return lambda column, low, high: column != name or _holds(predicate, schema, name, high if is_greater else low)
 
 
-def _keeps_order(value: Any) -> bool:
+def _keeps_order(value: Any, record: RecordColumns) -> bool:
     """Returns whether an expression grows with the offset or the timestamp."""
-    time = pl.col("timestamp")
+    time = pl.col(record.timestamp)
     units = [time.cast(pl.Datetime(unit, "UTC"), strict=strict) for unit in ("ms", "us") for strict in (True, False)]
-    return any(map(value.meta.eq, [pl.col("offset"), time, time.dt.date(), time.dt.cast_time_unit("us"), *units]))
+    return any(map(value.meta.eq, [pl.col(record.offset), time, time.dt.date(), time.dt.cast_time_unit("us"), *units]))
 
 
 def _holds(predicate: Any, schema: Any, column: str, value: int | None) -> bool:
     if value is None:
         return True
-    values = pl.Series(column, [value], pl.Datetime("ms", "UTC") if column == "timestamp" else pl.Int64)
+    values = pl.Series(column, [value], pl.Datetime("ms", "UTC") if schema[column] == pl.Datetime else pl.Int64)
     return bool(values.cast(schema[column]).to_frame().select(predicate).to_series().any())

@@ -133,7 +133,8 @@ def scan(
     inference finds bad values or has to keep a field as text.
 
     Columns: `key` binary, `value` binary, `topic` string, `partition` int32, `offset` int64, `timestamp`
-    timestamp(ms, UTC), `timestamp_type` int32, `headers` list<struct<key: string, value: binary>>.
+    timestamp(ms, UTC), `timestamp_type` int32, `headers` list<struct<key: string, value: binary>>. With a format or
+    an envelope, these names begin with `__`, as in `__offset`, and the fields of the values keep their own names.
 
     Args:
         cluster: a `Broker` or the data directory of a stopped broker as a `Path` (both are read directly from disk), or
@@ -151,15 +152,14 @@ def scan(
             partition leave out starts at 0. An offset for all partitions may lie after the end of the shorter ones.
         isolation_level: "read_uncommitted" includes records of open and aborted transactions; default:
             "read_committed", unless `config` sets it.
-        columns: the columns to return, in this order; default: all. Five more exist only on request: `__key` and
-            `__value` (binary, the bytes of the record), `__tombstone` (bool, whether the value is null), and with a
+        columns: the columns to return, in this order; default: all. Five more exist only on request: `__key_bytes`
+            and `__value` (the bytes of the record), `__tombstone` (bool, whether the value is null), and with a
             `value_format` also `__schema_id` (int32; null without an id, and for a GUID) and `__type` (string, the full
             name of the Avro record, Protobuf message or Kafka Connect schema, or the title of the JSON Schema). If
             inference finds several record types, `__type` follows the fields by default.
         batch_size: maximum rows per batch, up to 65,536; a batch also ends at 8 MiB of keys, values and headers.
-        value_format: "json" decodes each value, which must be a JSON object, into typed columns that replace `value`. A
-            field is renamed to `value_<name>` if its name equals (ignoring case) that of a record column or of another
-            field. With `columns`, only the selected fields are decoded; `value` selects all fields. `a.b` selects a
+        value_format: "json" decodes each value, which must be a JSON object, into typed columns that replace `value`.
+            With `columns`, only the selected fields are decoded; `__fields` selects all fields. `a.b` selects a
             nested field. "avro", "protobuf" and "json-schema" decode each value with the schema that it names, and
             "auto" accepts all four formats. "string", "short", "int", "long", "float" and "double" read the bytes of
             Kafka's serializers, such as `LongSerializer`, as one field.
@@ -171,8 +171,9 @@ def scan(
             subject, and renames and Avro's defaults apply.
             For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file (`#Name` after it
             chooses the message), or a pair of that and the fields.
-        key_format: decodes the column `key`, with the same formats. Bad keys are in `key_error` and `key_raw`.
-        key_schema: an `.avsc` or `.proto` file, the type of the column `key` or a `Scan.key_schema`, or a pair of both.
+        key_format: decodes the column `__key`, with the same formats. Bad keys are in `__key_error` and `__key_raw`.
+        key_schema: an `.avsc` or `.proto` file, the type of the column `__key` or a `Scan.key_schema`, or a pair of
+            both.
         envelope: "connect" reads the payload of Kafka Connect's `{"schema": …, "payload": …}`. "debezium" reads the
             changed row of a change event, and adds `__op` and `__source_ts_ms`. The default format is then "auto".
             "auto" reads a few records at once to recognize the envelope, prints it, and raises if it is ambiguous.
@@ -180,7 +181,7 @@ def scan(
             `bearer.auth.token` or `ssl.*` settings; default: the topic `_schemas` of the cluster.
         bad_rows: what to do with a value that is not a JSON object, or whose selected fields do not fit the schema.
             "fail" ends the scan with an error that names topic, partition and offset. "column" sets the fields that
-            cannot be read to null, and adds the columns `value_error` (string, the reason) and `value_raw` (binary, the
+            cannot be read to null, and adds the columns `__value_error` (the reason) and `__value_raw` (binary, the
             whole value), also to a selection of `columns`. They are null for good rows. Default: "column" if inference
             finds bad values, otherwise "fail". A record without a value (a tombstone) is a row of nulls, not an error.
         sample: infer the schema from only this many records, partition by partition, which saves reading the records

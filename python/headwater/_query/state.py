@@ -19,9 +19,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import Plan
-from headwater._scan.projection import ProjectedSource, Projection
+from headwater._scan.names import RecordColumns
+from headwater._scan.projection import ProjectedSource, Projection, selected
 from headwater._scan.pushdown import ALL, Where
-from headwater._scan.source import KEY_COLUMNS, RECORD_COLUMNS, Source
+from headwater._scan.source import Source
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 
@@ -51,8 +52,8 @@ class CurrentState(ProjectedSource):
     @cached_property
     def projection(self) -> Projection:
         optional = [name for name in self._columns or () if name in self._history.optional_columns]
-        columns = None if self._columns is None else list(self._columns)
-        return Projection(pa.schema(self._part([*self._history.columns, *optional])), columns, self._history.columns)
+        columns = selected(self._history.columns, self._columns, self.record)
+        return Projection(pa.schema(self._part([*self._history.columns, *optional])), columns)
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> CurrentState:
         part = copy.copy(self)
@@ -89,18 +90,20 @@ class CurrentState(ProjectedSource):
     def _markers(self) -> list[str]:
         """The columns that show a deletion."""
         names = self._history.columns
-        errors = [name for name in names if name == "value_error"]
+        errors = [name for name in names if name == "__value_error"]
         if self._has_events:
             return [OPERATION, *errors, *(name for name in names if name == SOURCE_TIME)]
         return [TOMBSTONE] if TOMBSTONE in (*names, *self._history.optional_columns) else self._value_columns
 
     @property
     def _value_columns(self) -> list[str]:
-        others = (*RECORD_COLUMNS, *KEY_COLUMNS, "__key", TOMBSTONE)
-        return [name for name in self._history.columns if name not in others] or ["value"]
+        names = self.record.from_value(self._history.columns)
+        return [name for name in names if name != TOMBSTONE] or [self.record.value]
 
     def _rows(self, columns: list[str], *, needs_values: bool = False) -> pa.Table:
-        needed = ["key", "partition", "offset", *self._markers, *(self._value_columns if needs_values else ())]
+        record = self.record
+        needed = [record.key, record.partition, record.offset, *self._markers]
+        needed += self._value_columns if needs_values else []
         if missing := set(needed) - {TOMBSTONE, *self._history.columns}:
             raise MisuseError(
                 f"the current state of `{self._topic}` needs the column `{min(missing)}`",
@@ -113,14 +116,14 @@ class CurrentState(ProjectedSource):
         for batch in part.batches():
             rows = pa.table(pa.record_batch(batch))
             if self._has_events and pc.any(is_truncation := _is(rows[OPERATION], "t")).as_py():
-                truncations = _last(pa.concat_tables([truncations, rows.filter(is_truncation)]), by_key=False)
+                truncations = _last(pa.concat_tables([truncations, rows.filter(is_truncation)]), record, by_key=False)
                 rows = rows.filter(pc.invert(is_truncation))
             self._check_keys(rows)
             pending.append(rows)
             pending_bytes += rows.nbytes
             if pending_bytes > PENDING_BYTES_MIN and pending_bytes > state.nbytes:
-                state, pending, pending_bytes = _last(pa.concat_tables([state, *pending])), [], 0
-        state = self._after(truncations.to_pylist(), _last(pa.concat_tables([state, *pending])))
+                state, pending, pending_bytes = _last(pa.concat_tables([state, *pending]), record), [], 0
+        state = self._after(truncations.to_pylist(), _last(pa.concat_tables([state, *pending]), record))
         if self._markers == [TOMBSTONE] and state[TOMBSTONE].null_count and not needs_values:
             # These rows were exported before the table had the column.
             return self._rows(columns, needs_values=True)
@@ -131,26 +134,33 @@ class CurrentState(ProjectedSource):
         return state
 
     def _check_keys(self, rows: pa.Table) -> None:
-        is_missing = rows["key"].is_null()
-        if "key_error" in rows.column_names:
-            is_missing = pc.or_(is_missing, rows["key_error"].is_valid())
+        record = self.record
+        is_missing = rows[record.key].is_null()
+        if "__key_error" in rows.column_names:
+            is_missing = pc.or_(is_missing, rows["__key_error"].is_valid())
         if (at := pc.index(is_missing, True).as_py()) >= 0:
             raise MisuseError(
-                f"{self._topic}-{rows['partition'][at]}: the record at offset {rows['offset'][at]} has no valid key",
+                f"{self._topic}-{rows[record.partition][at]}: the record at offset {rows[record.offset][at]} "
+                "has no valid key",
                 hint="the current state needs keys, so start after this record or query the topic itself",
             )
 
     def _after(self, truncations: list[dict[str, Any]], state: pa.Table) -> pa.Table:
         """Drops the rows from before a truncation. In other partitions, only the database's time tells the order."""
+        record = self.record
         for event in sorted(truncations, key=lambda event: event.get(SOURCE_TIME) or 0, reverse=True):
             time = event.get(SOURCE_TIME)
-            copies = [other["partition"] for other in truncations if other.get(SOURCE_TIME) == time]
-            state = state.filter((pc.field("partition") != event["partition"]) | (pc.field("offset") > event["offset"]))
-            has_copy, own_time = pc.field("partition").isin(copies), pc.field(SOURCE_TIME)
+            copies = [other[record.partition] for other in truncations if other.get(SOURCE_TIME) == time]
+            state = state.filter(
+                (pc.field(record.partition) != event[record.partition])
+                | (pc.field(record.offset) > event[record.offset])
+            )
+            has_copy, own_time = pc.field(record.partition).isin(copies), pc.field(SOURCE_TIME)
             if len(state.filter(~has_copy if time is None else ~has_copy & (own_time.is_null() | (own_time == time)))):
                 raise MisuseError(
-                    f"{self._topic}-{event['partition']}: the table was truncated at offset {event['offset']}, and "
-                    f"`{SOURCE_TIME}` does not tell which rows of the other partitions are older",
+                    f"{self._topic}-{event[record.partition]}: the table was truncated at offset "
+                    f"{event[record.offset]}, and `{SOURCE_TIME}` does not tell which rows of the other partitions "
+                    "are older",
                     hint="give the first offset after the truncation for each partition as `start`",
                     arguments={"start": None},
                 )
@@ -164,7 +174,7 @@ class CurrentState(ProjectedSource):
         if self._markers == [TOMBSTONE] and not known.null_count:
             return known
         is_empty = pc.and_(known.is_null(), _are_null(state, self._value_columns))
-        if not {"value", "__value"} & {*self._value_columns} and (count := pc.sum(is_empty).as_py()):
+        if not {self.record.value, "__value"} & {*self._value_columns} and (count := pc.sum(is_empty).as_py()):
             _warn(
                 f"keys of `{self._topic}` that count as deleted because all their fields are null: {count}; to tell "
                 f"deletions from empty values, export a new table with `{TOMBSTONE}` in `columns`"
@@ -172,19 +182,21 @@ class CurrentState(ProjectedSource):
         return pc.coalesce(known, is_empty)
 
     def _check_moves(self, state: pa.Table, is_live: pa.ChunkedArray) -> None:
-        keys = _keys(state["key"])
-        rows = pa.table({**keys, "live": is_live, "at": state["partition"], "row": pa.arange(0, len(state))})
+        record = self.record
+        keys = _keys(state[record.key])
+        rows = pa.table({**keys, "live": is_live, "at": state[record.partition], "row": pa.arange(0, len(state))})
         groups = rows.group_by(list(keys)).aggregate([("live", "any"), ("at", "min"), ("at", "max"), ("row", "min")])
         for moved in groups.filter(pc.field("live_any") & (pc.field("at_min") != pc.field("at_max")))[:1].to_pylist():
             raise MisuseError(
-                f"the key {state['key'][moved['row_min']].as_py()!r:.100} of `{self._topic}` is in the partitions "
-                f"{moved['at_min']} and {moved['at_max']}, so offsets do not tell which of its records is the last",
+                f"the key {state[record.key][moved['row_min']].as_py()!r:.100} of `{self._topic}` is in the "
+                f"partitions {moved['at_min']} and {moved['at_max']}, so offsets do not tell which of its records "
+                "is the last",
                 hint="choose the order in a query of the topic itself, as in "
-                "`QUALIFY row_number() OVER (PARTITION BY key ORDER BY timestamp DESC) = 1`",
+                f"`QUALIFY row_number() OVER (PARTITION BY {record.key} ORDER BY {record.timestamp} DESC) = 1`",
             )
 
     def _check_complete(self, state: pa.Table) -> None:
-        read = [len(state), pc.sum(state["offset"]).as_py()]
+        read = [len(state), pc.sum(state[self.record.offset]).as_py()]
         self._first_read[:] = self._first_read or read
         if read != self._first_read:
             raise OffsetError(f"compaction has removed rows of `{self._topic}` since the scan began", hint="scan again")
@@ -218,10 +230,10 @@ def _keys(key: pa.ChunkedArray, name: str = "key") -> dict[str, pa.ChunkedArray]
     return {name: key}
 
 
-def _last(rows: pa.Table, *, by_key: bool = True) -> pa.Table:
+def _last(rows: pa.Table, record: RecordColumns, *, by_key: bool = True) -> pa.Table:
     """Returns the row with the highest offset of each key and partition."""
-    keys = {"partition": rows["partition"], **(_keys(rows["key"]) if by_key else {})}
-    rank = pc.rank(rows["offset"], tiebreaker="first")
+    keys = {record.partition: rows[record.partition], **(_keys(rows[record.key]) if by_key else {})}
+    rank = pc.rank(rows[record.offset], tiebreaker="first")
     last = pa.table({**keys, "rank": rank}).group_by(list(keys), use_threads=False).aggregate([("rank", "max")])
     # `take` would join the chunks, and fail for more than 2 GiB of text.
     kept = rows.filter(pc.is_in(rank, last["rank_max"].combine_chunks()))

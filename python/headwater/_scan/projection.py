@@ -8,16 +8,17 @@ from collections.abc import Iterator, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._scan.source import KEY_COLUMNS, RECORD_COLUMNS, Source
+from headwater._scan.names import ALL_FIELDS, KEY_ERRORS, VALUE_ERRORS, RecordColumns
+from headwater._scan.source import Source
 from headwater.errors import HeadwaterError, MisuseError
 
 
 class Projection:
-    """Applies the argument `columns` of a scan to rows with this schema. Without it, the rows get the `defaults`."""
+    """Selects columns and nested fields of rows with this schema."""
 
-    def __init__(self, schema: pa.Schema, columns: list[str] | None, defaults: list[str]) -> None:
+    def __init__(self, schema: pa.Schema, columns: Sequence[str]) -> None:
         self._schema = schema
-        self._paths = {name: _path(schema, name) for name in _selected(defaults, columns)}
+        self._paths = {name: _path(schema, name) for name in columns}
 
     @property
     def sources(self) -> list[str]:
@@ -30,7 +31,7 @@ class Projection:
         ).schema
 
     def only(self, names: Sequence[str] | None) -> Projection:
-        return self if names is None else Projection(self._schema, None, list(names))
+        return self if names is None else Projection(self._schema, names)
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
         columns = {
@@ -66,15 +67,15 @@ class ProjectedSource(Source):
         return pa.RecordBatchReader.from_batches(self.projection.schema, batches()).__arrow_c_stream__(requested_schema)
 
 
-def _selected(available: list[str], columns: list[str] | None) -> list[str]:
-    """Selects columns as a scan of a topic does: `value` stands for all fields, and adds the error columns."""
+def selected(available: list[str], columns: Sequence[str] | None, record: RecordColumns) -> list[str]:
+    """Applies the argument `columns` as a scan of a topic does: expands `ALL_FIELDS`, and adds the error columns."""
     if columns is None:
         return available
-    fields = [name for name in available if name not in RECORD_COLUMNS + KEY_COLUMNS]
-    names = [each for name in columns for each in (fields if name == "value" and fields else [name])]
-    parts = {"key" if name.split(".")[0] in KEY_COLUMNS else "value" for name in names if name not in RECORD_COLUMNS}
-    for part in sorted(parts, reverse=True):
-        if not {*(reports := (f"{part}_error", f"{part}_raw"))} & {*names}:
+    fields = record.from_value(available)
+    names = [each for name in columns for each in (fields if name == ALL_FIELDS and fields else [name])]
+    tops = [name.split(".")[0] for name in names]
+    for reports, is_selected in ((VALUE_ERRORS, bool(record.from_value(tops))), (KEY_ERRORS, record.key in tops)):
+        if is_selected and not {*reports} & {*names}:
             names += [name for name in reports if name in available]
     return names
 

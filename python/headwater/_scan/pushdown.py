@@ -6,6 +6,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from headwater._scan.names import RecordColumns
+
 # Where we search for the bounds of a condition. The times, in ms, end in the year 2248 and so fit into nanoseconds.
 OFFSETS, TIMES = range(2**62), range(2**43)
 
@@ -23,18 +25,18 @@ class Where(NamedTuple):
     times: Interval = (None, None)
 
 
-ALL = Where()
+ALL: Where = Where()
 
 
-def where_of(may_match: Condition, columns: Sequence[str], partitions: Sequence[int]) -> Where:
+def where_of(may_match: Condition, record: RecordColumns, columns: Sequence[str], partitions: Sequence[int]) -> Where:
     """Returns bounds around the records that can match."""
     where = ALL
-    if "partition" in columns:
-        where = Where([number for number in partitions if may_match("partition", number, number)])
-    if "offset" in columns:
-        where = where._replace(offsets=_search(may_match, "offset", OFFSETS))
-    if "timestamp" in columns:
-        where = where._replace(times=_search(may_match, "timestamp", TIMES))
+    if record.partition in columns:
+        where = Where([number for number in partitions if may_match(record.partition, number, number)])
+    if record.offset in columns:
+        where = where._replace(offsets=_search(may_match, record.offset, OFFSETS))
+    if record.timestamp in columns:
+        where = where._replace(times=_search(may_match, record.timestamp, TIMES))
     return where
 
 

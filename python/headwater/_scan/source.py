@@ -10,13 +10,9 @@ from typing import Any
 
 from headwater._headwater import Plan
 from headwater._runtime.checkpoints import accept
+from headwater._scan.names import ALL_FIELDS, OPTIONAL_COLUMNS, VALUE_ERRORS, RecordColumns, record_columns
 from headwater._scan.pushdown import ALL, Where
 from headwater._types import Offsets
-
-RECORD_COLUMNS = ("topic", "partition", "offset", "timestamp", "timestamp_type", "headers")
-KEY_COLUMNS = ("key", "key_error", "key_raw")
-# A topic has these columns only on request.
-OPTIONAL_COLUMNS = ("__key", "__value", "__tombstone", "__schema_id", "__type")
 
 
 class Source(ABC):
@@ -42,9 +38,14 @@ class Source(ABC):
         return ()
 
     @property
+    def record(self) -> RecordColumns:
+        """The names of the record's own columns."""
+        return record_columns(self.plan.options)
+
+    @property
     def value_fields(self) -> list[str]:
         """The columns that come from the values."""
-        return [name for name in self.columns if name not in (*RECORD_COLUMNS, *KEY_COLUMNS, "__type")]
+        return [name for name in self.record.from_value(self.columns) if name != "__type"]
 
     @abstractmethod
     def __arrow_c_schema__(self) -> object: ...
@@ -125,14 +126,14 @@ class TopicSource(Source):
         """Returns the selection that gives these columns the same content as they have in the whole source."""
         own: list[str] | None = self._plan.options["columns"]
         # A row's errors are those of all its fields.
-        if {"value_error", "value_raw"} & {*columns}:
+        if {*VALUE_ERRORS} & {*columns}:
             return own
-        fields = set(self.columns) - {*RECORD_COLUMNS, *KEY_COLUMNS}
+        fields = set(self.record.from_value(self.columns))
         if fields <= {*columns}:
-            # Unlike a list of all fields, `value` notices a field that inference has not seen.
-            return own or [*(name for name in columns if name not in fields), "value"]
+            # Unlike a list of all fields, `ALL_FIELDS` notices a field that inference has not seen.
+            return own or [*(name for name in columns if name not in fields), ALL_FIELDS]
         # A bad key can be the reason why the scan keeps bad rows.
-        return list(dict.fromkeys([*columns, "key"] if "key_error" in self.columns else columns))
+        return list(dict.fromkeys([*columns, "__key"] if "__key_error" in self.columns else columns))
 
     def batches(self, expected_rows: int | None = None) -> Iterator[Any]:
         ranges = {at: (first, end) for at, (first, end) in self._pinned().ranges.items() if first < end}

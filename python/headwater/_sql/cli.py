@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from headwater._command import cluster_to_read, with_flags
+from headwater._scan.names import DECODED, RAW
 from headwater._scan.sampling import note
-from headwater._scan.source import RECORD_COLUMNS
 from headwater._sql.session import RESULT, Session, split_script, statements
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
@@ -26,7 +26,6 @@ TOPIC_OPTIONS = (
 TABLE_ROWS_MAX = 100
 # The typical width of a column of a topic, with its border.
 COLUMN_WIDTH = 16
-MINOR_COLUMNS = "topic, timestamp, timestamp_type, headers"
 HELP = """\
 SHOW TABLES;                             list the topics
 DESCRIBE orders;                         show the columns of a topic
@@ -105,14 +104,16 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
             print(*(plan for _, plan in result.fetchall()), sep="\n")
         else:
             width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 10_000
+            record = DECODED if DECODED.offset in result.columns else RAW
+            minor = ", ".join((record.topic, record.timestamp, record.timestamp_type, record.headers))
             if (
                 sys.stdout.isatty()
                 and width < COLUMN_WIDTH * len(result.columns)
-                and {*RECORD_COLUMNS} < {*result.columns}
+                and {*record} - {record.key, record.value} < {*result.columns}
             ):
                 # DuckDB would hide the columns in the middle, which are the fields.
-                note(f"the terminal is too narrow for {MINOR_COLUMNS}; select them by name")
-                result = result.project(f"* EXCLUDE ({MINOR_COLUMNS})")
+                note(f"the terminal is too narrow for {minor}; select them by name")
+                result = result.project(f"* EXCLUDE ({minor})")
             result.show(max_rows=TABLE_ROWS_MAX, max_width=width)
         sys.stdout.flush()
         return

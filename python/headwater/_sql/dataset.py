@@ -43,7 +43,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         """Opens the topic. DuckDB asks for this only if the statement uses it."""
         with self._keeping_failure():
             self._interruption.watch()
-            return pa.schema(self.table.source)
+            return pa.schema(self.table.columns)
 
     @contextmanager
     def _keeping_failure(self) -> Iterator[None]:
@@ -66,14 +66,21 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
                 compared = _compared(condition, [], list(self.schema))
                 needed = [*columns, *(field.name for field in compared)]
                 # DuckDB's times have microseconds, and pyarrow skips nothing if it has to cast the column.
-                fields = [field.with_type(MICROSECONDS) if field.name == "timestamp" else field for field in compared]
-                where = where_of(partial(_may_match, condition, pa.schema(fields)), source.columns, source.pin())
+                record = source.record
+                fields = [each.with_type(MICROSECONDS) if each.name == record.timestamp else each for each in compared]
+                where = where_of(
+                    partial(_may_match, condition, pa.schema(fields)), record, source.columns, source.pin()
+                )
+            in_sql = dict(zip(source.columns, self.schema, strict=True))
+            in_source = {field.name: name for name, field in in_sql.items()}
+            needed = [in_source[name] for name in needed]
             self.selections.append(where)
             if self.table.is_sample and set(fields_of_values := source.value_fields).isdisjoint(needed):
                 # Only decoding finds a field that the sample lacks, whose name DuckDB may have bound to something else.
                 needed = [*needed, *fields_of_values[:1]]
             part = source.narrow(list(dict.fromkeys(needed)), where)
-            for rows in map(pa.record_batch, self._read(part)):
+            for batch in map(pa.record_batch, self._read(part)):
+                rows = _renamed(batch, in_sql) if self.table.renamings else batch
                 if condition is None:
                     yield rows.select(columns)
                 else:
@@ -85,6 +92,12 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
             yield batch
             # DuckDB may ask for the next batch from another thread.
             self._interruption.watch()
+
+
+def _renamed(rows: pa.RecordBatch, fields: dict[str, pa.Field]) -> pa.RecordBatch:
+    """Gives each column and its nested fields the names that `fields` has for it."""
+    columns = {fields[name].name: rows[name].view(fields[name].type) for name in rows.schema.names}
+    return pa.record_batch(columns) if columns else rows
 
 
 def _filtered(rows: pa.Table, condition: ds.Expression) -> pa.Table:
@@ -111,7 +124,7 @@ def _may_match(condition: ds.Expression, schema: pa.Schema, column: str, low: in
     value = (high if low is None else low) or 0
     field, limit = (
         ds.field(column),
-        pa.scalar(value * (1000 if column == "timestamp" else 1), schema.field(column).type),
+        pa.scalar(value * (1000 if schema.field(column).type == MICROSECONDS else 1), schema.field(column).type),
     )
     promise = field == limit if low == high else field <= limit if low is None else field >= limit
     # The file is never opened.

@@ -11,8 +11,11 @@ WORD = re.compile(r"[\w.-]+")
 # By a pattern in DuckDB's message.
 _HINTS = {
     r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
-    r"argument types '[^']*BLOB|STRING -> BLOB": "keys and undecoded values are bytes; `decode(key)` gives the text",
+    r"argument types '[^']*BLOB|STRING -> BLOB": "keys and undecoded values are bytes; `decode(…)` gives the text",
     r'column "value" not found': "each field of the values is a column; `value_format=None` or `--raw` reads bytes",
+    r'column "(key|topic|partition|offset|timestamp|headers)" not found': (
+        "in a decoded topic, the columns of the record begin with `__`, as in `__key` and `__offset`"
+    ),
     r"Referenced column .* not found": "`DESCRIBE name` lists the columns of a topic; write text in single quotes",
     r"types '(date_|time_bucket)[^']*VARCHAR": "times in JSON are text, so cast them: `created::timestamptz`",
 }
@@ -36,7 +39,7 @@ def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:
         if word in topics and (is_keyword or not word.isidentifier()):
             return f'write the name of the topic in double quotes: "{word}"'
     if re.search(r"(?<!\.)\boffset\b(?!\s*[\d?$(])", unquoted, re.I):
-        return 'OFFSET is a keyword of SQL, so write the column in double quotes: "offset"'
+        return 'OFFSET is a keyword of SQL, so write `__offset`, or for a field or a raw topic: "offset"'
     if re.search(r"\bemit\s+changes\b", unquoted, re.I):
         return "a query reads the records that exist now; `headwater.streams` follows new ones"
     return None

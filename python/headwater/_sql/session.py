@@ -53,8 +53,7 @@ def sql(
     it needs. Times without a zone are UTC.
 
     Args:
-        query: statements in DuckDB's SQL, separated by `;`. Write names with dots or dashes, and the column
-            `"offset"`, in double quotes.
+        query: statements in DuckDB's SQL, separated by `;`. Write names with dots or dashes in double quotes.
         cluster: as in `scan`.
         tables: more tables by name, which hide topics of that name: DataFrames, Arrow tables, a `Topic` of any
             cluster, or a `Scan` with its own options.

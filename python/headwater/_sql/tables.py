@@ -8,9 +8,10 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from headwater._headwater import Snapshot, pinned
+from headwater._headwater import Snapshot, TableColumns, pinned
 from headwater._query.scan import Scan, recognized_scan, source_of
 from headwater._runtime.clients import Clients
+from headwater._scan.names import renamings
 from headwater._scan.pushdown import Where
 from headwater._scan.sampling import note, sampled, widened
 from headwater._scan.source import Source
@@ -69,6 +70,7 @@ class Table:
         self.view, self._open_topic, self._statement = view, open_topic, statement.lower()
         self._source: Source | None = None
         self._was_widened = False
+        self.renamings: list[str] = []
 
     @property
     def source(self) -> Source:
@@ -77,6 +79,11 @@ class Table:
         if self._source is None:
             return self._use(state.current_state(self._whole) if self.view.is_state else self._sampled())
         return self._source
+
+    @property
+    def columns(self) -> TableColumns:
+        """The columns of the source, with names that DuckDB can tell apart."""
+        return TableColumns(self.source).distinct()
 
     @property
     def is_sample(self) -> bool:
@@ -117,13 +124,7 @@ class Table:
 
     def _use(self, source: Source) -> Source:
         self._source = source
-        _note_renamed_fields(self.view.name, source.columns, self._statement)
+        before, self.renamings = self.renamings, renamings(TableColumns(source), self.columns)
+        if self.renamings and self.renamings != before:
+            note(f"SQL ignores case, so in {self.view.name}, {', '.join(self.renamings)}")
         return source
-
-
-def _note_renamed_fields(view: str, columns: Iterable[str], statement: str) -> None:
-    words = set(re.findall(r"\w+", statement))
-    unused = {name.lower() for name in columns} - words
-    for name in ("key", "topic", "partition", "offset", "timestamp", "headers"):
-        if name in words and f"value_{name}" in unused:
-            note(f"in {view}, `{name}` belongs to the Kafka record; the field of the values is `value_{name}`")

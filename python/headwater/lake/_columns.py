@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from headwater._headwater import TableColumns
+from headwater._scan.names import renamings
 from headwater.errors import MisuseError
-from headwater.lake._table import State, warn
+from headwater.lake._table import State, listed, warn
 
 
 def _changes(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
@@ -35,7 +36,7 @@ def check_new_text(before: State, after: State) -> None:
 
 
 def check_partitioning(state: State) -> None:
-    name, names = state.partition_by, state.columns.names
+    name, names = state.partition_by, state.fields.names
     if name is None:
         return
     if name not in names:
@@ -45,9 +46,7 @@ def check_partitioning(state: State) -> None:
         raise MisuseError(
             f"cannot partition by the unknown column `{name}`", hint=hint, arguments={"value_format": None}
         )
-    if str(state.day_column).lower() in map(str.lower, names):
-        raise MisuseError(f"partitioning adds the column `{state.day_column}`, but the records have one with this name")
-    type = state.columns.types()[name,]
+    type = state.fields.types()[name,]
     if type not in ("timestamp", "timestamp_ntz", "date", "string") and not (type == "long" and name.endswith("_ms")):
         raise MisuseError(
             f"cannot partition by `{name}`, which has the type {type}",
@@ -56,8 +55,14 @@ def check_partitioning(state: State) -> None:
         )
 
 
+def warn_about_new_names(before: State, after: State) -> None:
+    known = set(renamings(before.fields, before.columns))
+    if new := [each for each in renamings(after.fields, after.columns) if each not in known]:
+        warn(f"readers would confuse some names, so in the table, {listed(new)}")
+
+
 def warn_about_hidden_columns(location: str, state: State) -> None:
     for name in state.columns.names:
-        if name != "topic" and f"/{name.lower()}=" in location.lower():
+        if name != state.record.topic and f"/{name.lower()}=" in location.lower():
             problem = f"a directory `{name}=…` hides the column `{name}` from readers with hive partitioning"
             warn(problem, hint="give the directory another name")

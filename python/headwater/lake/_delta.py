@@ -42,9 +42,6 @@ ENGINE = "headwater/"
 ROWS_APPLICATION = "headwater:rows"
 # The features of the protocol that this writer supports.
 WRITER_FEATURES = {"appendOnly", "invariants", "timestampNtz"}
-# The columns that have bounds in every file. The table must name them: deltalake skips a file that lacks the bounds of
-# a column for which it expects them.
-STATISTICS_COLUMNS = ("offset", "timestamp")
 
 Action = dict[str, Any]
 
@@ -196,7 +193,7 @@ class DeltaTable(Table):
         metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "configuration": {}}
         stored = replace(state, offsets=dict.fromkeys(state.offsets, 0)).to_json()
         if metadata["configuration"].get(STATE_PROPERTY) != stored:
-            columns = ",".join(name for name in STATISTICS_COLUMNS if name in state.columns.names)
+            columns = ",".join(_statistics_columns(state))
             skipping = (
                 {"delta.dataSkippingStatsColumns": columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
             )
@@ -209,7 +206,7 @@ class DeltaTable(Table):
             path = state.folder(file.day) + file.name
             # Streams skip the files that change no data.
             both = {"partitionValues": _partition(state, file.day), "dataChange": not file.replaces}
-            added = {"path": path, "size": file.size, "stats": _statistics(file, table_schema(state))}
+            added = {"path": path, "size": file.size, "stats": _statistics(file, state)}
             actions.append({"add": {**both, **added, "modificationTime": now_ms}})
             for old in file.replaces:
                 actions.append({"remove": {**both, "path": old.path, "size": old.size, "deletionTimestamp": now_ms}})
@@ -262,10 +259,19 @@ def _definition(state: State, metadata: Action) -> list[Action]:
     ]
 
 
-def _statistics(file: NewFile, schema: pa.Schema) -> str:
+def _statistics_columns(state: State) -> list[str]:
+    """Returns the columns that have bounds in every file.
+
+    The table must name them: deltalake skips a file that lacks the bounds of a column for which it expects them.
+    """
+    return [name for name in (state.record.offset, state.record.timestamp) if name in state.columns.names]
+
+
+def _statistics(file: NewFile, state: State) -> str:
+    schema, columns = table_schema(state), _statistics_columns(state)
     lows, highs, nulls = {}, {}, {}
     for field, low, high, null_count in bounds(file, schema):
-        if field.name in STATISTICS_COLUMNS:
+        if field.name in columns:
             lows[field.name], highs[field.name] = _bound(low, field.type), _bound(high, field.type)
             nulls[field.name] = null_count
     return json.dumps({"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls})

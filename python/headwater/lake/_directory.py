@@ -7,7 +7,8 @@
 Replacing the manifest is the commit. Only then do the files get their names, so readers never see an uncommitted
 record. Any writer completes this step before it makes the next commit, and repeating it does no harm.
 
-A table without days has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically.
+A table without days has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically. In a
+decoded table, `topic` may be a field, so the folder is `record_topic=NAME`.
 
 Given a directory, Polars reads every file that is not empty, and rejects other formats. So the manifest is the footer
 of a Parquet file without rows, which has the columns of the table and a folder like those of the other files.
@@ -68,11 +69,11 @@ class ParquetDirectory(Table):
         return self._store.open(file.path)
 
     def begin(self, state: State) -> TableColumns:
-        if not state.columns.without(["topic"]).names:
+        if not state.columns.without([state.folder_column]).names:
             raise self.unsupported("its files need a column besides `topic`")
         if not state.day_column:
             # pyarrow rejects a column that is both in a file and in the name of its folder.
-            return state.columns.without(["topic"])
+            return state.columns.without([state.folder_column])
         # Without this type, pandas makes categories of the folder names, and fails if one of them is null.
         day = dict.fromkeys(("name", "field_name"), state.day_column)
         column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
@@ -194,7 +195,7 @@ def replacing(table: Table) -> Iterator[Table]:
 
 
 def _folder(state: State, day: date | None) -> str:
-    return state.folder(day) or f"topic={state.topic}/"
+    return state.folder(day) or f"{state.folder_column}={state.topic}/"
 
 
 def _manifest_folder(state: State) -> str:

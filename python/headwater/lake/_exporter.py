@@ -54,8 +54,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         format: "parquet", "iceberg" or "delta"; default: that of the existing table, or "parquet".
         catalog: a pyiceberg `Catalog`, or the name of one in `.pyiceberg.yaml`. An Iceberg table works without one.
         partition_by: a column with timestamps, dates or ISO 8601 text, or with milliseconds since 1970 if its name ends
-            in `_ms`; "timestamp" is the time of the record. The table gets a column `NAME_day` with the day in UTC,
-            and is partitioned by it.
+            in `_ms`; the time of the record is "__timestamp", or "timestamp" in a raw table. The table is partitioned
+            by a new column `NAME_day` with the day in UTC, which begins with `record_` instead of `__`.
         start, end: positions as in `scan`. Offsets say where a new table starts and where this run ends. Times are
             the period of the table, so later runs must repeat an end time. `end` works only with `catch_up`.
         overwrite: the first run replaces a local Parquet export instead of continuing it.
@@ -224,7 +224,7 @@ def export(
     Args:
         timeout: how long to wait; default: no limit.
         progress: True shows the progress in terminals and notebooks. A function is called with it instead.
-        options: for example `value_format="json"` for a column per field, `partition_by="timestamp"` for a folder per
-            day, `start`, `end`, `overwrite=True`, or `format="iceberg"`.
+        options: for example `value_format="json"` for a column per field, `partition_by="__timestamp"` for a folder
+            per day, `start`, `end`, `overwrite=True`, or `format="iceberg"`.
     """
     return Exporter(topic, cluster, to, **options).catch_up(timeout=timeout, progress=progress)

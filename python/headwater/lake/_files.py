@@ -37,7 +37,7 @@ def read(table: Table, file: DataFile, columns: TableColumns) -> Iterator[TableR
     with table.open(file) as source:
         try:
             for rows in TableReader(source.seek(0, os.SEEK_END), read_range, columns, rows_max):
-                yield rows.convert(columns, ("topic", table.state.topic))
+                yield rows.convert(columns, (table.state.record.topic, table.state.topic))
         except StorageError as error:
             raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
 
@@ -81,7 +81,7 @@ class Commit:
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
             if day and day < self._first_day:
                 self.expired_rows += len(rows)
-            elif self._write(day, rows) >= FILE_BYTES_MAX:
+            elif self._write(day, self._named_for_table(rows)) >= FILE_BYTES_MAX:
                 self._finish(day)
             elif column:
                 self._open[day].writer.end_row_group()
@@ -90,6 +90,10 @@ class Commit:
             self._file(None)
         for day in list(self._open):
             self._finish(day)
+
+    def _named_for_table(self, rows: TableRows) -> TableRows:
+        original = self._state.original_columns
+        return rows.convert(original).renamed(self._state.columns) if original else rows
 
     def _file(self, day: date | None) -> _OpenFile:
         if day not in self._open:

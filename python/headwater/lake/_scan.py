@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from headwater._headwater import Loss, Plan, TableColumns
 from headwater._runtime.checkpoints import accept
-from headwater._scan.projection import ProjectedSource, Projection
+from headwater._scan.projection import ProjectedSource, Projection, selected
 from headwater._scan.pushdown import ALL, Where, intersect
 from headwater._scan.source import TopicSource
 from headwater._types import Offsets
@@ -61,7 +61,7 @@ class TableSource(ProjectedSource):
             raise MisuseError(
                 f"the table has no partition {min(unknown)}", hint=f"it has the partitions {sorted(ends)}"
             )
-        return Selection(start, end, self._partitions)
+        return Selection(start, end, self._partitions, self._table[1].record)
 
     def _resolved(self, given: Any, held: Sequence[int], ends: dict[int, int]) -> int | dict[int, int] | None:
         """Returns the offsets of a bound. `held` are those of a scan of the topic alone, which skips deleted ones."""
@@ -107,8 +107,8 @@ class TableSource(ProjectedSource):
 
     @cached_property
     def projection(self) -> Projection:
-        columns = self._rows.whole.columns
-        return Projection(pa.schema(columns), self._columns, columns.names)
+        columns = self._rows.whole.fields
+        return Projection(pa.schema(columns), selected(columns.names, self._columns, self.record))
 
     @property
     def plan(self) -> Plan:
@@ -116,19 +116,22 @@ class TableSource(ProjectedSource):
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         (table, _), (files, _, whole) = self._table, self._rows
-        columns = _fields(whole.columns, [*names, *selection.columns])
+        fields = _fields(whole.fields, [*names, *selection.columns])
+        in_table = dict(zip(whole.fields.names, whole.columns.names, strict=True))
+        columns = _fields(whole.columns, [in_table[name] for name in fields.names])
         for file in files:
             if not _may_match(whole, selection, file):
                 continue
             try:
-                yield from map(selection.apply, map(pa.record_batch, read(table, file, columns)))
+                for rows in read(table, file, columns):
+                    yield selection.apply(pa.record_batch(rows.renamed(fields)))
             except FileNotFoundError:
                 raise StorageError(
                     f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
                 ) from None
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
-        whole = self._rows.whole.columns
+        whole = self._rows.whole.fields
         # A batch without columns would lose its number of rows.
         needed = _fields(whole, self.projection.sources or whole.names[:1])
         tail = (pa.record_batch(rows.convert(needed)) for rows in self._rows.tail.batches())
@@ -164,15 +167,17 @@ class TableSource(ProjectedSource):
             at: offset for at, offset in self._rows.tail.end_offsets().items() if partitions is None or at in partitions
         }
         if end.time_ms is not None:
-            left_out = Selection(Bound(start.offsets, end.time_ms), Bound(end.offsets), partitions)
-            for rows in self._history(left_out, ["partition", "offset"]):
-                for first in pa.table(rows).group_by("partition").aggregate([("offset", "min")]).to_pylist():
-                    ends[first["partition"]] = min(ends[first["partition"]], first["offset_min"])
+            record = self.record
+            left_out = Selection(Bound(start.offsets, end.time_ms), Bound(end.offsets), partitions, record)
+            for rows in self._history(left_out, [record.partition, record.offset]):
+                for first in pa.table(rows).group_by(record.partition).aggregate([(record.offset, "min")]).to_pylist():
+                    at = first[record.partition]
+                    ends[at] = min(ends[at], first[f"{record.offset}_min"])
         return Offsets(ends, self._rows.whole.topic_id)
 
 
 def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
-    return state.partition_by != "timestamp" or not file.day or selection.has_day(file.day)
+    return state.partition_by != state.record.timestamp or not file.day or selection.has_day(file.day)
 
 
 def _fields(columns: TableColumns, names: Sequence[str]) -> TableColumns:

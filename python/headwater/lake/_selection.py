@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headwater._scan.names import RecordColumns
 from headwater._scan.pushdown import Where, intersect
 from headwater.lake._source import overlap
 from headwater.lake._table import EPOCH
@@ -38,6 +39,7 @@ class Selection:
     start: Bound
     end: Bound
     partitions: Sequence[int] | None
+    record: RecordColumns
 
     def offsets(self, partition: int) -> range:
         if self.partitions is not None and partition not in self.partitions:
@@ -58,6 +60,7 @@ class Selection:
             Bound(tighter(self.start, where.offsets[0], max), times[0]),
             Bound(tighter(self.end, where.offsets[1], min), times[1]),
             self.partitions if where.partitions is None else [at for at in partitions if at in where.partitions],
+            self.record,
         )
 
     @property
@@ -71,9 +74,9 @@ class Selection:
     def columns(self) -> list[str]:
         """The columns that `apply` needs."""
         needs = {
-            "partition": self.partitions is not None or self.start.named or self.end.named,
-            "offset": (self.start.offsets, self.end.offsets) != (None, None),
-            "timestamp": (self.start.time_ms, self.end.time_ms) != (None, None),
+            self.record.partition: self.partitions is not None or self.start.named or self.end.named,
+            self.record.offset: (self.start.offsets, self.end.offsets) != (None, None),
+            self.record.timestamp: (self.start.time_ms, self.end.time_ms) != (None, None),
         }
         return [name for name, is_needed in needs.items() if is_needed]
 
@@ -83,15 +86,22 @@ class Selection:
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
         if self.partitions is not None:
-            rows = rows.filter(pc.is_in(rows["partition"], pa.array(self.partitions, pa.int32())))
-        if "offset" in self.columns:
-            first, end = _offsets(rows, self.start, 0), _offsets(rows, self.end, LONG_MAX)
-            rows = rows.filter(_between(rows["offset"], first, end))
-        if "timestamp" in self.columns:
+            rows = rows.filter(pc.is_in(rows[self.record.partition], pa.array(self.partitions, pa.int32())))
+        if self.record.offset in self.columns:
+            first, end = self._offsets_of(rows, self.start, 0), self._offsets_of(rows, self.end, LONG_MAX)
+            rows = rows.filter(_between(rows[self.record.offset], first, end))
+        if self.record.timestamp in self.columns:
             # A table has null for a time that is too late for microseconds.
-            times = rows["timestamp"].cast(pa.int64()).fill_null(LONG_MAX - 1)
+            times = rows[self.record.timestamp].cast(pa.int64()).fill_null(LONG_MAX - 1)
             rows = rows.filter(_between(times, self.microseconds.start, self.microseconds.stop))
         return rows
+
+    def _offsets_of(self, rows: pa.RecordBatch, bound: Bound, default: int) -> pa.Array | int:
+        """Returns the offset that a bound has for each row, or for all."""
+        if not bound.named:
+            return bound.offset(0, default)
+        places = pc.index_in(rows[self.record.partition], pa.array(list(bound.named), pa.int32()))
+        return pa.array(list(bound.named.values())).take(places).fill_null(default)
 
 
 def _long(number: int) -> int:
@@ -100,11 +110,3 @@ def _long(number: int) -> int:
 
 def _between(values: pa.Array, first: pa.Array | int, end: pa.Array | int) -> pa.Array:
     return pc.and_(pc.greater_equal(values, first), pc.less(values, end))
-
-
-def _offsets(rows: pa.RecordBatch, bound: Bound, default: int) -> pa.Array | int:
-    """Returns the offset that a bound has for each row, or for all."""
-    if not bound.named:
-        return bound.offset(0, default)
-    places = pc.index_in(rows["partition"], pa.array(list(bound.named), pa.int32()))
-    return pa.array(list(bound.named.values())).take(places).fill_null(default)

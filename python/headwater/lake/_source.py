@@ -12,6 +12,7 @@ from headwater._headwater import Loss, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater._scan.formats import recognize
+from headwater._scan.names import KEY_ERRORS, VALUE_ERRORS
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._table import SLOW_SECONDS, State, log, warn
@@ -19,7 +20,7 @@ from headwater.lake._table import SLOW_SECONDS, State, log, warn
 SCHEMAS = ("value_schema", "key_schema")
 # Options that a later export may change. Any other change would mix two meanings in one table.
 CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "schema_registry")
-ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
+ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 # Options that may hold secrets, or that do not affect the rows.
 NOT_STORED = ("config", "batch_size")
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
@@ -142,32 +143,7 @@ class Feed:
                     losses.append(loss)
         self.accept(losses, state)
         ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
-        if state.options.get("value_schema") not in (options.get("value_schema"), REQUIRED):
-            self._check_same_fields(state, options, ends)
         return replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), options=options), ends
-
-    def _check_same_fields(self, state: State, options: dict[str, Any], ends: dict[int, int]) -> None:
-        """The column `value_key` can hold the field `key` or `value_key`. A new schema must not change which."""
-
-        def fields(**changes: Any) -> dict[str, str]:
-            nothing = self._plan(options, start=ends, end=ends, columns=["value"], **changes).after(state.inference)
-            return dict(zip(nothing.columns, TableColumns(nothing.value_schema).names, strict=False))
-
-        prefixed = [name for name in state.columns.names if name.startswith("value_") and name not in ERROR_COLUMNS]
-        if not prefixed:
-            return
-        try:
-            before = fields(value_schema=state.options.get("value_schema"))
-        except MisuseError:
-            # The file of the earlier schema is gone.
-            return
-        for column, field in fields().items():
-            if column in prefixed and before.get(column, field) != field:
-                raise MisuseError(
-                    f"the column `{column}` holds the field `{before[column]}`, but would get the field `{field}`",
-                    hint="in `value_schema`, name the fields as the records do, in the order of the table",
-                    arguments={"value_schema": None},
-                )
 
     def read(self, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False) -> tuple[Plan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
@@ -192,7 +168,7 @@ class Feed:
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
             inference = records.inference.without_counts() if records.inference else state.inference
         offsets = state.offsets | _ends(records)
-        columns = state.columns.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
+        columns = state.fields.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
         if "__type" in columns.names and "__type" not in state.columns.names and len(known := state.record_types) == 1:
             warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         elif "__type" not in columns.names and offsets != state.offsets:
@@ -200,7 +176,7 @@ class Feed:
         filled = TableColumns().widen(records).types()
         if names := [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]:
             warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}")
-        return records, replace(state, offsets=offsets, columns=columns, inference=inference)
+        return records, replace(state, offsets=offsets, inference=inference).with_fields(columns)
 
     def _compare_record_types(self, known: list[str], records: Plan) -> str | None:
         """Returns the table's first record type, and warns of a second. The decoder compares those within `records`."""

@@ -14,12 +14,13 @@ import re
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal
 
 from headwater._headwater import Inference, TableColumns
+from headwater._scan.names import DECODED, RecordColumns, record_columns
 from headwater._types import Offsets
 from headwater.errors import HeadwaterError, MisuseError, OffsetError, StorageError
 
@@ -31,7 +32,7 @@ log = logging.getLogger("headwater.lake")
 Format = Literal["parquet", "iceberg", "delta"]
 
 # The version of the stored state; increased when its meaning changes.
-STATE_VERSION = 2
+STATE_VERSION = 3
 # The table property with the state.
 STATE_PROPERTY = "headwater.state"
 # Readers turn this name of a folder into null.
@@ -89,6 +90,35 @@ class State:
     record_type: str | None = None
     # Whether rows have expired, or their files were deleted.
     has_deleted_rows: bool = False
+    # The column that readers make of the names of folders. It has the day, or else the topic.
+    folder_column: str = ""
+    # `fields`, if they differ from `columns`.
+    original_columns: TableColumns | None = None
+
+    @property
+    def fields(self) -> TableColumns:
+        """The columns under the names that they have in a scan, which may differ only in case."""
+        return self.original_columns or self.columns
+
+    def with_fields(self, fields: TableColumns) -> State:
+        """Returns the state with wider `fields`. Existing columns keep their names."""
+        folder = self.folder_column or self._free_folder_column(fields)
+        columns = fields.distinct(self.columns, folder if self.is_decoded else None)
+        return replace(
+            self, columns=columns, folder_column=folder, original_columns=None if fields == columns else fields
+        )
+
+    def _free_folder_column(self, fields: TableColumns) -> str:
+        name = f"{self.partition_by}_day" if self.partition_by else self.record.topic
+        # Readers skip a folder that begins with an underscore.
+        name = re.sub(r"[^A-Za-z0-9]", "_", re.sub("^__", "record_", name)).lstrip("_")
+        while self.is_decoded and name.lower() in map(str.lower, fields.names):
+            name += "_"
+        return name
+
+    @property
+    def record(self) -> RecordColumns:
+        return record_columns(self.options)
 
     @property
     def checkpoint(self) -> Offsets:
@@ -96,8 +126,7 @@ class State:
 
     @property
     def day_column(self) -> str | None:
-        """The column with the day. It also names folders, and readers skip those that start with an underscore."""
-        return self.partition_by and re.sub(r"[^A-Za-z0-9]", "_", self.partition_by).lstrip("_") + "_day"
+        return self.folder_column if self.partition_by else None
 
     @property
     def record_types(self) -> list[str]:
@@ -108,7 +137,7 @@ class State:
 
     @property
     def is_decoded(self) -> bool:
-        return bool(self.options.keys() & {"value_format", "key_format", "envelope"})
+        return self.record == DECODED
 
     def folder(self, day: date | None) -> str:
         """Returns the folder of a day with a final slash; nothing if the table is not partitioned."""
@@ -118,7 +147,11 @@ class State:
         return State.from_json, (self.to_json(),)
 
     def to_json(self) -> str:
-        texts = {"columns": self.columns.to_text(), "inference": self.inference and self.inference.to_text()}
+        texts: dict[str, object] = {
+            "columns": self.columns.to_text(),
+            "inference": self.inference and self.inference.to_text(),
+        }
+        texts["original_columns"] = self.original_columns and self.original_columns.to_text()
         return json.dumps({**vars(self), **texts, "version": STATE_VERSION}, sort_keys=True)
 
     @staticmethod
@@ -129,6 +162,7 @@ class State:
         fields["offsets"] = {int(partition): offset for partition, offset in fields["offsets"].items()}
         fields["columns"], fields["times"] = TableColumns(fields["columns"]), tuple(fields["times"])
         fields["inference"] = fields["inference"] and Inference(fields["inference"])
+        fields["original_columns"] = fields["original_columns"] and TableColumns(fields["original_columns"])
         return State(**fields)
 
 

@@ -15,7 +15,13 @@ from headwater._headwater import Plan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.errors import MisuseError
-from headwater.lake._columns import check_new_text, check_partitioning, retyped, warn_about_hidden_columns
+from headwater.lake._columns import (
+    check_new_text,
+    check_partitioning,
+    retyped,
+    warn_about_hidden_columns,
+    warn_about_new_names,
+)
 from headwater.lake._directory import ParquetDirectory, replacing
 from headwater.lake._files import committing
 from headwater.lake._formats import Location, open_table
@@ -182,6 +188,7 @@ class Transfer:
         records, state = self._feed.read(before, ends, sets_bad_aside=self._set_aside is not None)
         check_partitioning(state)
         check_new_text(before, state)
+        warn_about_new_names(before, state)
         old = before.columns.types()
         changed = [f"{'.'.join(path)} {type}" for path, type in state.columns.types().items() if old.get(path) != type]
         needs_rewrite = retyped(before.columns, state.columns) if table.has_schema else changed
@@ -236,5 +243,5 @@ def _needs_commit(table: Table, state: State, ends: dict[int, int]) -> bool:
     if stored := table.state:
         return bool(table.gap) or (stored.topic_id, stored.offsets) != (state.topic_id, ends)
     # If the options name inferred fields, the table can only be created when a record has them.
-    names_fields = "columns" in state.options or state.partition_by not in (None, "timestamp")
+    names_fields = "columns" in state.options or state.partition_by not in (None, state.record.timestamp)
     return ends != state.offsets or not (names_fields and state.is_decoded and "value_schema" not in state.options)

@@ -110,7 +110,8 @@ class Job(Runnable[Instance, Progress]):
 
         Args:
             schema: the fields of the values, like `"origin string, delay long"`; see `value_schema` of `scan`.
-                `__type string` adds the full name of each value's Avro or Protobuf type.
+                `__type string` adds the full name of each value's Avro or Protobuf type. `__topic`, `__partition`,
+                `__offset` and `__timestamp` are those of the record, unless the value has such a field.
             key: the name of a column for the record's key, which makes `key_by` unnecessary. Keys are text, or JSON
                 objects with this field. The column is a string unless the schema gives it a type. Operators
                 with state require each key in the partition that Kafka's Java producer chooses for its text. A list

@@ -411,7 +411,7 @@ class Stream:
         """Returns the rows of this stream for some input. Needs no broker, and starts with an empty state.
 
         Args:
-            data: the rows of the input topic in their order, or a DataFrame for each topic. The column `timestamp`
+            data: the rows of the input topic in their order, or a DataFrame for each topic. The column `__timestamp`
                 stands for the record's timestamp, `__tombstone` marks tombstones, and `__op` is the operation of a
                 database change.
             close_windows: also return the results of the windows that are open at the end.

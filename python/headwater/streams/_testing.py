@@ -65,14 +65,14 @@ def run(
 def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> pl.DataFrame:
     rows = pl.DataFrame(frames[source.topic])
     needs_timestamp = source in plan.peers and not source.time_name
-    require_columns(rows.schema, [*source.key, *source.fields, *(["timestamp"] if needs_timestamp else [])])
-    has_timestamp = "timestamp" in rows and not (source.time_name and "timestamp" in source.schema)
+    require_columns(rows.schema, [*source.key, *source.fields, *(["__timestamp"] if needs_timestamp else [])])
+    has_timestamp = "__timestamp" in rows
     if source.has_changes and OPERATION not in rows:
         rows = rows.with_columns(pl.lit("c").alias(OPERATION))
     return rows.select(
         *(pl.col(name).cast(source.fields.get(name, pl.String)) for name in source.decoded_columns),
         record_key(rows.schema, source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
-        (pl.col("timestamp") if has_timestamp else pl.lit(None if source.time_name else 0, pl.Int64)).alias(TIME),
+        (pl.col("__timestamp") if has_timestamp else pl.lit(None if source.time_name else 0, pl.Int64)).alias(TIME),
         pl.lit(0, pl.Int32).alias("@@partition"),
         pl.int_range(pl.len()).alias("@@offset"),
         pl.lit(None, pl.String).alias(REASON),

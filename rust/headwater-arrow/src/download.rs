@@ -11,7 +11,7 @@ use arrow_cast::base64::{BASE64_STANDARD, b64_encode};
 use arrow_cast::display::array_value_to_string;
 use arrow_cast::{CastOptions, cast_with_options};
 use arrow_ipc::writer::StreamWriter;
-use arrow_schema::{ArrowError, DataType, Field, Schema, TimeUnit};
+use arrow_schema::{ArrowError, DataType, Field, Fields, Schema, TimeUnit};
 use headwater_error::{Explain, Explanation};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::ZstdLevel;
@@ -21,7 +21,10 @@ use crate::export::{TableColumns, encodings};
 use crate::retype::map_types;
 use crate::send::json::Json;
 use crate::source::OpenSources;
-use crate::{Extent, InferError, Inferred, ProjectionError, Scan, ScanError, ScanPlan, TableOptions};
+use crate::{
+    Column, Extent, InferError, Inferred, ProjectionError, Scan, ScanError, ScanPlan, TableOptions,
+    cast_batch,
+};
 
 /// A row group stays in memory until it is complete.
 const ROW_GROUP_BYTES_MAX: usize = 16 << 20;
@@ -109,8 +112,12 @@ pub struct Download {
 
 enum Writer {
     Arrow(Box<StreamWriter<Vec<u8>>>),
-    Parquet(Box<ArrowWriter<Vec<u8>>>, TableColumns),
-    Csv { bytes: BytesAsText, needs_header: bool },
+    /// With the types of the file, and the same columns under their names in it.
+    Parquet(Box<ArrowWriter<Vec<u8>>>, TableColumns, TableColumns),
+    Csv {
+        bytes: BytesAsText,
+        needs_header: bool,
+    },
     JsonLines(BytesAsText),
 }
 
@@ -156,8 +163,9 @@ impl Download {
                     )));
                 }
                 let columns = parquet_columns(&schema);
-                let writer = ArrowWriter::try_new(Vec::new(), columns.0.clone(), Some(properties.build()))?;
-                Writer::Parquet(Box::new(writer), columns)
+                let stored = columns.distinct(&Fields::empty(), &[]);
+                let writer = ArrowWriter::try_new(Vec::new(), stored.0.clone(), Some(properties.build()))?;
+                Writer::Parquet(Box::new(writer), columns, stored)
             }
             FileFormat::Csv(bytes) => Writer::Csv { bytes, needs_header: true },
             FileFormat::JsonLines(bytes) => Writer::JsonLines(bytes),
@@ -179,8 +187,10 @@ impl Download {
         while is_text && text_bytes(&StructArray::from(batch.clone())) > self.text_bytes_max {
             let half = batch.num_rows() / 2;
             if half == 0 {
-                let cell = |name| array_value_to_string(batch.column_by_name(name)?, 0).ok();
-                let place = cell("offset").zip(cell("partition"));
+                let cell = |column: Column| {
+                    array_value_to_string(batch.column_by_name(column.name_in(batch.schema_ref()))?, 0).ok()
+                };
+                let place = cell(Column::Offset).zip(cell(Column::Partition));
                 let row = place.map(|(offset, partition)| {
                     format!("the row at offset {offset} of partition {partition}")
                 });
@@ -201,7 +211,7 @@ impl Download {
         let Some(batch) = self.next_rows(matches!(writer, Writer::Csv { .. } | Writer::JsonLines(_)))? else {
             return Ok(Some(match writer {
                 Writer::Arrow(writer) => writer.into_inner()?,
-                Writer::Parquet(writer, _) => writer.into_inner()?,
+                Writer::Parquet(writer, ..) => writer.into_inner()?,
                 // CSV without rows still has a header.
                 mut text => text.write(&RecordBatch::new_empty(self.scan.schema()))?,
             }));
@@ -221,9 +231,10 @@ impl Writer {
                 writer.write(batch)?;
                 piece = take(writer.get_mut());
             }
-            Self::Parquet(writer, columns) => {
+            Self::Parquet(writer, columns, stored) => {
                 let rows = columns.convert(batch, &mut Vec::new());
-                writer.write(&rows.map_err(|error| ArrowError::ExternalError(error.into()))?)?;
+                let rows = rows.map_err(|error| ArrowError::ExternalError(error.into()))?;
+                writer.write(&cast_batch(&rows, &stored.0)?)?;
                 if writer.memory_size() > ROW_GROUP_MEMORY_BYTES_MAX {
                     writer.flush()?;
                 }

@@ -51,7 +51,7 @@ pub enum DecodeError {
     /// Raise the limit, or scan around the records. They cannot be bad rows, because those keep their bytes.
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
-    /// A value does not fit its schema: fix the schema, or request the `value_error` column.
+    /// A value does not fit its schema: fix the schema, or request the `__value_error` column.
     #[error("{}", self.explain())]
     BadValue {
         /// The key or the value.

@@ -8,8 +8,8 @@ use headwater_error::{Explain, Explanation};
 
 use crate::requested_types::as_requested;
 use crate::typed::{
-    BadRows, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW, ValueSchema,
-    output_names, output_type,
+    ALL_FIELDS, BadRows, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW,
+    ValueSchema, column_of_field,
 };
 
 /// One column of a topic.
@@ -48,23 +48,35 @@ impl Column {
         Column::Headers,
     ];
 
-    /// Returns the column name in the schema.
-    pub const fn name(self) -> &'static str {
+    /// Returns the name in a raw table.
+    pub fn name(self) -> &'static str {
+        self.prefixed_name().trim_start_matches('_')
+    }
+
+    /// Returns the name in a table with decoded keys or values.
+    pub const fn prefixed_name(self) -> &'static str {
         match self {
-            Column::Key => "key",
-            Column::Value => "value",
-            Column::Topic => "topic",
-            Column::Partition => "partition",
-            Column::Offset => "offset",
-            Column::Timestamp => "timestamp",
-            Column::TimestampType => "timestamp_type",
-            Column::Headers => "headers",
+            Column::Key => "__key",
+            Column::Value => "__value",
+            Column::Topic => "__topic",
+            Column::Partition => "__partition",
+            Column::Offset => "__offset",
+            Column::Timestamp => "__timestamp",
+            Column::TimestampType => "__timestamp_type",
+            Column::Headers => "__headers",
         }
     }
 
-    /// Returns the column with this name.
-    pub fn from_name(name: &str) -> Option<Column> {
-        Column::ALL.into_iter().find(|column| column.name() == name)
+    /// Returns the column that has this name in a decoded table.
+    pub(crate) fn from_prefixed_name(name: &str) -> Option<Column> {
+        Column::ALL.into_iter().find(|column| column.prefixed_name() == name)
+    }
+
+    /// Returns the name in a table with this schema, which counts as decoded if it has a prefixed name.
+    pub(crate) fn name_in(self, schema: &Schema) -> &'static str {
+        let is_decoded =
+            schema.fields().iter().any(|field| Column::from_prefixed_name(field.name()).is_some());
+        if is_decoded { self.prefixed_name() } else { self.name() }
     }
 
     fn field(self, layout: BytesLayout) -> Field {
@@ -128,18 +140,22 @@ pub(crate) enum Slot {
 }
 
 const TYPE: &str = "__type";
+/// The bytes of the key, also if `__key` is decoded.
+pub(crate) const KEY_BYTES: &str = "__key_bytes";
 
 /// The columns that a table has only if they are selected by name.
-pub(crate) static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 5] = [
-    ("__key", Slot::Record(Column::Key), DataType::Binary),
-    ("__value", Slot::Record(Column::Value), DataType::Binary),
+static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 4] = [
+    (KEY_BYTES, Slot::Record(Column::Key), DataType::Binary),
     ("__tombstone", Slot::Tombstone, DataType::Boolean),
     ("__schema_id", Slot::SchemaId, DataType::Int32),
     (TYPE, Slot::Type, DataType::Utf8),
 ];
 
-/// Returns the optional column with this name.
+/// Returns a column that can be selected in any table: an optional one, or one of the record by its prefixed name.
 pub(crate) fn optional_column(name: &str) -> Option<(Slot, Field)> {
+    if let Some(column) = Column::from_prefixed_name(name) {
+        return Some((Slot::Record(column), column.field(BytesLayout::Binary).with_name(name)));
+    }
     let (_, slot, data_type) = OPTIONAL_COLUMNS.iter().find(|(known, ..)| *known == name)?;
     Some((slot.clone(), Field::new(name, data_type.clone(), *slot != Slot::Tombstone)))
 }
@@ -188,9 +204,9 @@ impl Projection {
         known.choose(names, |name| vec![name])
     }
 
-    /// Selects the columns with these names (default: all), with `value` replaced by one column per field of `values`
-    /// and, for [`BadRows::Column`], by `value_error` and `value_raw` after them. Only selected fields are decoded,
-    /// except that those two columns alone cover all fields.
+    /// Selects columns of a decoded table (default: all). `__fields` stands for one column per field of `values` and,
+    /// for [`BadRows::Column`], `__value_error` and `__value_raw` after them. Only selected fields are decoded, except
+    /// that those two columns alone cover all fields.
     ///
     /// # Errors
     /// [`ProjectionError`] with the column name.
@@ -218,18 +234,19 @@ impl Projection {
         let slots_of = |column| match (column, &key, &values) {
             (Column::Key, Some(typed), _) => decoded_slots(Part::Key, typed),
             (Column::Value, _, Some(typed)) => decoded_slots(Part::Value, typed),
-            _ => vec![(Slot::Record(column), column.field(layout))],
+            (_, None, None) => vec![(Slot::Record(column), column.field(layout))],
+            _ => vec![(Slot::Record(column), column.field(layout).with_name(column.prefixed_name()))],
         };
         let mut in_place = slots_of(Column::Value);
         in_place.retain(|(slot, _)| *slot != Slot::Type || !names.is_some_and(|names| names.contains(&TYPE)));
         let all = Projection::all(layout).with_slots(Column::ALL.into_iter().flat_map(slots_of));
         let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), ..all };
         let Some(names) = names else { return Ok(all) };
-        let chosen = all.choose(names.iter().copied(), |name| match Column::from_name(name) {
-            Some(Column::Value) => in_place.iter().map(|(_, field)| field.name().as_str()).collect(),
+        let chosen = all.choose(names.iter().copied(), |name| match name {
+            ALL_FIELDS => in_place.iter().map(|(_, field)| field.name().as_str()).collect(),
             _ => vec![name],
         })?;
-        Ok(if names.contains(&Column::Value.name()) { chosen } else { chosen.without_unused_fields() })
+        Ok(if names.contains(&ALL_FIELDS) { chosen } else { chosen.without_unused_fields() })
     }
 
     /// Returns the column with this name, or the nested field with this path, such as `address.city`.
@@ -300,12 +317,14 @@ impl Projection {
         Projection { slots: slots.into(), typed: Some(Arc::new(typed)), ..self }
     }
 
-    /// Returns this projection with the types of `requested`: views if its `key` or `value` is a `BinaryView`, then the
+    /// Returns this projection with the types of `requested`: views if its key or value is a `BinaryView`, then the
     /// types that [`as_requested`](crate::as_requested) supports.
     pub fn with_requested(&self, requested: &Schema) -> Projection {
         let wants_views = |field: &FieldRef| {
-            matches!(Column::from_name(field.name()), Some(Column::Key | Column::Value))
-                && field.data_type() == &DataType::BinaryView
+            field.data_type() == &DataType::BinaryView
+                && self.schema.fields().find(field.name()).is_some_and(|(index, _)| {
+                    matches!(self.slots[index], Slot::Record(Column::Key | Column::Value))
+                })
         };
         let views = requested.fields().iter().any(wants_views);
         let layout = if views { BytesLayout::View } else { BytesLayout::Binary };
@@ -322,12 +341,11 @@ impl Projection {
         Projection { layout, ..self.with_slots(slots) }
     }
 
-    /// Adds the columns from which a record can be copied: `__key`, `__value`, `partition`, `offset` and `headers`.
+    /// Adds the columns from which a record can be copied, under their prefixed names.
     pub fn with_records(&self) -> Projection {
-        let all = Projection::all(self.layout);
-        let names = ["__key", "__value", "partition", "offset", "headers"].into_iter();
+        let names = [KEY_BYTES, "__value", "__partition", "__offset", "__headers"].into_iter();
         let added =
-            names.filter(|name| self.schema.fields().find(name).is_none()).filter_map(|name| all.find(name));
+            names.filter(|name| self.schema.fields().find(name).is_none()).filter_map(optional_column);
         let own =
             self.slots.iter().cloned().zip(self.schema.fields().iter().map(|field| Field::clone(field)));
         self.with_slots(own.chain(added))
@@ -376,12 +394,14 @@ impl Projection {
 /// Returns the columns that replace the bytes of the keys or values.
 fn decoded_slots(part: Part, typed: &TypedValues) -> Vec<(Slot, Field)> {
     let (names, error, raw) = match part {
-        Part::Key => (vec![part.name().to_owned()], KEY_ERROR, KEY_RAW),
-        Part::Value => (output_names(&typed.fields), VALUE_ERROR, VALUE_RAW),
+        Part::Key => (vec![Column::Key.prefixed_name().to_owned()], KEY_ERROR, KEY_RAW),
+        Part::Value => {
+            (typed.fields.iter().map(|field| column_of_field(field.name())).collect(), VALUE_ERROR, VALUE_RAW)
+        }
     };
     let mut slots = Vec::new();
     for (index, (field, name)) in typed.fields.iter().zip(names).enumerate() {
-        let field = Field::clone(field).with_name(name).with_data_type(output_type(field.data_type()));
+        let field = Field::clone(field).with_name(name);
         slots.push((Slot::Field(part, index, Vec::new()), field));
     }
     slots.extend(optional_column(TYPE).filter(|_| typed.has_several_types));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::schema::optional_column;
-use crate::typed::{Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW};
-use crate::{BadRows, BytesLayout, Column, Coverage, Inferred, Projection, ProjectionError, ValueSchema};
+use crate::typed::{ALL_FIELDS, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW};
+use crate::{BadRows, BytesLayout, Coverage, Inferred, Projection, ProjectionError, ValueSchema};
 
 /// The columns of a table. The default has all record columns, with the values as bytes.
 #[derive(Clone, Debug, Default)]
@@ -62,14 +62,11 @@ impl TableOptions {
 
     fn part_of(&self, name: &str) -> Option<Part> {
         if self.decoding.key.is_some()
-            && (["key", KEY_ERROR, KEY_RAW].contains(&name) || name.starts_with("key."))
+            && (["__key", KEY_ERROR, KEY_RAW].contains(&name) || name.starts_with("__key."))
         {
             return Some(Part::Key);
         }
-        if optional_column(name).is_some() {
-            return None;
-        }
-        Column::from_name(name).is_none_or(|column| column == Column::Value).then_some(Part::Value)
+        optional_column(name).is_none().then_some(Part::Value)
     }
 
     /// Returns the columns for inferred fields.
@@ -95,7 +92,7 @@ impl TableOptions {
                 [(Part::Value, [VALUE_ERROR, VALUE_RAW]), (Part::Key, [KEY_ERROR, KEY_RAW])]
             {
                 let shows =
-                    |name: &&str| reports.contains(name) || part == Part::Value && *name == part.name();
+                    |name: &&str| reports.contains(name) || part == Part::Value && *name == ALL_FIELDS;
                 if self.selects(part) && !names.iter().any(shows) {
                     names.extend(reports);
                 }

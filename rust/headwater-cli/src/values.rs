@@ -120,7 +120,7 @@ pub(crate) struct ValueFlags {
     #[serde(flatten)]
     formats: FormatFlags,
     /// What to do with a value that does not fit the schema: `fail`, or `column` to set its bad fields to null and keep
-    /// it in the column `value_raw`, with the reason in `value_error` [default: `column` if inference finds such
+    /// it in the column `__value_raw`, with the reason in `__value_error` [default: `column` if inference finds such
     /// values, otherwise `fail`]
     #[arg(long, value_name = "HOW", requires = "decoded")]
     bad_rows: Option<BadRows>,

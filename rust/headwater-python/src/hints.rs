@@ -112,7 +112,7 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
 
 /// The hint for a value that does not fit its schema.
 pub(crate) const BAD_VALUE: &str =
-    "`bad_rows=\"column\"` keeps such a value in the column value_raw, with the reason in value_error";
+    "`bad_rows=\"column\"` keeps such a value in the column __value_raw, with the reason in __value_error";
 
 /// The hint for an unknown topic.
 pub(crate) const UNKNOWN_TOPIC: &str =

@@ -128,7 +128,7 @@ class Source(Node):
         events = self._events(records, output)
         output.counts.update(records=len(records), skipped=len(records) - len(events))
         events = self._with_event_time(self._valid(self._with_keys(events), output), output)
-        name = self.time_name or "timestamp"
+        name = self.time_name or "__timestamp"
         time, written = (_epoch_ms(events.schema, column) for column in (_EVENT_TIME, TIME))
         problems = {"is null": time.is_null() & ~self.is_operation("d", "t")}
         if is_timed:

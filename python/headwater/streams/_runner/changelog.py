@@ -55,7 +55,7 @@ class Restoration:
         self._consumer.assign((self._topic, partition) for partition in partitions)
         poll = partial(
             self._consumer.poll_arrow,
-            columns=["key", "partition", "offset", "value"],
+            columns=["__key", "__partition", "__offset", "__fields"],
             value_format="json",
             value_schema=pl.Schema({"note": pl.String(), **stores}),
             bad_rows="column",
@@ -69,28 +69,28 @@ class Restoration:
         batch, ends = found
         note_wait("" if len(batch) else partial(describe_read, self._admin, self._topic, ends))
         if len(batch):
-            records = pl.DataFrame(batch).cast({"key": pl.String})
-            for (partition,), part in records.partition_by("partition", as_dict=True).items():
-                self._apply(self.tasks[partition], part.filter(pl.col("offset") < ends[partition]))
+            records = pl.DataFrame(batch).cast({"__key": pl.String})
+            for (partition,), part in records.partition_by("__partition", as_dict=True).items():
+                self._apply(self.tasks[partition], part.filter(pl.col("__offset") < ends[partition]))
         return False
 
     def close(self) -> None:
         self._consumer.close()
 
     def _apply(self, task: Task, records: pl.DataFrame) -> None:
-        notes = dict(records.select("key", "note").drop_nulls().iter_rows())
+        notes = dict(records.select("__key", "note").drop_nulls().iter_rows())
         if "definition" in notes:
             self._plan.require_definition(json.loads(notes["definition"]))
             task.has_stored_definition = True
-        if len(records) and (not task.has_stored_definition or records["value_error"].is_not_null().any()):
+        if len(records) and (not task.has_stored_definition or records["__value_error"].is_not_null().any()):
             raise StateError(
                 f"partition {task.partition} of `{self._topic}` is incomplete or has foreign records", hint=RESET_HINT
             )
         if "checkpoint" in notes:
             task.checkpoint = Checkpoint(**json.loads(notes["checkpoint"]))
         for name, store in task.stores.items():
-            rows = records.filter(pl.col("key").str.starts_with(f"{name}/")).select(
-                pl.col("key").str.strip_prefix(f"{name}/").alias(ID), pl.col(name).cast(_value_type(store.schema))
+            rows = records.filter(pl.col("__key").str.starts_with(f"{name}/")).select(
+                pl.col("__key").str.strip_prefix(f"{name}/").alias(ID), pl.col(name).cast(_value_type(store.schema))
             )
             if BUCKET in store.schema:
                 rows = rows.with_columns(pl.col(ID).str.replace("#[^#]*$", "").alias(BUCKET))

@@ -31,6 +31,13 @@ from headwater.streams._runner.topics import Settings, describe_read, has_expire
 
 _LOOKUP_SECONDS = 10
 _TYPE = "__type"
+# The columns of the record that a schema can name, besides `__topic`.
+_METADATA = {
+    _TYPE: pl.col("@@type"),
+    "__partition": pl.col("@@partition"),
+    "__offset": pl.col("@@offset"),
+    "__timestamp": pl.col(TIME),
+}
 
 
 class Reader:
@@ -44,11 +51,11 @@ class Reader:
         self._paused: set[int] = set()
         self._envelope = EnvelopeCheck(settings, node) if is_sampled and isinstance(node, Source) else None
         # The columns to ask the client for, besides the value, and their names in the job.
-        self._columns = {"key": KEY, "partition": "@@partition", "offset": "@@offset", "timestamp": TIME}
+        self._columns = {"__key": KEY, "__partition": "@@partition", "__offset": "@@offset", "__timestamp": TIME}
         if isinstance(node, Source):
             self._columns["__tombstone"] = TOMBSTONE
             if settings.dead_letters:
-                self._columns |= {"__key": RAW_KEY, "__value": RAW}
+                self._columns |= {"__key_bytes": RAW_KEY, "__value": RAW}
             if _TYPE in node.fields:
                 self._columns[_TYPE] = "@@type"
         self._sample = Sample(settings.name, node) if is_sampled and isinstance(node, Source) else None
@@ -123,7 +130,7 @@ class Reader:
             return {}
         node = self.node
         options = {"max_records": self._settings.batch_size, **node.decoding} if isinstance(node, Source) else {}
-        batch = self.consumer.poll_arrow(timeout=timeout, columns=[*self._columns, "value"], **options)
+        batch = self.consumer.poll_arrow(timeout=timeout, columns=[*self._columns, "__fields"], **options)
         if not len(batch):
             return {}
         records = pl.DataFrame(batch).rename(self._columns)
@@ -136,15 +143,16 @@ class Reader:
         return {partition: part for (partition,), part in records.partition_by("@@partition", as_dict=True).items()}
 
     def _named(self, records: pl.DataFrame, source: Source) -> pl.DataFrame:
-        """Gives the columns the names that `Source` expects. The client renames fields such as `key` and `offset`."""
+        """Gives the columns the names that `Source` expects. The client escapes fields such as `__type`."""
         key_errors = ["@@key reason", "@@bad key"] if source.decoding.get("key_format") else []
         records.columns = [*self._columns.values(), *source.decoded_columns, REASON, "@@bad value", *key_errors]
         if key_errors:
             reason = pl.coalesce(REASON, "invalid key: " + pl.col("@@key reason"))
             records = records.with_columns(pl.col(KEY).cast(pl.Binary), reason)
-        if _TYPE in source.fields:
+        metadata = _METADATA | {"__topic": pl.lit(source.topic)}
+        for name in metadata.keys() & source.fields.keys():
             # A real field of this name wins, as in the output of another job.
-            records = records.with_columns(pl.coalesce(_TYPE, "@@type"))
+            records = records.with_columns(pl.coalesce(name, metadata[name].cast(source.fields[name])))
         return records
 
 

@@ -3,7 +3,6 @@
 //! A table only uses types that Iceberg, Delta, Spark, DuckDB, Polars and pandas all have. Widening only compares
 //! types. Whether the values fit the wider type is checked when they are converted.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit};
@@ -11,7 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use indexmap::IndexMap;
 
 use super::ExportError;
-use crate::typed::{map_of, type_name};
+use crate::typed::{distinct_fields, map_of, type_name};
 
 const DIGITS_MAX: i8 = 38;
 
@@ -28,9 +27,16 @@ impl TableColumns {
     /// Returns the columns that hold the rows of this table and new records. New columns come last.
     ///
     /// # Errors
-    /// [`ExportError::Incompatible`] and [`ExportError::SameName`].
+    /// [`ExportError::Incompatible`].
     pub fn widen(&self, records: &Schema) -> Result<TableColumns, ExportError> {
         wider_fields(self.0.fields(), records.fields(), "").map(TableColumns::new)
+    }
+
+    /// Returns these columns for engines that ignore case: `userId` and `userID` become `userId_1` and `userID_2`.
+    ///
+    /// `earlier` is the result before the columns were widened, whose names stay. No new name is in `taken`.
+    pub fn distinct(&self, earlier: &Fields, taken: &[String]) -> TableColumns {
+        TableColumns::new(distinct_fields(self.0.fields(), earlier, taken))
     }
 
     /// Returns the path and the type name of the fields of all levels. Nested types are `struct`, `array` and `map`.
@@ -70,12 +76,6 @@ fn wider_fields(old: &Fields, new: &Fields, parent: &str) -> Result<Fields, Expo
     for field in new {
         let known = types.entry(field.name()).or_insert(DataType::Utf8);
         *known = wider(known, field.data_type(), &format!("{parent}{}", field.name()))?;
-    }
-    let mut spellings = HashMap::new();
-    for name in types.keys() {
-        if let Some(first) = spellings.insert(name.to_lowercase(), name) {
-            return Err(ExportError::SameName(format!("{parent}{first}"), format!("{parent}{name}")));
-        }
     }
     Ok(types.into_iter().map(|(name, data_type)| Field::new(name, data_type, true)).collect())
 }

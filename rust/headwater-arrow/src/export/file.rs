@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use arrow_array::RecordBatch;
-use arrow_schema::Schema;
+use arrow_schema::{DataType, Schema};
 use headwater_env::{Disk, DiskFile, OpenMode};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, Encoding, ZstdLevel};
@@ -98,20 +98,23 @@ pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBu
         .set_created_by(concat!("headwater version ", env!("CARGO_PKG_VERSION")).to_owned())
         .set_compression(Compression::ZSTD(level))
         .set_statistics_enabled(EnabledStatistics::None);
-    for column in [Column::Offset, Column::Timestamp] {
-        let path = ColumnPath::from(column.name());
-        builder = builder
-            .set_column_statistics_enabled(path.clone(), EnabledStatistics::Page)
-            .set_column_dictionary_enabled(path.clone(), false)
-            .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED);
+    let names = Column::ALL.map(|column| (column.name_in(schema), column));
+    for field in schema.fields() {
+        let path = ColumnPath::from(field.name().as_str());
+        let column = names.iter().find(|(name, _)| name == field.name()).map(|(_, column)| *column);
+        // The types matter, because a selection of fields alone can have the names of a raw table.
+        builder = match (column, field.data_type()) {
+            (Some(Column::Offset | Column::Timestamp), DataType::Int64 | DataType::Timestamp(..)) => builder
+                .set_column_statistics_enabled(path.clone(), EnabledStatistics::Page)
+                .set_column_dictionary_enabled(path.clone(), false)
+                .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED),
+            (Some(Column::Value), DataType::Binary) => builder.set_column_dictionary_enabled(path, false),
+            (Some(Column::Key | Column::Topic | Column::TimestampType), _) => builder,
+            _ if field.name() == VALUE_RAW => builder,
+            _ => builder.set_column_statistics_enabled(path, EnabledStatistics::Chunk),
+        };
     }
-    let names = schema.fields().iter().map(|field| field.name().as_str());
-    let typed = names.filter(|name| Column::from_name(name).is_none() && *name != VALUE_RAW);
-    for name in typed.chain([Column::Partition.name()]) {
-        builder = builder.set_column_statistics_enabled(ColumnPath::from(name), EnabledStatistics::Chunk);
-    }
-    let value = ColumnPath::from(Column::Value.name());
-    builder.set_column_dictionary_enabled(value, false)
+    builder
 }
 
 /// Keeps the kind of an I/O error, such as a full disk.

@@ -37,9 +37,6 @@ pub enum ExportError {
         /// The type that cannot hold them.
         to: String,
     },
-    /// A column of the table and a new one have names that differ only in case.
-    #[error("{}", self.explain())]
-    SameName(String, String),
     /// A file could not be written.
     #[error("cannot write {}: {source}", path.display())]
     Write {
@@ -71,11 +68,6 @@ impl Explain for ExportError {
                     .mentions("value_schema", None)
                     .mentions("bad_rows", Some("column"))
             }
-            Self::SameName(first, second) => format!(
-                "the columns `{first}` and `{second}` differ only in case, so readers would confuse them"
-            )
-            .with_hint(&format!("name `{first}` first in `value_schema`"))
-            .mentions("value_schema", None),
             _ => self.to_string().into(),
         }
     }

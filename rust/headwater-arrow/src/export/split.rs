@@ -14,6 +14,7 @@ use arrow_select::interleave::interleave_record_batch;
 use super::ExportError;
 use super::convert::microseconds;
 use crate::parse_time;
+use crate::schema::KEY_BYTES;
 use crate::typed::{KEY_ERROR, VALUE_ERROR};
 
 /// The years 1 to 9999, in days since 1970. Readers cannot parse other days in the name of a folder.
@@ -82,13 +83,13 @@ pub fn split_bad(rows: &RecordBatch) -> Result<(RecordBatch, Vec<BadRecord<'_>>)
     for (row, is_good) in is_good.iter_mut().enumerate() {
         let Some(errors) = errors.into_iter().flatten().find(|errors| errors.is_valid(row)) else { continue };
         *is_good = false;
-        let lists = rows["headers"].as_list::<i32>();
+        let lists = rows["__headers"].as_list::<i32>();
         let (pairs, ends) = (lists.values().as_struct(), lists.value_offsets());
         let header = |at| (pairs.column(0).as_string::<i32>().value(at), bytes(pairs.column(1), at));
         bad.push((
-            rows["partition"].as_primitive::<Int32Type>().value(row),
-            rows["offset"].as_primitive::<Int64Type>().value(row),
-            bytes(&rows["__key"], row),
+            rows["__partition"].as_primitive::<Int32Type>().value(row),
+            rows["__offset"].as_primitive::<Int64Type>().value(row),
+            bytes(&rows[KEY_BYTES], row),
             bytes(&rows["__value"], row),
             (ends[row] as usize..ends[row + 1] as usize).map(header).collect(),
             errors.as_string::<i32>().value(row),

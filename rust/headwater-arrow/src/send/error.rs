@@ -36,9 +36,11 @@ pub enum PlanError {
         /// The supported types.
         expected: &'static str,
     },
-    /// Set the topic, or add a column `topic`.
+    /// Set the topic, or add a column for it.
     #[error("{}", self.explain())]
     NoTopic {
+        /// The name of the missing column.
+        column: &'static str,
         /// The available columns.
         present: Vec<String>,
     },
@@ -66,8 +68,10 @@ impl Explain for PlanError {
         match self {
             Self::NoColumn { role, column, present } => format!("{role}: there is no column `{column}`")
                 .with_hint(&format!("the data has {}", listed(present))),
-            Self::NoTopic { present } => "topic is None, and the data has no column `topic`"
-                .with_hint(&format!("it has {}", listed(present))),
+            Self::NoTopic { column, present } => {
+                format!("topic is None, and the data has no column `{column}`")
+                    .with_hint(&format!("it has {}", listed(present)))
+            }
             Self::NoValue { present } => {
                 "no column is left for the value".with_hint(&format!("the data only has {}", listed(present)))
             }
@@ -84,7 +88,7 @@ impl Explain for PlanError {
 #[derive(Debug, thiserror::Error)]
 pub enum RowProblem {
     /// The topic is null.
-    #[error("column `topic` is null, expected a topic name")]
+    #[error("the topic column is null, expected a topic name")]
     NoTopic,
     /// The value is not a partition number.
     #[error("column `{column}` is {value}, expected a partition number, or null")]

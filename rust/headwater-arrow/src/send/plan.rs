@@ -12,7 +12,8 @@ use super::error::{PlanError, RowProblem};
 use super::headers::{HeadersColumn, is_headers};
 use super::json::{Json, JsonColumn, JsonRows};
 use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestamp};
-use crate::Schemas;
+use crate::typed::field_of_column;
+use crate::{Column, Schemas};
 
 /// How a value is encoded.
 #[derive(Clone, Debug, Default)]
@@ -27,9 +28,12 @@ pub enum ValueFormat {
 }
 
 /// Which columns are used for what. `None` means that there is none, except for `topic` and `value`.
+///
+/// Without `value`, the data is a decoded table. Its columns `__key`, `__headers`, `__timestamp` and `__partition` are
+/// then the defaults, and no column of the record becomes a field.
 #[derive(Clone, Debug, Default)]
 pub struct SendColumns {
-    /// The topic; `None`: each row's topic is in the column `topic`.
+    /// The topic; `None`: each row's topic is in the column `__topic`, or with `value` also in `topic`.
     pub topic: Option<String>,
     /// The key column: bytes or strings.
     pub key: Option<String>,
@@ -44,6 +48,28 @@ pub struct SendColumns {
     pub partition: Option<String>,
     /// The timestamp column: timestamps, or 64-bit milliseconds since the epoch; null means now.
     pub timestamp: Option<String>,
+}
+
+impl SendColumns {
+    fn with_defaults(&self, schema: &Schema) -> SendColumns {
+        let or_default = |given: &Option<String>, column: Column| {
+            let name = column.prefixed_name();
+            let is_default = self.value.is_none() && schema.fields().find(name).is_some();
+            given.clone().or_else(|| is_default.then(|| name.to_owned()))
+        };
+        SendColumns {
+            key: or_default(&self.key, Column::Key),
+            headers: or_default(&self.headers, Column::Headers),
+            timestamp: or_default(&self.timestamp, Column::Timestamp),
+            // Another key belongs into another partition.
+            partition: if self.key.is_some() {
+                self.partition.clone()
+            } else {
+                or_default(&self.partition, Column::Partition)
+            },
+            ..self.clone()
+        }
+    }
 }
 
 /// A column of the data: its index and name.
@@ -80,12 +106,18 @@ impl Plan {
         let of = |role, name: &Option<String>, fits: fn(&DataType) -> bool, expected| {
             name.as_ref().map(|name| find_column(schema, role, name, fits, expected)).transpose()
         };
+        let columns = &columns.with_defaults(schema);
+        let column = if columns.value.is_some() {
+            Column::Topic.name_in(schema)
+        } else {
+            Column::Topic.prefixed_name()
+        };
         let topic = match columns.topic {
             Some(_) => None,
-            None if schema.index_of("topic").is_err() => {
-                return Err(PlanError::NoTopic { present: names(schema) });
+            None if schema.index_of(column).is_err() => {
+                return Err(PlanError::NoTopic { column, present: names(schema) });
             }
-            None => Some(find_column(schema, "topic", "topic", is_text, "a string type")?),
+            None => Some(find_column(schema, "topic", column, is_text, "a string type")?),
         };
         let key = of("key", &columns.key, is_bytes, BYTES)?;
         let headers = "list<struct<key: string, value: binary>> or map<string, binary>";
@@ -170,7 +202,12 @@ fn value_plan(
         check(field)?;
         return Ok(ValuePlan::Column(at, Arc::clone(field)));
     }
-    let is_sent = |index: &usize| !used.contains(index) && !is_unnamed_index(schema, schema.field(*index));
+    let is_sent = |index: &usize| {
+        let field = schema.field(*index);
+        !used.contains(index)
+            && Column::from_prefixed_name(field.name()).is_none()
+            && !is_unnamed_index(schema, field)
+    };
     let indices: Vec<usize> = (0..schema.fields().len()).filter(is_sent).collect();
     if indices.is_empty() {
         return Err(PlanError::NoValue { present: names(schema) });
@@ -180,7 +217,14 @@ fn value_plan(
         find_column(schema, "value", field.name(), |_| true, "")?;
         check(field)?;
     }
-    Ok(ValuePlan::Object(indices, Arc::new(Field::new_struct("", fields, false))))
+    let unescaped = fields.iter().map(|field| {
+        let name = field_of_column(field.name());
+        // Optional columns such as `__type` are written too.
+        let is_free = name != field.name()
+            && fields.iter().all(|other| field_of_column(other.name()) != name || other == field);
+        if is_free { Arc::new(Field::clone(field).with_name(name)) } else { field.clone() }
+    });
+    Ok(ValuePlan::Object(indices, Arc::new(Field::new_struct("", Vec::from_iter(unescaped), false))))
 }
 
 /// Returns whether the column is an index without a name, which pandas adds to the columns of a DataFrame.

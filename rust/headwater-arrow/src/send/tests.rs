@@ -299,7 +299,7 @@ fn an_invalid_row_stops_sending() {
             problem(batch([("t", timestamp), v()]), SendColumns { timestamp: named("t"), ..columns() });
         assert!(matches!(found, RowProblem::BadTimestamp { .. }), "{found:?}");
     }
-    let rows = batch([("topic", strings([Some("t"), None])), v()]);
+    let rows = batch([("__topic", strings([Some("t"), None])), v()]);
     let found = problem(rows, SendColumns::default());
     assert!(matches!(found, RowProblem::NoTopic), "{found:?}");
     let rows = batch([("when", Arc::new(TimestampSecondArray::from(vec![0, i64::MAX])) as ArrayRef)]);

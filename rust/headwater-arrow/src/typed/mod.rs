@@ -4,7 +4,7 @@
 //!  "carrier string, delay long" ──┐
 //!  an Arrow schema ───────────────┼─> ValueSchema ── chosen fields ──> TypedValues ──> ValueDecoder
 //!  the records (infer) ───────────┘                                                     value bytes ─> columns
-//!                                                                                                   └> value_error, value_raw
+//!                                                                                                   └> errors
 //! ```
 //!
 //! Each value is read once, from [`json`] text into a [`row`] of [`columns`]. The reader can find the end of any value,
@@ -52,7 +52,9 @@ pub use formats::{
 pub use infer::{Coverage, InferError, Inference, Inferred, first_record_type};
 pub(crate) use json::compact_json;
 pub use limit::DecodeLimit;
-pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};
+pub(crate) use names::{
+    ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, column_of_field, distinct_fields, field_of_column,
+};
 pub use schema::{ValueSchema, ValueSchemaError};
 pub(crate) use shape::{Guard, Shape};
 pub(crate) use type_names::data_type as type_name;
@@ -65,8 +67,8 @@ pub enum BadRows {
     /// The scan fails with an error that contains topic, partition and offset.
     #[default]
     Fail,
-    /// Fields that do not match are null, or all fields if the value is not a JSON object. The column `value_error`
-    /// contains the reason, and `value_raw` the bytes of the value; both are null for valid rows.
+    /// Fields that do not match are null, or all fields if the value is not a JSON object. The column `__value_error`
+    /// contains the reason, and `__value_raw` the bytes of the value; both are null for valid rows.
     Column,
 }
 

@@ -1,65 +1,91 @@
-//! Names of typed columns that do not conflict with the record's own columns.
+//! The names of columns in decoded tables.
 //!
-//! Names are compared ignoring case: Spark, DuckDB and most SQL engines would otherwise confuse a field `Partition`
-//! with `partition`, the record's partition number.
+//! The columns that Headwater adds begin with `__`, and fields keep their names. There are two exceptions:
+//!
+//! - A field that is named like one of our columns gets a final `_`, which writing removes again.
+//! - Engines that ignore case get [`distinct_fields`].
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
-use arrow_schema::{DataType, Field, Fields};
+use arrow_schema::{DataType, Field, FieldRef, Fields};
 
-use crate::Column;
-use crate::retype::map_types;
-use crate::schema::OPTIONAL_COLUMNS;
+use crate::schema::optional_column;
 
 /// The column with the errors of each value.
-pub(crate) const VALUE_ERROR: &str = "value_error";
+pub(crate) const VALUE_ERROR: &str = "__value_error";
 /// The column with the bytes of each value that has errors.
-pub(crate) const VALUE_RAW: &str = "value_raw";
+pub(crate) const VALUE_RAW: &str = "__value_raw";
 /// The same two columns for decoded keys.
-pub(crate) const KEY_ERROR: &str = "key_error";
-pub(crate) const KEY_RAW: &str = "key_raw";
-/// After this many bytes of prefixes, a name gets the number of its field. Thousands can differ only in case.
-const PREFIX_BYTES_MAX: usize = 48;
+pub(crate) const KEY_ERROR: &str = "__key_error";
+pub(crate) const KEY_RAW: &str = "__key_raw";
+/// In a selection, stands for all columns that come from the value.
+pub(crate) const ALL_FIELDS: &str = "__fields";
+/// Spark's name for `__timestamp_type`, in lower case.
+const SPARK_TIMESTAMP_TYPE: &str = "__timestamptype";
 
-/// Returns one column name per field: the field's own name, with the prefix `value_` if a record column or an earlier
-/// field has the same name.
-pub(crate) fn output_names(fields: &Fields) -> Vec<String> {
-    let record =
-        Column::ALL.iter().map(|column| column.name()).chain(OPTIONAL_COLUMNS.iter().map(|(name, ..)| *name));
-    unique_names(
-        fields,
-        record.chain([VALUE_ERROR, VALUE_RAW, KEY_ERROR, KEY_RAW]).map(str::to_owned).collect(),
-    )
+/// Returns whether this is one of our names, ignoring case and final underscores.
+fn is_reserved(name: &str) -> bool {
+    let others = [VALUE_ERROR, VALUE_RAW, KEY_ERROR, KEY_RAW, ALL_FIELDS, SPARK_TIMESTAMP_TYPE];
+    let name = folded(name.trim_end_matches('_'));
+    others.contains(&name.as_str()) || optional_column(&name).is_some()
 }
 
-/// Returns the type of a column for `data_type`: fields of nested structs get unique names in the same way.
-pub(crate) fn output_type(data_type: &DataType) -> DataType {
-    map_types(data_type, &|data_type| match data_type {
-        DataType::Struct(fields) => {
-            let names = unique_names(&fields, HashSet::new());
-            let fields = fields.iter().zip(names).map(|(field, name)| Field::clone(field).with_name(name));
-            DataType::Struct(fields.collect())
-        }
-        other => other,
+/// Returns the column that holds a field. Other fields do not matter, so a column never changes its meaning.
+pub(crate) fn column_of_field(field: &str) -> String {
+    if is_reserved(field) { format!("{field}_") } else { field.to_owned() }
+}
+
+/// Reverses [`column_of_field`].
+pub(crate) fn field_of_column(column: &str) -> &str {
+    column.strip_suffix('_').filter(|field| is_reserved(field)).unwrap_or(column)
+}
+
+/// Numbers the fields of each level whose names differ only in case, as in `userId_1` and `userID_2`.
+///
+/// All spellings get a number. If one kept its name, an engine would use it for a query that means another one.
+/// `earlier` has the names that the first fields already have in a table, and `taken` those of other columns.
+pub(crate) fn distinct_fields(fields: &Fields, earlier: &[FieldRef], taken: &[String]) -> Fields {
+    let mut counts = HashMap::<_, usize>::new();
+    fields.iter().for_each(|field| *counts.entry(folded(field.name())).or_default() += 1);
+    let known = earlier.iter().map(|field| field.name()).chain(taken);
+    let mut taken: HashSet<_> = known.map(|name| folded(name)).collect();
+    let mut numbers = HashMap::<_, usize>::new();
+    let distinct = fields.iter().enumerate().map(|(index, field)| {
+        let (key, earlier) = (folded(field.name()), earlier.get(index));
+        let number = numbers.entry(key.clone()).or_default();
+        *number += 1;
+        let name = match earlier {
+            Some(earlier) => earlier.name().clone(),
+            None if counts[&key] == 1 && !taken.contains(&key) => field.name().clone(),
+            None => loop {
+                let numbered = format!("{key}_{number}");
+                if !counts.contains_key(&numbered) && taken.insert(numbered) {
+                    break format!("{}_{number}", field.name());
+                }
+                *number += 1;
+            },
+        };
+        with_distinct_children(field, earlier).with_name(name)
+    });
+    distinct.collect()
+}
+
+fn with_distinct_children(field: &Field, earlier: Option<&FieldRef>) -> Field {
+    use DataType::{LargeList, List, Map, Struct};
+    let earlier: &[FieldRef] = match (field.data_type(), earlier.map(|earlier| earlier.data_type())) {
+        (Struct(_), Some(Struct(fields))) => fields,
+        (List(_), Some(List(item))) | (Map(..), Some(Map(item, _))) => std::slice::from_ref(item),
+        _ => &[],
+    };
+    let child = |item: &FieldRef| Arc::new(with_distinct_children(item, earlier.first()));
+    field.clone().with_data_type(match field.data_type() {
+        Struct(fields) => Struct(distinct_fields(fields, earlier, &[])),
+        List(item) => List(child(item)),
+        LargeList(item) => LargeList(child(item)),
+        Map(entries, is_sorted) => Map(child(entries), *is_sorted),
+        other => other.clone(),
     })
-}
-
-/// Returns a name for each field that is not in `taken`, which holds folded names, and not used by an earlier field.
-/// Later fields do not matter, so a column keeps its meaning when a table gets more fields.
-fn unique_names(fields: &Fields, mut taken: HashSet<String>) -> Vec<String> {
-    let mut names = Vec::with_capacity(fields.len());
-    for field in fields {
-        let (mut name, mut key) = (field.name().clone(), folded(field.name()));
-        while taken.contains(&key) {
-            let is_long = name.len() - field.name().len() >= PREFIX_BYTES_MAX;
-            let prefix = if is_long { format!("value{}_", names.len()) } else { "value_".to_owned() };
-            name.insert_str(0, &prefix);
-            key.insert_str(0, &prefix);
-        }
-        taken.insert(key);
-        names.push(name);
-    }
-    names
 }
 
 /// Folds the case of a name like Java's `equalsIgnoreCase`, which Spark uses: each character is converted to upper case
@@ -78,47 +104,41 @@ fn folded(name: &str) -> String {
 mod tests {
     use super::*;
 
-    fn fields(names: &[&str]) -> Fields {
-        names.iter().map(|name| Field::new(*name, DataType::Int64, true)).collect()
-    }
-
-    fn named(names: &[&str]) -> Vec<String> {
-        output_names(&fields(names))
+    fn fields(names: &str) -> Fields {
+        names.split_whitespace().map(|name| Field::new(name, DataType::Int64, true)).collect()
     }
 
     #[test]
-    fn record_columns_keep_their_names() {
-        assert_eq!(named(&["delay", "key", "offset"]), ["delay", "value_key", "value_offset"]);
-        assert_eq!(named(&["key_error", "key_raw"]), ["value_key_error", "value_key_raw"]);
-        assert_eq!(named(&["value", "value_error"]), ["value_value", "value_value_error"]);
+    fn only_our_own_names_are_escaped() {
+        for name in ["key", "value", "Offset", "value_error", "key_", "__op", "__typename", "__"] {
+            assert_eq!((column_of_field(name).as_str(), field_of_column(name)), (name, name));
+        }
+        for name in ["__key", "__key_", "__Offset", "__timestampType", "__value_raw", "__fields", "__type"] {
+            assert_eq!(column_of_field(name), format!("{name}_"));
+            assert_eq!(field_of_column(&column_of_field(name)), name);
+        }
     }
 
     #[test]
-    fn a_name_in_use_is_not_given_to_another_field() {
-        assert_eq!(named(&["key", "value_key"]), ["value_key", "value_value_key"]);
-        assert_eq!(named(&["value_key", "key"]), ["value_key", "value_value_key"]);
+    fn every_spelling_gets_a_number_unless_a_table_has_it() {
+        for (names, earlier, expected) in [
+            ("id a ID Id", "", "id_1 a ID_2 Id_3"),
+            ("id ID Id_1", "", "id_2 ID_3 Id_1"),
+            ("Straße STRASSE größe GRÖßE", "", "Straße STRASSE größe_1 GRÖßE_2"),
+            ("σας ΣΑΣ İd ıD", "", "σας_1 ΣΑΣ_2 İd_1 ıD_2"),
+            ("id ID", "id", "id ID_2"),
+            ("id ID id_2", "id_1 ID_2", "id_1 ID_2 id_2_1"),
+            ("Day", "", "Day_1"),
+        ] {
+            assert_eq!(distinct_fields(&fields(names), &fields(earlier), &["day".into()]), fields(expected));
+        }
     }
 
     #[test]
-    fn names_are_unique_ignoring_case() {
-        let record = ["Partition", "KEY", "Timestamp_Type", "Value_Error"];
-        assert_eq!(
-            named(&record),
-            ["value_Partition", "value_KEY", "value_Timestamp_Type", "value_Value_Error"]
-        );
-        assert_eq!(named(&["id", "ID", "Id"]), ["id", "value_ID", "value_value_Id"]);
-        assert_eq!(named(&["id", "ID", "Value_Id"]), ["id", "value_ID", "value_Value_Id"]);
-        assert_eq!(named(&["Key", "VALUE_KEY"]), ["value_Key", "value_VALUE_KEY"]);
-        assert_eq!(named(&["Straße", "STRASSE", "größe", "GRÖSSE", "GRÖßE"])[4], "value_GRÖßE");
-        assert_eq!(named(&["σας", "ΣΑΣ", "İd", "ıD"]), ["σας", "value_ΣΑΣ", "İd", "value_ıD"]);
-    }
-
-    #[test]
-    fn struct_fields_get_unique_names_too() {
-        let list = |item| DataType::new_list(item, true);
-        let inner = |names| DataType::Struct(fields(names));
-        assert_eq!(output_type(&list(inner(&["id", "ID", "key"]))), list(inner(&["id", "value_ID", "key"])));
-        let around = |data_type| DataType::Struct(vec![Field::new("a", data_type, true)].into());
-        assert_eq!(output_type(&around(inner(&["b", "B"]))), around(inner(&["b", "value_B"])));
+    fn nested_fields_get_numbers_too() {
+        let list = |names| DataType::new_list(DataType::Struct(fields(names)), true);
+        let nested = |names| Fields::from(vec![Field::new("a", list(names), true)]);
+        assert_eq!(distinct_fields(&nested("b B"), &[], &[]), nested("b_1 B_2"));
+        assert_eq!(distinct_fields(&nested("b B"), &nested("b"), &[]), nested("b B_2"));
     }
 }

@@ -70,7 +70,7 @@ fn download(batch: &Bytes, count: i64, schema: &str, column: &str) -> Result<usi
         ..ScanPlan::default()
     };
     let mut table = crafted::table(schema, None).unwrap();
-    table.columns = Some([column, "partition", "offset"].map(String::from).into());
+    table.columns = Some([column, "__partition", "__offset"].map(String::from).into());
     within("a download", BYTES_MAX, || {
         let mut download = Download::begin(plan, &open, &table, FileFormat::JsonLines(BytesAsText::Utf8))?;
         let pieces = std::iter::from_fn(|| download.next_piece().transpose());

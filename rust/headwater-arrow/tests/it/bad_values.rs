@@ -22,11 +22,11 @@ fn bad_row(bad: &[u8], reason: &str) {
     assert_eq!(Value::from_iter(before.rows.iter().map(|row| row["delay"].clone())), json!([1, null, 1]));
 
     let rows = scan(&values, &options(schema, Some(BadRows::Column))).unwrap().rows;
-    let error = rows[3]["value_error"].as_str().unwrap();
+    let error = rows[3]["__value_error"].as_str().unwrap();
     assert!(!error.is_empty() && error.contains(reason), "{error}");
-    let good = json!({"carrier": "UA", "delay": 1, "value_error": null, "value_raw": null});
-    let tombstone = json!({"carrier": null, "delay": null, "value_error": null, "value_raw": null});
-    let bad = json!({"carrier": null, "delay": null, "value_error": error, "value_raw": bad});
+    let good = json!({"carrier": "UA", "delay": 1, "__value_error": null, "__value_raw": null});
+    let tombstone = json!({"carrier": null, "delay": null, "__value_error": null, "__value_raw": null});
+    let bad = json!({"carrier": null, "delay": null, "__value_error": error, "__value_raw": bad});
     assert_eq!(Value::from(rows), json!([good, tombstone, good, bad, good, bad]));
 }
 
@@ -65,7 +65,8 @@ fn late_surprise_with_row(usual: &str, late: &str, row: Value, problem: &str) {
         assert!(error.contains(&format!("offset 1600 is bad: {problem}")), "{error}");
         let kept = scan(&values, &options(fields, Some(BadRows::Column))).unwrap();
         assert_eq!(kept.warnings, "");
-        for (column, expected) in [("value_error", json!(problem)), ("value_raw", json!(late.as_bytes()))] {
+        for (column, expected) in [("__value_error", json!(problem)), ("__value_raw", json!(late.as_bytes()))]
+        {
             let cells = kept.rows.iter().map(|row| &row[column]).filter(|cell| !cell.is_null());
             assert_eq!(Vec::from_iter(cells), [&expected]);
         }

@@ -28,7 +28,7 @@ fn encoded(objects: &[Value]) -> Vec<Option<Vec<u8>>> {
 
 fn only_values(bad_rows: Option<BadRows>) -> TableOptions {
     let fields = Some(FieldSource::Records { sample: None });
-    TableOptions { columns: Some(vec!["value".into()]), fields, bad_rows, ..TableOptions::default() }
+    TableOptions { columns: Some(vec!["__fields".into()]), fields, bad_rows, ..TableOptions::default() }
 }
 
 /// Returns whether a cell has the value. A string may be its JSON text.
@@ -72,10 +72,10 @@ proptest! {
         let plan = ScanPlan { projection, ..ScanPlan::default() };
         let batch = Scan::new(plan, sources_of(&values, Compression::None)).unwrap().next().unwrap().unwrap();
         for (row, object) in objects.iter().enumerate() {
-            if batch["value_error"].is_null(row) {
+            if batch["__value_error"].is_null(row) {
                 prop_assert!(holds(&row_of(&batch, row), object), "{} for {object}", row_of(&batch, row));
             } else {
-                prop_assert!(row >= sample, "{}", cell(&batch["value_error"], row));
+                prop_assert!(row >= sample, "{}", cell(&batch["__value_error"], row));
             }
         }
     }

@@ -25,7 +25,7 @@ pub(crate) fn chosen(schema: &str) -> FieldSource {
 
 /// Returns the options for a table with only the fields of the values.
 pub(crate) fn options(fields: FieldSource, bad_rows: Option<BadRows>) -> TableOptions {
-    let columns = Some(vec!["value".into()]);
+    let columns = Some(vec!["__fields".into()]);
     TableOptions { columns, fields: Some(fields), bad_rows, ..TableOptions::default() }
 }
 

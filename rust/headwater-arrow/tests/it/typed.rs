@@ -240,7 +240,7 @@ const HOSTILE: &[&[u8]] = &[
 fn check_column_mode(cases: &[Case], batches: &[RecordBatch]) {
     let mut rows = cases.iter();
     for batch in batches {
-        let errors = batch.column_by_name("value_error").unwrap();
+        let errors = batch.column_by_name("__value_error").unwrap();
         for row in 0..batch.num_rows() {
             let (text, expected, bad) = rows.next().unwrap();
             let shown = || String::from_utf8_lossy(text.as_deref().unwrap_or_default()).into_owned();
@@ -293,7 +293,7 @@ proptest! {
         let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
         prop_assert_eq!(rows, noise.len());
         for batch in batches {
-            let errors = batch.column_by_name("value_error").unwrap().as_string::<i32>();
+            let errors = batch.column_by_name("__value_error").unwrap().as_string::<i32>();
             for (row, text) in noise.iter().enumerate() {
                 // A value that is valid for `serde_json` may still have wrong types or duplicate fields.
                 let object = serde_json::from_str::<Value>(text).is_ok_and(|value| value.is_object());
@@ -483,7 +483,7 @@ fn deeply_nested_values_are_an_error() {
     for (open, close) in [("[", "]"), ("{\"a\":", "}")] {
         let bomb = format!("{{\"a\": {}1{}}}", open.repeat(1_000_000), close.repeat(1_000_000));
         let texts = values(&["{\"a\": 1}", &bomb, "{\"a\": 2}"]);
-        let names = ["a", "value_error", "b"];
+        let names = ["a", "__value_error", "b"];
         let batches = read(&texts, Some(&names), BadRows::Column, 10, BytesLayout::Binary).unwrap();
         let found: Vec<Value> = (0..3).map(|row| cell(batches[0].column(0), row)).collect();
         assert_eq!(found, [json!(1), Value::Null, json!(2)]);
@@ -502,7 +502,7 @@ fn many_rows_and_rare_bad_ones() {
     let text =
         |row: usize| if row % 1500 == 1499 { "{\"a\": \"x\"}".into() } else { format!("{{\"a\": {row}}}") };
     let texts: Vec<_> = (0..5_000).map(|row| Some(text(row).into_bytes())).collect();
-    let names = ["offset", "a", "value_error"];
+    let names = ["__offset", "a", "__value_error"];
     let batches = read(&texts, Some(&names), BadRows::Column, 3_000, BytesLayout::Binary).unwrap();
     assert_eq!(batches.iter().map(RecordBatch::num_rows).collect::<Vec<_>>(), [3_000, 2_000]);
     let mut row = 0;
@@ -540,15 +540,18 @@ fn columns_are_chosen_by_name() {
         Projection::with_values(Some(names), &schema(), bad_rows, BytesLayout::Binary)
             .map(|projection| projection.names().map(str::to_owned).collect::<Vec<_>>())
     };
-    assert_eq!(names(&["g", "offset", "a"], BadRows::Fail).unwrap(), ["g", "offset", "a"]);
-    let all = ["key", "a", "b", "c", "d", "e", "f", "g", "value_error", "value_raw"];
-    assert_eq!(names(&["key", "value"], BadRows::Column).unwrap(), all);
-    assert_eq!(names(&["a", "value"], BadRows::Fail).unwrap_err().to_string(), "column `a` is named twice");
+    assert_eq!(names(&["g", "__offset", "a"], BadRows::Fail).unwrap(), ["g", "__offset", "a"]);
+    let all = ["__key", "a", "b", "c", "d", "e", "f", "g", "__value_error", "__value_raw"];
+    assert_eq!(names(&["__key", "__fields"], BadRows::Column).unwrap(), all);
+    assert_eq!(
+        names(&["a", "__fields"], BadRows::Fail).unwrap_err().to_string(),
+        "column `a` is named twice"
+    );
     assert!(
-        names(&["value_error"], BadRows::Fail)
+        names(&["__value_error"], BadRows::Fail)
             .unwrap_err()
             .to_string()
-            .starts_with("unknown column `value_error`")
+            .starts_with("unknown column `__value_error`")
     );
 }
 
@@ -560,10 +563,10 @@ fn unused_fields_are_not_decoded() {
     assert_eq!(cell(batches[0].column(0), 0), json!(1));
     // Values are not decoded when no typed column is selected.
     let batches =
-        read(&values(&["nonsense"]), Some(&["offset"]), BadRows::Fail, 10, BytesLayout::View).unwrap();
+        read(&values(&["nonsense"]), Some(&["__offset"]), BadRows::Fail, 10, BytesLayout::View).unwrap();
     assert_eq!(batches[0].num_rows(), 1);
     // All fields are decoded when only their errors are selected.
-    let batches = read(&texts, Some(&["value_error"]), BadRows::Column, 10, BytesLayout::View).unwrap();
+    let batches = read(&texts, Some(&["__value_error"]), BadRows::Column, 10, BytesLayout::View).unwrap();
     assert_eq!(batches[0].column(0).as_string::<i32>().value(0), "field `b`: expected double, got \"wrong\"");
 }
 
@@ -601,15 +604,15 @@ fn schemas_are_inferred_in_order_of_appearance() {
 #[test]
 fn requested_types_are_used_if_the_conversion_is_cheap() {
     let texts = values(&["{\"a\": 1, \"c\": \"a string that no view holds in itself\"}", "{}"]);
-    let names = ["key", "topic", "a", "c"];
+    let names = ["__key", "__topic", "a", "c"];
     let plain = Projection::with_values(Some(&names), &schema(), BadRows::Fail, BytesLayout::Binary).unwrap();
     let wish = |fields: &[(&str, DataType)]| {
         let fields = fields.iter().map(|(name, data_type)| Field::new(*name, data_type.clone(), true));
         arrow_schema::Schema::new(fields.collect::<Vec<_>>())
     };
     let large = wish(&[
-        ("key", DataType::LargeBinary),
-        ("topic", DataType::LargeUtf8),
+        ("__key", DataType::LargeBinary),
+        ("__topic", DataType::LargeUtf8),
         ("a", DataType::Int32),
         ("c", DataType::LargeUtf8),
     ]);
@@ -624,7 +627,8 @@ fn requested_types_are_used_if_the_conversion_is_cheap() {
     let batch = scan.next_batch().unwrap().unwrap();
     assert_eq!(batch.column(3).as_string::<i64>().value(0), "a string that no view holds in itself");
 
-    let projection = plain.with_requested(&wish(&[("c", DataType::Utf8View), ("key", DataType::BinaryView)]));
+    let projection =
+        plain.with_requested(&wish(&[("c", DataType::Utf8View), ("__key", DataType::BinaryView)]));
     assert_eq!(projection.layout(), BytesLayout::View);
     let given = [DataType::BinaryView, DataType::Utf8, DataType::Int64, DataType::Utf8View];
     assert_eq!(types(&projection), given);

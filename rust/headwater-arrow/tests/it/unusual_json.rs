@@ -17,7 +17,7 @@ fn row(text: &[u8]) -> (Value, String) {
     let batches = read(&[Some(text.to_vec())], None, BadRows::Column, 10, BytesLayout::Binary).unwrap();
     let mut fields = fields_of(&batches[0], 0);
     fields.as_object_mut().unwrap().retain(|_, value| !value.is_null());
-    let errors = batches[0].column_by_name("value_error").unwrap().as_string::<i32>();
+    let errors = batches[0].column_by_name("__value_error").unwrap().as_string::<i32>();
     (fields, if errors.is_valid(0) { errors.value(0).to_owned() } else { String::new() })
 }
 

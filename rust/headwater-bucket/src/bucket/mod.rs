@@ -64,7 +64,8 @@ pub fn bucket_at(env: &Env, location: &str) -> Result<Arc<dyn Bucket>> {
     let scheme = path.split_once(":/").filter(|(scheme, _)| !scheme.contains('/'));
     if path.is_empty() || scheme.is_some() || path.starts_with("s3:") {
         // The rest of a URL may contain credentials.
-        let end = scheme.map_or(path.len().min(3), |(_, rest)| path.len() - rest.trim_start_matches('/').len());
+        let end =
+            scheme.map_or(path.len().min(3), |(_, rest)| path.len() - rest.trim_start_matches('/').len());
         let rest = if end < path.len() { "…" } else { "" };
         return Err(Error::Invalid(
             format!("expected a local directory or `s3://BUCKET/PREFIX`, got `{}{rest}`", &path[..end])

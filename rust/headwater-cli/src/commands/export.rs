@@ -20,7 +20,8 @@ use crate::values::ValueFlags;
 /// next export to it adds only the new records, each exactly once, also after a crash.
 ///
 /// The columns are key, value, topic, partition, offset, timestamp, timestamp type and headers. With `--value-format`,
-/// each field of the values becomes its own column. DuckDB, Polars, pandas and Spark read the directory.
+/// each field of the values becomes its own column, and the others begin with `__`. DuckDB, Polars, pandas and Spark
+/// read the directory.
 ///
 /// Iceberg, Delta and S3 need the wheel's extra `iceberg`, `delta` or `s3`.
 #[derive(Debug, Args, Serialize)]
@@ -29,7 +30,7 @@ use crate::values::ValueFlags;
     "headwater export flights --to july --start 2013-07-01 --end 2013-08-01",
     "headwater export flights --to flights --value-format json --value-schema 'carrier string, delay long'",
     "headwater export flights --to flights --data ./data --overwrite",
-    "headwater export flights --to lake/flights --follow --value-format json --partition-by timestamp",
+    "headwater export flights --to lake/flights --follow --value-format json --partition-by __timestamp",
     "headwater export flights --to s3://lake/flights --format iceberg --merge",
 ))]
 pub(crate) struct Export {
@@ -44,7 +45,8 @@ pub(crate) struct Export {
     /// Iceberg catalog from `.pyiceberg.yaml`; `--to` is then `NAMESPACE.TABLE`
     #[arg(long, value_name = "NAME")]
     catalog: Option<String>,
-    /// Write a folder for each day (UTC) of this column; `timestamp` is the time of the record
+    /// Write a folder for each day (UTC) of this column; the time of the record is `__timestamp`, or `timestamp` in a
+    /// raw table
     #[arg(long, value_name = "COLUMN")]
     partition_by: Option<String>,
     /// Replace an existing local Parquet export instead of continuing it
@@ -76,7 +78,7 @@ pub(crate) struct Export {
         value_parser = clap::value_parser!(i32).range(0..)
     )]
     partitions: Option<Vec<i32>>,
-    /// Columns to write, in this order; `value` selects all fields of typed values [default: all]
+    /// Columns to write, in this order; `__fields` selects all fields of typed values [default: all]
     #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',')]
     columns: Option<Vec<String>>,
     /// Where a new table starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition

@@ -15,15 +15,15 @@ use crate::values::ValueFlags;
 
 /// Query topics with SQL
 ///
-/// Each topic is a table, and `current_state('TOPIC')` has the last row of each key. Write names with dots or dashes,
-/// and the column "offset", in double quotes. JSON, the formats of the schema registry and Debezium's change events are
-/// recognized, unless you give `--value-format`, `--envelope` or `--raw`.
+/// Each topic is a table, and `current_state('TOPIC')` has the last row of each key. Write names with dots or dashes
+/// in double quotes. JSON, the formats of the schema registry and Debezium's change events are recognized, unless you
+/// give `--value-format`, `--envelope` or `--raw`. Each field is then a column, beside `__key`, `__offset` and others.
 ///
 /// DuckDB runs the query in this process. It needs the wheel's extra `sql`.
 #[derive(Debug, Args, Serialize)]
 #[command(after_help = examples!(
     "headwater sql \"SELECT carrier, avg(dep_delay) FROM flights GROUP BY 1\"",
-    "headwater sql \"FROM flights WHERE timestamp > now() - INTERVAL 1 MINUTE\" --format json",
+    "headwater sql \"FROM flights WHERE __timestamp > now() - INTERVAL 1 MINUTE\" --format json",
     "headwater sql \"FROM flights JOIN 'airlines.csv' USING (carrier)\" --to flights.parquet",
     "headwater sql \"FROM current_state('shop.public.orders')\" --lake lake/orders",
 ))]

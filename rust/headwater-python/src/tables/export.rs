@@ -68,6 +68,12 @@ impl TableColumns {
         self.0.widen(&capsule::schema_of(records)?).map(Self).map_err(|error| error.into_py_err(py))
     }
 
+    #[pyo3(signature = (earlier=None, taken=None))]
+    fn distinct(&self, earlier: Option<&TableColumns>, taken: Option<String>) -> Self {
+        let earlier = earlier.map(|columns| columns.0.0.fields().clone()).unwrap_or_default();
+        Self(self.0.distinct(&earlier, taken.as_slice()))
+    }
+
     /// Returns the same columns with metadata for the footer of a file.
     fn with_metadata(&self, metadata: HashMap<String, String>) -> Self {
         Self(export::TableColumns(self.0.0.as_ref().clone().with_metadata(metadata).into()))
@@ -123,6 +129,10 @@ impl TableRows {
             };
             Ok(Self(RecordBatch::try_new(schema, arrays)?))
         })
+    }
+
+    fn renamed(&self, py: Python<'_>, columns: &TableColumns) -> PyResult<Self> {
+        run(py, |_| Ok(Self(headwater_arrow::cast_batch(&self.0, &columns.0.0)?)))
     }
 
     fn split_bad(&self, py: Python<'_>) -> PyResult<(Self, Vec<BadRecord<'_>>)> {
@@ -252,7 +262,7 @@ impl IntoPyErr for ExportError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match &self {
             Self::Read(error) if let Some(error) = error.downcast_ref::<PyErr>() => error.clone_ref(py),
-            Self::Incompatible { .. } | Self::SameName(..) => misuse(py, &self),
+            Self::Incompatible { .. } => misuse(py, &self),
             _ => ExceptionClass::Storage.error(py, &self, None, false, false),
         }
     }

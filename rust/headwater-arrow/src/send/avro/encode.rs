@@ -10,7 +10,6 @@ use arrow_schema::{DataType, TimeUnit};
 use headwater_schema::avro::{Definition, Field, Kind, Schema, Type};
 use serde_json::Value;
 
-use crate::Column;
 use crate::send::bytes::{BytesColumn, has_duplicates, is_bytes, is_text};
 use crate::typed::encoding::{DAY, DAYS, nanos_of};
 use crate::typed::formats::avro_values::{Defaults, write_bytes, write_long};
@@ -204,10 +203,9 @@ impl Encoders<'_> {
         let by_name: Vec<_> = fields.iter().map(|field| columns.remove(field.name.as_str())).collect();
         let mut writes = Vec::new();
         for (field, column) in fields.iter().zip(by_name) {
-            // A scan returns the field `timestamp` as the column `value_timestamp`.
-            let scanned = Column::from_name(&field.name).map(|_| format!("value_{}", field.name));
-            let mut others = field.aliases.iter().chain(&scanned);
-            let write = match column.or_else(|| others.find_map(|name| columns.remove(name.as_str()))) {
+            let write = match column
+                .or_else(|| field.aliases.iter().find_map(|name| columns.remove(name.as_str())))
+            {
                 Some(column) => self.nullable(&field.ty, column)?,
                 None => {
                     let default =
