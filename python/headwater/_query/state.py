@@ -29,6 +29,8 @@ from headwater.errors import MisuseError, OffsetError
 # New rows are collected until they are as large as the state, but at least this large.
 PENDING_BYTES_MIN = 8 << 20
 OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
+# The fields of flattened change events, with the value that marks a deletion.
+DELETIONS = {OPERATION: "d", "__deleted": "true"}
 UNAVAILABLE = "__debezium_unavailable_value"
 
 
@@ -87,6 +89,13 @@ class CurrentState(ProjectedSource):
         return self.plan.options.get("envelope") == "debezium"
 
     @cached_property
+    def _flat_markers(self) -> list[str]:
+        """The columns that show a deletion if flattened change events are read as they are."""
+        if self._has_events:
+            return []
+        return [name for name in DELETIONS if name in self._history.columns]
+
+    @cached_property
     def _markers(self) -> list[str]:
         """The columns that show a deletion."""
         names = self._history.columns
@@ -110,7 +119,7 @@ class CurrentState(ProjectedSource):
                 hint="add it to `columns` or `value_schema`, also in an export",
             )
         self._history.check_history()
-        part = self._part([*needed, *columns])
+        part = self._part([*needed, *self._flat_markers, *columns])
         state = truncations = pa.Table.from_batches([], pa.schema(part))
         pending, pending_bytes = [], 0
         for batch in part.batches():
@@ -128,6 +137,9 @@ class CurrentState(ProjectedSource):
             # These rows were exported before the table had the column.
             return self._rows(columns, needs_values=True)
         is_live = pc.invert(self._is_deleted(state))
+        for name in self._flat_markers:
+            if state[name].type in (pa.string(), pa.bool_()):
+                is_live = pc.and_not(is_live, _is(state[name].cast(pa.string()), DELETIONS[name]))
         self._check_moves(state, is_live)
         state = state.filter(is_live)
         self._check_complete(state)

@@ -53,7 +53,7 @@ class RowSink(Sink, ABC):
         value_format: as in `headwater.scan`. "auto" uses the schema that a record names or contains, and else JSON.
         key_format: the same for keys. With "auto", a key without a schema is a JSON object or plain text.
         envelope: "debezium" reads every value as a change event, and "connect" none. By default, a value is a change
-            event only if its schema is that of Debezium's envelope.
+            event only if its schema is that of Debezium's envelope, or if it is a row with `__op` or `__deleted`.
         schema_registry: as in `headwater.scan`; None is the registry of the cluster.
     """
 

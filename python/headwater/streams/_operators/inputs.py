@@ -33,6 +33,8 @@ from headwater.streams._operators.updates import destinations, exchange_destinat
 
 TOMBSTONE = "@@tombstone"
 OPERATION = "__op"
+# The fields of flattened change events, with the value that marks a deletion.
+DELETIONS = {OPERATION: "d", "__deleted": "true"}
 # The column that says what a record does to its table, and its values.
 ACTION = "__action on table"
 UPSERT, DELETE, TRUNCATE = "upsert", "delete", "truncate"
@@ -235,6 +237,9 @@ class TableSource(Source):
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Returns the valid records, with their key columns and `ACTION`. A truncation needs no key."""
         is_truncation, is_deletion = self.is_operation("t"), pl.col(TOMBSTONE) | self.is_operation("d")
+        for name, text in DELETIONS.items():
+            if not self.has_changes and self.fields.get(name) in (pl.String(), pl.Boolean()):
+                is_deletion |= pl.col(name).cast(pl.String).eq_missing(text)
         action = pl.when(is_truncation).then(pl.lit(TRUNCATE)).when(is_deletion).then(pl.lit(DELETE))
         columns = action.otherwise(pl.lit(UPSERT)).alias(ACTION), pl.when(~is_truncation).then(REASON)
         return self._valid(self._with_keys(records).with_columns(columns), output)

@@ -1,4 +1,4 @@
-"""Stops a job that reads database changes without their envelope, where it would find none of its fields."""
+"""Stops a job that reads database changes as ordinary records, where it would miss its fields or the deletions."""
 
 from __future__ import annotations
 
@@ -7,18 +7,20 @@ from contextlib import suppress
 import polars as pl
 
 from headwater.errors import HeadwaterError, MisuseError
-from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
+from headwater.streams._operators.inputs import DELETIONS, OPERATION, TOMBSTONE, Source
 from headwater.streams._runner.topics import Settings
 
 # A schema with one of these fields reads the envelope itself.
 _ENVELOPE_FIELDS = {"before", "after", "payload"}
+# The other fields of an envelope. A row can have these names too.
+_EVENT_FIELDS = {"op", "source", "transaction", "ts_ms", "ts_us", "ts_ns"}
 # More than one, because compaction may remove a record before it is read again.
 _RECORDS_READ = 100
 _READ_SECONDS = 30
 
 
 class EnvelopeCheck:
-    """If the first value of a source has none of its fields, asks the decoder whether it is a change event."""
+    """Asks the decoder whether the first values of a source are change events, unless its schema expects them."""
 
     def __init__(self, settings: Settings, source: Source) -> None:
         self._settings, self._source = settings, source
@@ -29,9 +31,13 @@ class EnvelopeCheck:
         if self._is_done or (values := records.filter(~records[TOMBSTONE])).is_empty():
             return
         self._is_done = True
-        if not any(values[name][:1].count() for name in self._source.fields) and self._are_changes(values):
+        fields = self._source.fields
+        found = {name for name in fields if values[name][:1].count()}
+        is_expected = found and (found <= _EVENT_FIELDS or DELETIONS.keys() & fields.keys())
+        if not is_expected and self._are_changes(values):
+            problem = "whose deletions would count as rows" if found else "whose columns are inside an envelope"
             raise MisuseError(
-                f"`{self._source.topic}` has the changes of a database table, whose columns are inside an envelope",
+                f"`{self._source.topic}` has the changes of a database table, {problem}",
                 hint='read it with `job.table(..., envelope="debezium")`',
                 arguments={"envelope": "debezium"},
             )

@@ -480,6 +480,7 @@ impl Values for Strings {
     fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
         let text: &str = match datum {
             Datum::Text(text) if !self.is_json => text,
+            Datum::Quoted(text) => &serde_json::Value::from(&**text).to_string(),
             Datum::Invalid(invalid) if !self.is_json => invalid.text.as_ref().ok_or(&invalid.reason)?,
             _ => {
                 let json = datum.to_json();

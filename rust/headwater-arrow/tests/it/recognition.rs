@@ -53,6 +53,12 @@ cases! { recognized;
     truncation_without_rows: &[EVENT, br#"{"op": "t", "source": {}}"#], "Debezium's change events in JSON";
     tombstone_in_an_envelope:
         &[&in_connect(EVENT), &in_connect(b"null")], "Debezium's change events in Kafka Connect's JSON";
+    flat_event: &[br#"{"__op": "d", "id": 1, "__deleted": "true"}"#], "Debezium's change events in JSON";
+    flat_event_with_the_names_of_an_envelope:
+        &[br#"{"id": 1, "op": "x", "after": null, "__deleted": false}"#], "Debezium's change events in JSON";
+    flat_event_after_an_envelope: &[EVENT, br#"{"__op": "d"}"#], "Debezium's change events in JSON";
+    flat_event_between_rows: &[ROW, br#"{"__op": "d"}"#], "JSON";
+    markers_with_other_values: &[br#"{"id": 1, "__op": "add", "__deleted": "2026"}"#], "JSON";
     names_alone_make_no_event: &[br#"{"id": 1, "op": "c", "after": 3, "source": {}}"#], "JSON";
 }
 

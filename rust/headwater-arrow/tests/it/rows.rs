@@ -123,6 +123,26 @@ fn change_events_get_renames_and_defaults() {
 }
 
 #[test]
+fn flat_events_get_defaults() {
+    let (operation, a) = (json!({"name": "__op", "type": "string"}), json!({"name": "a", "type": "int"}));
+    let versions = [json!([operation, a]), json!([operation, a, {"name": "c", "type": "int", "default": 7}])];
+    let decoding = decoding(Avro, &versions.map(|fields| record("shop.Value", fields)));
+    assert_event(decoding, framed(Avro, 1, b"\x02c\x02"), json!({"a": 1, "c": 7}));
+}
+
+#[test]
+fn a_protobuf_value_is_json_text() {
+    let schema = "syntax = 'proto3'; import 'google/protobuf/struct.proto'; message M { google.protobuf.Value v = 1; }";
+    let decoding = decoding(Protobuf, &[schema]);
+    let values = [&b"\x0a\x06\x1a\x04true"[..], b"\x0a\x02\x20\x01", b"\x0a\x07\x32\x05\x0a\x03\x1a\x01x"];
+    let values = values.map(|value| framed(Protobuf, 1, value));
+    let row = sink(&decoding).decode(&values[0], None).unwrap();
+    assert_eq!(row.fields[0].1, Cell::Text(r#""true""#.to_owned()));
+    let table = scan(&values.map(Some), &TableOptions { decoding, ..options(ALL_RECORDS, None) }).unwrap();
+    assert_eq!(table.rows, [r#""true""#, "true", r#"["x"]"#].map(|text| json!({"v": text})));
+}
+
+#[test]
 fn a_dropped_column_does_not_rename_the_others_in_protobuf_events() {
     let versions = ["int32 a = 1; int32 b = 2;", "int32 b = 1;"].map(|fields| {
         format!(

@@ -94,7 +94,7 @@ impl Cell {
             Datum::Float(value) => Cell::Double(value.to_string().parse().unwrap_or(f64::from(*value))),
             Datum::Double(value) => Cell::Double(*value),
             Datum::Decimal(digits) => Cell::Decimal(digits.clone()),
-            Datum::Text(text) => Cell::Text(text.to_string()),
+            Datum::Text(text) | Datum::Quoted(text) => Cell::Text(text.to_string()),
             Datum::Bytes(bytes) => Cell::Bytes(bytes.to_vec()),
             Datum::Date(days) => moment(Logical::Date, (*days).into())?,
             &Datum::Time(count, unit) => moment(Logical::Time(unit), count)?,
@@ -163,6 +163,20 @@ pub(super) fn apply_database_types(
     };
     *datum = cell.into_datum();
     Ok(())
+}
+
+/// Gives the strings of `google.protobuf.Value` their quotes if they fill a text column. Deeper ones are inside JSON.
+pub(super) fn quote_strings(model: &Model, row: &Type, datum: &mut Datum<'_>) {
+    let (Some(record), Datum::Record(_, fields)) = (model.fields(row), datum) else { return };
+    for (ty, field) in record.types.iter().zip(fields) {
+        let values = match (&ty.kind, field) {
+            (Kind::List(_), Datum::List(items)) => &mut items[..],
+            (_, single) => std::slice::from_mut(single),
+        };
+        for value in values.iter_mut().filter(|value| matches!(value, Datum::Quoted(_))) {
+            *value = Datum::Text(String::from_utf8_lossy(&value.to_json()).into_owned().into());
+        }
+    }
 }
 
 fn in_field<T>(name: &str, result: Result<T, String>) -> Result<T, String> {

@@ -36,7 +36,7 @@ impl Constant {
         if let Constant::Cell(_, sql_type) = self { sql_type.clone() } else { None }
     }
 
-    fn datum(&self) -> Datum<'_> {
+    pub(crate) fn datum(&self) -> Datum<'_> {
         match self {
             Constant::Null => Datum::Null,
             Constant::Text(text) => Datum::Text(text.into()),
@@ -96,17 +96,11 @@ impl Conversion {
 
     fn convert<'a>(&'a self, datum: &mut Datum<'a>, bytes_left: &mut usize) -> Read<()> {
         match (self, &mut *datum) {
+            (_, Datum::Null) => {}
             (Conversion::Repeat(item), _) => {
                 item.convert(datum, bytes_left)?;
-                *datum = Datum::List(match std::mem::take(datum) {
-                    // proto3 does not store an empty string, so the reader of a repeated field gets no element.
-                    Datum::Text(text) if text.is_empty() => Vec::new(),
-                    Datum::Bytes(bytes) if bytes.is_empty() => Vec::new(),
-                    Datum::Null => Vec::new(),
-                    value => vec![value],
-                });
+                *datum = Datum::List(Vec::from_iter(Some(std::mem::take(datum)).filter(Datum::is_element)));
             }
-            (_, Datum::Null) => {}
             (Conversion::Record { names, fields, defaults }, Datum::Record(own_names, values)) => {
                 spend(bytes_left, names, defaults)?;
                 fields

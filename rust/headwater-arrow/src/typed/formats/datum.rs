@@ -30,6 +30,8 @@ pub(crate) enum Datum<'a> {
     /// The digits, with a decimal point and without an exponent.
     Decimal(String),
     Text(Cow<'a, str>),
+    /// The string of a `google.protobuf.Value`. A text column keeps its quotes, which tell `"true"` from `true`.
+    Quoted(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
     /// Days since 1970.
     Date(i32),
@@ -63,6 +65,15 @@ pub(crate) struct Invalid {
 impl<'a> Datum<'a> {
     pub(crate) fn is_null(&self) -> bool {
         matches!(self, Datum::Null)
+    }
+
+    /// Returns whether the reader of a repeated field gets this single value. proto3 does not store empty strings.
+    pub(crate) fn is_element(&self) -> bool {
+        match self {
+            Datum::Text(text) => !text.is_empty(),
+            Datum::Bytes(bytes) => !bytes.is_empty(),
+            other => !other.is_null(),
+        }
     }
 
     /// Replaces the value. Unlike an assignment, this does not call the destructor of a null.
@@ -123,7 +134,7 @@ impl<'a> Datum<'a> {
             Datum::Float(value) => Datum::Double(f64::from(*value)).write(out),
             Datum::Double(value) if value.is_finite() => word(out, format_args!("{value:?}")),
             Datum::Double(value) => text(out, &value.to_string().replace("inf", "Infinity")),
-            Datum::Text(value) => text(out, value),
+            Datum::Text(value) | Datum::Quoted(value) => text(out, value),
             Datum::Bytes(bytes) => word(out, format_args!("\"{}\"", Base64Display::new(bytes, &STANDARD))),
             Datum::Date(days) => moment(out, date32_to_datetime(*days).map(|time| time.date()), "", days),
             Datum::Time(count, unit) => moment(out, time64ns_to_time(count * nanos_of(*unit)), "", count),

@@ -2,27 +2,35 @@
 //!
 //! A flat event is the row after the change, or before a deletion, followed by the operation and its time. These two
 //! have the names that Debezium's `ExtractNewRecordState` gives them.
+//!
+//! An event that this transformation has already flattened gets the same form. It is marked by `__op` or `__deleted`.
 
 use std::sync::Arc;
 
 use super::connect::members;
 use super::model::{Identity, Kind, Model, Record};
 use super::{Datum, Names, Scalar};
+use crate::typed::json::Json;
 use crate::typed::shape::{Objects, Shape};
 
 const OPERATION: &str = "__op";
 const TIME: &str = "__source_ts_ms";
+const DELETED: &str = "__deleted";
+/// Either of these fields marks an event that is already flat.
+pub(super) const MARKERS: [&str; 2] = [OPERATION, DELETED];
 /// The fields that follow the row in a flat event.
 pub(super) const ADDED_FIELDS: [&str; 2] = [OPERATION, TIME];
 const EVENT_FIELDS: [&str; 4] = ["op", "before", "after", "source"];
+const ALL_FIELDS: [&str; 7] = ["op", "before", "after", "source", OPERATION, DELETED, TIME];
 pub(super) const TRUNCATE: &str = "t";
-pub(super) const NO_EVENT: &str =
-    "not a Debezium change event: expected `op`, and a row in `before` or `after`";
+pub(super) const NO_EVENT: &str = "not a Debezium change event: expected `op`, and a row in `before` or `after`, or a row with `__op` or `__deleted`";
 
 /// How clearly a value is a change event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
     None,
+    /// It is a row with one of the [`MARKERS`].
+    Flat,
     /// It has an operation and a row, as an application's own audit log may have.
     Partial,
     /// It also has a source, and the operation is one of Debezium's.
@@ -31,7 +39,7 @@ pub(super) enum Evidence {
     Declared,
 }
 
-/// What a value or a schema has under one of the [`EVENT_FIELDS`].
+/// What a value or a schema has under one of [`ALL_FIELDS`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Field<'a> {
     Absent,
@@ -42,6 +50,10 @@ enum Field<'a> {
 }
 
 impl Field<'_> {
+    fn is_operation(self) -> bool {
+        matches!(self, Field::Other(None | Some("r" | "c" | "u" | "d" | TRUNCATE)))
+    }
+
     fn of_json(json: Option<&[u8]>) -> Field<'_> {
         match json {
             None => Field::Absent,
@@ -67,22 +79,40 @@ impl Field<'_> {
             Datum::Null => Field::Null,
             Datum::Record(..) => Field::Object,
             Datum::Text(text) => Field::Other(Some(text)),
+            Datum::Boolean(value) => Field::Other(Some(if *value { "true" } else { "false" })),
             _ => Field::Other(None),
         }
     }
 }
 
 impl Evidence {
+    pub(super) fn is_event(self) -> bool {
+        !matches!(self, Evidence::None | Evidence::Partial)
+    }
+
     /// Examines a value; `None` if it is not a JSON object.
     pub(super) fn of_json(text: &[u8]) -> Option<Evidence> {
-        Some(Evidence::of(members(text, EVENT_FIELDS)?.0.map(Field::of_json), None))
+        Some(Evidence::of(members(text, ALL_FIELDS)?.0.map(Field::of_json), None))
     }
 
     pub(super) fn of_schema(fields: &Objects, record_type: Option<&str>) -> Evidence {
-        Evidence::of(EVENT_FIELDS.map(|name| Field::of_shape(fields.0.get(name))), record_type)
+        Evidence::of(ALL_FIELDS.map(|name| Field::of_shape(fields.0.get(name))), record_type)
     }
 
-    fn of([operation, before, after, source]: [Field<'_>; 4], record_type: Option<&str>) -> Evidence {
+    fn of(fields: [Field<'_>; 7], record_type: Option<&str>) -> Evidence {
+        let [operation, before, after, source, flat_operation, deleted, _] = fields;
+        let is_flat =
+            flat_operation.is_operation() || matches!(deleted, Field::Other(None | Some("true" | "false")));
+        match Evidence::of_envelope([operation, before, after, source], record_type) {
+            Evidence::None | Evidence::Partial if is_flat => Evidence::Flat,
+            evidence => evidence,
+        }
+    }
+
+    fn of_envelope(
+        [operation, before, after, source]: [Field<'_>; 4],
+        record_type: Option<&str>,
+    ) -> Evidence {
         let has_rows = match (before, after) {
             (Field::Other(_), _) | (_, Field::Other(_)) => false,
             (Field::Absent, Field::Absent) => {
@@ -90,10 +120,9 @@ impl Evidence {
             }
             _ => true,
         };
-        let is_known = matches!(operation, Field::Other(None | Some("r" | "c" | "u" | "d" | TRUNCATE)));
         if operation == Field::Absent || !has_rows {
             Evidence::None
-        } else if !is_known || source != Field::Object {
+        } else if !operation.is_operation() || source != Field::Object {
             Evidence::Partial
         } else if record_type.is_some_and(|name| name.ends_with(".Envelope")) {
             Evidence::Declared
@@ -118,13 +147,36 @@ fn uses_before([operation, before, after]: [Field<'_>; 3], is_strict: bool) -> R
     }
 }
 
+/// Returns the operation of an event that is already flat. Without `__op`, an insert looks like an update.
+fn flat_operation([operation, deleted]: [Field<'_>; 2]) -> Result<&'static str, String> {
+    match (operation, deleted) {
+        (_, Field::Other(Some("true"))) => Ok("d"),
+        (Field::Other(Some(given)), _) => {
+            let known = ["r", "c", "u", "d", TRUNCATE].into_iter().find(|known| *known == given);
+            known.ok_or_else(|| format!("unsupported change event `{given:.20}`"))
+        }
+        _ => Ok("u"),
+    }
+}
+
+/// Returns whether a field of an event that is already flat belongs to its row. A sink only needs the operation.
+fn is_in_row(name: &str, is_for_sink: bool) -> bool {
+    !(ADDED_FIELDS.contains(&name) || is_for_sink && name == DELETED)
+}
+
 /// Returns the flat fields; `None` if the schema is not that of change events.
-pub(super) fn flat_record(model: &Model) -> Option<Record> {
+pub(super) fn flat_record(model: &Model, evidence: Evidence, is_for_sink: bool) -> Option<Record> {
     let event = model.record(&model.root)?;
-    let field = |name| event.names.iter().position(|known| known == name);
-    let row = |name| model.record(&event.types[field(name)?]);
-    let (before, mut flat) = (field("op").and(row("before"))?, row("after")?.clone());
-    let is_same = before.names == flat.names;
+    let mut flat = if evidence == Evidence::Flat {
+        let kept = (0..event.names.len()).filter(|at| is_in_row(&event.names[*at], is_for_sink));
+        let identities = kept.clone().filter_map(|at| event.identities.get(at).cloned()).collect();
+        Record { identities, ..kept.map(|at| (event.names[at].clone(), event.types[at].clone())).collect() }
+    } else {
+        let field = |name| event.names.iter().position(|known| known == name);
+        let row = |name| model.record(&event.types[field(name)?]);
+        let before = field("op").and(row("before"))?;
+        row("after").filter(|after| after.names == before.names)?.clone()
+    };
     // Protobuf numbers are the positions of the columns here, which shift when one is dropped. So only names count.
     for (identity, name) in flat.identities.iter_mut().zip(flat.names.iter()) {
         if identity.key != *name {
@@ -134,17 +186,36 @@ pub(super) fn flat_record(model: &Model) -> Option<Record> {
     Arc::make_mut(&mut flat.names).extend(ADDED_FIELDS.map(String::from));
     flat.types.extend([Kind::Text.into(), Kind::Long.into()]);
     flat.identities.extend(ADDED_FIELDS.map(Identity::of));
-    is_same.then_some(flat)
+    Some(flat)
 }
 
-pub(super) fn flat_shape(event: Shape) -> Shape {
+pub(super) fn flat_shape(event: Shape, evidence: Evidence, is_for_sink: bool) -> Shape {
     let Shape::Object(mut event) = event else { return Shape::Object(Default::default()) };
-    let Some(Shape::Object(mut row)) = event.0.swap_remove("after") else {
+    let mut row = if evidence == Evidence::Flat {
+        event.0.retain(|name, _| is_in_row(name, is_for_sink));
+        event
+    } else if let Some(Shape::Object(row)) = event.0.swap_remove("after") {
+        row
+    } else {
         return Shape::Object(Default::default());
     };
     row.0.insert(OPERATION.to_owned(), Shape::Declared(Scalar::Text));
     row.0.insert(TIME.to_owned(), Shape::Declared(Scalar::Long));
     Shape::Object(row)
+}
+
+/// Gives an event that is already flat the fields of [`flat_record`].
+pub(super) fn reordered_datum<'a>(
+    event: Datum<'a>,
+    names: &'a Names,
+    is_for_sink: bool,
+) -> Result<Datum<'a>, String> {
+    let Datum::Record(own, values) = event else { return Ok(event) };
+    let field = |name| own.iter().position(|known| known == name).map_or(&Datum::Null, |at| &values[at]);
+    let operation = flat_operation(MARKERS.map(field).map(Field::of_datum))?;
+    let added = [Datum::Text(operation.into()), field(TIME).clone()];
+    let row = own.iter().zip(values).filter(|(name, _)| is_in_row(name, is_for_sink));
+    Ok(Datum::Record(names, row.map(|(_, value)| value).chain(added).collect()))
 }
 
 pub(super) fn flat_datum<'a>(
@@ -164,7 +235,12 @@ pub(super) fn flat_datum<'a>(
 }
 
 pub(super) fn flat_json(event: &[u8], is_strict: bool) -> Result<Vec<u8>, String> {
-    let ([operation, before, after, source], _) = members(event, EVENT_FIELDS).ok_or(NO_EVENT)?;
+    let (all, _) = members(event, ALL_FIELDS).ok_or(NO_EVENT)?;
+    let [operation, before, after, source, own_operation, deleted, time] = all;
+    if Evidence::of(all.map(Field::of_json), None) == Evidence::Flat {
+        let operation = format!("\"{}\"", flat_operation([own_operation, deleted].map(Field::of_json))?);
+        return Ok(json_event(&json_row(event, is_strict).ok_or(NO_EVENT)?, operation.as_bytes(), time));
+    }
     if after.or(before).or(source).is_none() && Field::of_json(operation) != Field::Other(Some(TRUNCATE)) {
         return Err(NO_EVENT.to_owned());
     }
@@ -174,21 +250,27 @@ pub(super) fn flat_json(event: &[u8], is_strict: bool) -> Result<Vec<u8>, String
         Some([b'{', fields @ .., b'}']) => fields.trim_ascii(),
         Some(_) => return Err(NO_EVENT.to_owned()),
     };
-    let time = source.and_then(|source| members(source, ["ts_ms"])?.0[0]).unwrap_or(b"null");
+    let time = source.and_then(|source| members(source, ["ts_ms"])?.0[0]);
+    Ok(json_event(fields, operation.ok_or(NO_EVENT)?, time))
+}
+
+/// Returns the row of an event that is already flat, without braces.
+fn json_row(event: &[u8], is_for_sink: bool) -> Option<Vec<u8>> {
+    let (mut json, mut fields) = (Json::new(event), Vec::new());
+    let mut more = json.open_object()?;
+    while more {
+        let start = json.position();
+        let (name, _) = (json.name().ok()?, json.value().ok()?);
+        if name.resolve().ok().is_none_or(|name| is_in_row(&name, is_for_sink)) {
+            fields.push(event[start..json.position()].trim_ascii());
+        }
+        more = json.more_fields().ok()?;
+    }
+    Some(fields.join(&b','))
+}
+
+fn json_event(fields: &[u8], operation: &[u8], time: Option<&[u8]>) -> Vec<u8> {
     let comma: &[u8] = if fields.is_empty() { b"" } else { b"," };
-    Ok([
-        b"{",
-        fields,
-        comma,
-        b"\"",
-        OPERATION.as_bytes(),
-        b"\":",
-        operation.ok_or(NO_EVENT)?,
-        b",\"",
-        TIME.as_bytes(),
-        b"\":",
-        time,
-        b"}",
-    ]
-    .concat())
+    let ([first, second], time) = (ADDED_FIELDS.map(str::as_bytes), time.unwrap_or(b"null"));
+    [b"{", fields, comma, b"\"", first, b"\":", operation, b",\"", second, b"\":", time, b"}"].concat()
 }

@@ -194,7 +194,10 @@ impl Logical {
             (Logical::Wrapper | Logical::Json, Datum::Record(names, fields)) => {
                 let set =
                     names.iter().zip(fields).find(|(name, field)| !field.is_null() && *name != "null_value");
-                set.map(|(_, field)| std::mem::take(field)).unwrap_or_default()
+                match set.map(|(_, field)| std::mem::take(field)).unwrap_or_default() {
+                    Datum::Text(text) if self == Logical::Json => Datum::Quoted(text),
+                    other => other,
+                }
             }
             (_, Datum::Record(_, fields)) => self.of_fields(fields)?,
             (Logical::Uuid, same @ Datum::Text(_))

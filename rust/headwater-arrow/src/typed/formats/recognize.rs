@@ -142,12 +142,14 @@ impl Recognizer {
                 None => Ok(Recognized { format: None, envelope: None, description }),
             };
         }
-        let has_events = evidence.iter().any(|evidence| *evidence >= Evidence::Complete);
+        let has_envelopes = evidence.iter().any(|evidence| *evidence >= Evidence::Complete);
         if evidence.contains(&Evidence::Partial) {
             return Err(Ambiguity::PartialEvents);
-        } else if has_events && evidence.contains(&Evidence::None) {
+        } else if has_envelopes && evidence.contains(&Evidence::None) {
             return Err(Ambiguity::MixedEvents);
         }
+        // Flat events between other rows need no choice, because both are read as they are.
+        let has_events = !evidence.is_empty() && evidence.iter().all(|evidence| evidence.is_event());
         let formats =
             if formats.is_empty() { ANY_FORMAT.to_owned() } else { Vec::from_iter(formats).join(" and ") };
         Ok(Recognized {

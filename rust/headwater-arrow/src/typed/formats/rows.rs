@@ -10,9 +10,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_error::Explanation;
 
-use super::cell::{Cell, apply_database_types};
+use super::cell::{Cell, apply_database_types, quote_strings};
 use super::conversion::Conversion;
-use super::debezium::{self, ADDED_FIELDS, Evidence};
+use super::debezium::{self, ADDED_FIELDS, Evidence, MARKERS};
 use super::lineage::ExistingColumns;
 use super::model::Progress;
 use super::sql_types::{SqlField, sql_fields, sql_type};
@@ -70,7 +70,8 @@ pub struct RowDecoder {
 }
 
 impl RowDecoder {
-    /// Creates a decoder. Without an envelope, values are change events if their schema is Debezium's envelope.
+    /// Creates a decoder. Without an envelope, values are change events if their schema is Debezium's envelope, or
+    /// if they are flattened events.
     pub fn new(decoding: &Decoding, topic: &str, part: Part) -> RowDecoder {
         let output = Output::for_sink(decoding, part);
         RowDecoder {
@@ -121,7 +122,7 @@ impl RowDecoder {
     fn read(&mut self, bytes: &[u8], header: Option<&[u8]>, may_block: bool) -> Result<DecodedRow, RowError> {
         let RowDecoder { reader, resolver, output, last, no_types } = self;
         let (content, writer) = reader.read(bytes, header)?;
-        let is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
+        let mut is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
         let reports_envelope = output.detects_events && !is_event;
         let mut row = DecodedRow { types: no_types.clone(), ..DecodedRow::default() };
         row.record_type = writer.and_then(|writer| writer.record_type(&content)).map(str::to_owned);
@@ -131,8 +132,14 @@ impl RowDecoder {
                 let cell = Cell::of_json(&text, progress).map_err(|reason| {
                     if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
                 })?;
-                row.unopened_envelope = reports_envelope.then(|| envelope_of(&text, &cell)).flatten();
-                cell
+                if reports_envelope && is_flat_event(&text, &cell) {
+                    is_event = true;
+                    drop(cell);
+                    Cell::of_json(&debezium::flat_json(&text, true)?, &mut Progress::within(output.limit))?
+                } else {
+                    row.unopened_envelope = reports_envelope.then(|| envelope_of(&text, &cell)).flatten();
+                    cell
+                }
             }
             (Content::Datum { mut datum, .. }, Some(writer)) => {
                 if !may_block && resolver.find(writer).is_none() {
@@ -145,6 +152,7 @@ impl RowDecoder {
                 row.unopened_envelope =
                     (reports_envelope && writer.evidence >= Evidence::Complete).then_some(Envelope::Debezium);
                 apply_database_types(&writer.model, &writer.row, &mut datum, progress)?;
+                quote_strings(&writer.model, &writer.row, &mut datum);
                 conversion.apply(&mut datum, bytes.len(), output.limit)?;
                 Cell::of_datum(&datum, progress)?
             }
@@ -209,12 +217,17 @@ fn types(writer: &Writer, conversion: &Conversion) -> SqlTypes {
 
 /// Returns the envelope of a JSON value. Its `cell` saves parsing most values again.
 fn envelope_of(text: &[u8], cell: &Cell) -> Option<Envelope> {
-    let event = |text| (Evidence::of_json(text)? >= Evidence::Complete).then_some(Envelope::Debezium);
+    let event = |text| Evidence::of_json(text)?.is_event().then_some(Envelope::Debezium);
     match (connect::split(text), cell) {
         (Some((_, payload)), _) => event(payload).or(Some(Envelope::Connect)),
         (None, Cell::Object(fields)) if fields.iter().any(|(name, _)| name == "op") => event(text),
         _ => None,
     }
+}
+
+fn is_flat_event(text: &[u8], cell: &Cell) -> bool {
+    matches!(cell, Cell::Object(fields) if fields.iter().any(|(name, _)| MARKERS.contains(&name.as_str())))
+        && Evidence::of_json(text) == Some(Evidence::Flat)
 }
 
 fn is_placeholder(cell: &Cell) -> bool {

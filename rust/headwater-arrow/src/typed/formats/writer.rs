@@ -155,13 +155,15 @@ impl Writer {
             (Some(Shape::Object(fields)), [name]) => Evidence::of_schema(fields, name.as_deref()),
             _ => Evidence::None,
         };
+        let is_for_sink = output.is_for_sink;
+        let flat_record = || debezium::flat_record(&model, evidence, is_for_sink);
         output.flattens |= output.detects_events
-            && evidence == Evidence::Declared
-            && debezium::flat_record(&model).is_some();
+            && matches!(evidence, Evidence::Declared | Evidence::Flat)
+            && flat_record().is_some();
         let (mut row, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
         if output.flattens {
-            shape = shape.map(debezium::flat_shape);
-            row = if is_json { None } else { Some(debezium::flat_record(&model).ok_or(debezium::NO_EVENT)?) };
+            shape = shape.map(|shape| debezium::flat_shape(shape, evidence, is_for_sink));
+            row = if is_json { None } else { Some(flat_record().ok_or(debezium::NO_EVENT)?) };
         }
         let fields = match (output.part, shape) {
             (Part::Value, Some(Shape::Object(fields))) => Some(fields),
@@ -222,6 +224,9 @@ impl Writer {
         let datum = datum.map_err(|reason| format!("cannot be decoded with {}: {reason}", self.label))?;
         let datum = match &self.names {
             None => datum,
+            Some(names) if self.output.flattens && self.evidence == Evidence::Flat => {
+                debezium::reordered_datum(datum, names, self.output.is_for_sink)?
+            }
             Some(names) if self.output.flattens => {
                 debezium::flat_datum(datum, names, self.output.is_for_sink)?
             }
