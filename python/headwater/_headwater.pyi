@@ -44,6 +44,7 @@ __all__ = [
     "Inference",
     "InferredSchema",
     "Loss",
+    "Migration",
     "Operation",
     "Plan",
     "Producer",
@@ -1120,6 +1121,8 @@ class Inference:
     def bad_records(self) -> int: ...
     @property
     def record_types(self) -> list[str]: ...
+    @property
+    def has_schemas(self) -> bool: ...
     def without_counts(self) -> Inference:
         """Returns a copy that only tells whether there were bad records, so it changes only when the columns do."""
     def to_text(self) -> str: ...
@@ -1378,6 +1381,16 @@ class TableRows:
     def split_by_day(batches: Sequence[TableRows], column: str) -> list[tuple[int | None, TableRows]]: ...
     def __len__(self) -> int: ...
     def __arrow_c_array__(self, _requested_schema: object = None, /) -> tuple[object, object]: ...
+
+@final
+class Migration:
+    """What new schema versions change in the rows that were exported before them. Internal, for `headwater.lake`."""
+    def __new__(cls, before: Inference | None, after: Inference | None) -> Self: ...
+    def affects(self, columns: TableColumns) -> bool: ...
+    def columns(self, columns: TableColumns) -> TableColumns:
+        """Returns the same columns with their new types."""
+    def rows(self, rows: TableRows) -> TableRows:
+        """Returns the values that a scan would now return. The rows must have all their stored columns."""
 
 @final
 class TableReader:

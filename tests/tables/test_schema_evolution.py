@@ -277,8 +277,8 @@ def test_a_second_record_type_after_inference_gets_a_warning(subject, tmp_path):
         with pytest.warns(RuntimeWarning, match=r"others have the type `shop\.Updated`"):
             subject.rows(**options)
         assert subject.rows(columns=["n", "__type"], **options) == subject.rows()
-    with pytest.warns(RuntimeWarning, match=r"earlier rows, whose record type is `shop\.Created`"):
-        headwater.export(subject.topic, subject.broker, tmp_path / "out")
+    headwater.export(subject.topic, subject.broker, tmp_path / "out")
+    assert sorted(pq.read_table(tmp_path / "out")["__type"].to_pylist()) == ["shop.Created", "shop.Updated"]
 
 
 def test_an_export_without_columns_says_where_to_continue(subject, tmp_path, caplog):
@@ -392,7 +392,7 @@ def test_times_out_of_range(subject, name, kind, stored, texts):
     if name == "MicroTime":
         assert subject.rows(value_schema="x duration[us]") == [{"x": dt.timedelta(0, 0, 1)}, {"x": dt.timedelta(1)}]
     assert texts[1] in subject.rows(bad_rows="column")[1]["__value_error"]
-    with pytest.warns(RuntimeWarning, match="cannot be decoded: 1"):
+    with pytest.warns(RuntimeWarning, match="read as text"):
         _ = source_of(subject.scan()).plan.after(source_of(subject.scan(end=1)).plan.inference).columns
 
 

@@ -19,7 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import Plan
-from headwater._scan.names import RecordColumns
+from headwater._scan.names import DELETIONS, RecordColumns
 from headwater._scan.projection import ProjectedSource, Projection, selected
 from headwater._scan.pushdown import ALL, Where
 from headwater._scan.source import Source
@@ -29,8 +29,6 @@ from headwater.errors import MisuseError, OffsetError
 # New rows are collected until they are as large as the state, but at least this large.
 PENDING_BYTES_MIN = 8 << 20
 OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
-# The fields of flattened change events, with the value that marks a deletion.
-DELETIONS = {OPERATION: "d", "__deleted": "true"}
 UNAVAILABLE = "__debezium_unavailable_value"
 
 

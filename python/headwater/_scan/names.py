@@ -10,6 +10,8 @@ from headwater._headwater import TableColumns
 # In `columns`, stands for all columns that come from the value.
 ALL_FIELDS = "__fields"
 VALUE_ERRORS, KEY_ERRORS = ("__value_error", "__value_raw"), ("__key_error", "__key_raw")
+# The fields of flattened change events, with the value that marks a deletion.
+DELETIONS = {"__op": "d", "__deleted": "true"}
 
 
 class RecordColumns(NamedTuple):

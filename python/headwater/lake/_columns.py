@@ -22,7 +22,7 @@ def retyped(old: TableColumns, new: TableColumns) -> list[str]:
 def check_new_text(before: State, after: State) -> None:
     """Warns if a schema or a database turns a column into text. Raises an error if a plain JSON value would."""
     options = after.options
-    is_declared = options.get("value_format") in ("avro", "protobuf") or options.keys() & {"value_schema", "envelope"}
+    is_declared = after.has_schemas or options.keys() & {"value_schema", "envelope"}
     for path, old, new in _changes(before.columns, after.columns):
         if new == "string" and is_declared:
             warn(f"column `{'.'.join(path)}` changes from {old} to string, so its values now compare as text")
@@ -35,7 +35,7 @@ def check_new_text(before: State, after: State) -> None:
             )
 
 
-def check_partitioning(state: State) -> None:
+def check_partitioning(state: State, *, is_new: bool) -> None:
     name, names = state.partition_by, state.fields.names
     if name is None:
         return
@@ -46,6 +46,9 @@ def check_partitioning(state: State) -> None:
         raise MisuseError(
             f"cannot partition by the unknown column `{name}`", hint=hint, arguments={"value_format": None}
         )
+    if state.has_schemas and not is_new:
+        # A new version must not stop the export. Values that are no longer times get no day, with a warning.
+        return
     type = state.fields.types()[name,]
     if type not in ("timestamp", "timestamp_ntz", "date", "string") and not (type == "long" and name.endswith("_ms")):
         raise MisuseError(

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from datetime import date, timedelta
 from pathlib import Path
 
-from headwater._headwater import TableColumns, TableFile, TableReader, TableRows
+from headwater._headwater import Migration, TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import StorageError
 from headwater.lake._store import scratch_directory
 from headwater.lake._table import EPOCH, ConflictError, DataFile, MissingFileError, NewFile, State, Table
@@ -25,21 +25,32 @@ READ_ROWS_MAX = 65_536
 NULL_BYTES_MAX = 64 << 20
 
 
-def read(table: Table, file: DataFile, columns: TableColumns) -> Iterator[TableRows]:
-    """Yields the rows of a file, converted to `columns`."""
+def read(table: Table, file: DataFile, columns: TableColumns, before: State, after: State) -> Iterator[TableRows]:
+    """Yields the rows of a file of the state `before` with `columns`, which are some of those of `after`."""
 
     def read_range(start: int, end: int) -> bytes:
         source.seek(start)
         return source.read(end - start)
 
-    assert table.state is not None
-    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // max(16 * len(columns.types()), 1))
+    def migrated(rows: TableRows) -> TableRows:
+        named = rows.convert(before.columns).renamed(before.fields) if before.original_columns else rows
+        return _named_for_table(migration.rows(named), after)
+
+    migration = Migration(before.inference, after.inference)
+    is_outdated = migration.affects(after.fields)
+    stored = before.columns if is_outdated else columns
+    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * max(len(columns.types()), len(stored.types()), 1)))
     with table.open(file) as source:
         try:
-            for rows in TableReader(source.seek(0, os.SEEK_END), read_range, columns, rows_max):
-                yield rows.convert(columns, (table.state.record.topic, table.state.topic))
+            batches = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max)
+            for rows in map(migrated, batches) if is_outdated else batches:
+                yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
             raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
+
+
+def _named_for_table(rows: TableRows, state: State) -> TableRows:
+    return rows.convert(state.fields).renamed(state.columns) if state.original_columns else rows
 
 
 @dataclass
@@ -63,10 +74,11 @@ class Commit:
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
         """Replaces files of the same day with a single one that has the current columns."""
-        day = files[0].day
+        day, before = files[0].day, self._table.state
+        assert before is not None
         for file in files:
             try:
-                for batch in read(self._table, file, self._columns):
+                for batch in read(self._table, file, self._columns, before, self._state):
                     self._write(day, batch)
             except FileNotFoundError:
                 self._table.refresh()
@@ -81,7 +93,7 @@ class Commit:
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
             if day and day < self._first_day:
                 self.expired_rows += len(rows)
-            elif self._write(day, self._named_for_table(rows)) >= FILE_BYTES_MAX:
+            elif self._write(day, _named_for_table(rows, self._state)) >= FILE_BYTES_MAX:
                 self._finish(day)
             elif column:
                 self._open[day].writer.end_row_group()
@@ -90,10 +102,6 @@ class Commit:
             self._file(None)
         for day in list(self._open):
             self._finish(day)
-
-    def _named_for_table(self, rows: TableRows) -> TableRows:
-        original = self._state.original_columns
-        return rows.convert(original).renamed(self._state.columns) if original else rows
 
     def _file(self, day: date | None) -> _OpenFile:
         if day not in self._open:

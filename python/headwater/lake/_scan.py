@@ -31,6 +31,8 @@ class _Rows(NamedTuple):
     tail: TopicSource
     # The state that the table would have after an export of the tail.
     whole: State
+    # The state that the files belong to.
+    stored: State
 
 
 class TableSource(ProjectedSource):
@@ -89,7 +91,7 @@ class TableSource(ProjectedSource):
         since, until = intersect(state.times, self._bounds.times)
         times = since if since is None or until is None else min(since, until), until
         tail, whole = self._feed.read(replace(state, offsets=firsts, times=times), ends)
-        return _Rows(files, TopicSource(tail.narrow(tail.ranges)), whole)
+        return _Rows(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
@@ -115,7 +117,7 @@ class TableSource(ProjectedSource):
         return self._rows.tail.plan
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
-        (table, _), (files, _, whole) = self._table, self._rows
+        (table, _), (files, _, whole, stored) = self._table, self._rows
         fields = _fields(whole.fields, [*names, *selection.columns])
         in_table = dict(zip(whole.fields.names, whole.columns.names, strict=True))
         columns = _fields(whole.columns, [in_table[name] for name in fields.names])
@@ -123,7 +125,7 @@ class TableSource(ProjectedSource):
             if not _may_match(whole, selection, file):
                 continue
             try:
-                for rows in read(table, file, columns):
+                for rows in read(table, file, columns, stored, whole):
                     yield selection.apply(pa.record_batch(rows.renamed(fields)))
             except FileNotFoundError:
                 raise StorageError(

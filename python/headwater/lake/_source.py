@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from headwater._headwater import Loss, Plan, TableColumns, pinned
+from headwater._headwater import Loss, Migration, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater._scan.formats import recognize
@@ -168,8 +168,11 @@ class Feed:
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
             inference = records.inference.without_counts() if records.inference else state.inference
         offsets = state.offsets | _ends(records)
-        columns = state.fields.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
-        if "__type" in columns.names and "__type" not in state.columns.names and len(known := state.record_types) == 1:
+        migrated = Migration(state.inference, inference).columns(state.fields)
+        columns = migrated.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
+        # If inference has found a second type, the migration fills the column.
+        is_chosen = "__type" in columns.names and not (inference and len(inference.record_types) > 1)
+        if is_chosen and "__type" not in state.columns.names and len(known := state.record_types) == 1:
             warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         elif "__type" not in columns.names and offsets != state.offsets:
             state = replace(state, record_type=self._compare_record_types(state.record_types, records))

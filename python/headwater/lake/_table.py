@@ -136,6 +136,11 @@ class State:
         return self.inference.record_types if self.inference else []
 
     @property
+    def has_schemas(self) -> bool:
+        """Whether the columns follow the schemas of the records."""
+        return bool(self.inference and self.inference.has_schemas)
+
+    @property
     def is_decoded(self) -> bool:
         return self.record == DECODED
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Any
 
-from headwater._headwater import Plan, TableRows
+from headwater._headwater import Migration, Plan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.errors import MisuseError
@@ -186,13 +186,14 @@ class Transfer:
 
     def _commit(self, table: Table, before: State, ends: dict[int, int]) -> None:
         records, state = self._feed.read(before, ends, sets_bad_aside=self._set_aside is not None)
-        check_partitioning(state)
+        check_partitioning(state, is_new=not table.state)
         check_new_text(before, state)
         warn_about_new_names(before, state)
         old = before.columns.types()
         changed = [f"{'.'.join(path)} {type}" for path, type in state.columns.types().items() if old.get(path) != type]
         needs_rewrite = retyped(before.columns, state.columns) if table.has_schema else changed
-        outdated = table.files() if needs_rewrite else []
+        has_new_values = Migration(before.inference, state.inference).affects(state.fields)
+        outdated = table.files() if needs_rewrite or has_new_values else []
         if changed and table.state:
             log.info("new or wider columns: %s; files to rewrite: %d", ", ".join(changed), len(outdated))
         elif changed and state.inference and records.value_schema:

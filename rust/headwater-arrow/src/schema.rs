@@ -139,14 +139,15 @@ pub(crate) enum Slot {
     Type,
 }
 
-const TYPE: &str = "__type";
+pub(crate) const TYPE: &str = "__type";
+pub(crate) const TOMBSTONE: &str = "__tombstone";
 /// The bytes of the key, also if `__key` is decoded.
 pub(crate) const KEY_BYTES: &str = "__key_bytes";
 
 /// The columns that a table has only if they are selected by name.
 static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 4] = [
     (KEY_BYTES, Slot::Record(Column::Key), DataType::Binary),
-    ("__tombstone", Slot::Tombstone, DataType::Boolean),
+    (TOMBSTONE, Slot::Tombstone, DataType::Boolean),
     ("__schema_id", Slot::SchemaId, DataType::Int32),
     (TYPE, Slot::Type, DataType::Utf8),
 ];

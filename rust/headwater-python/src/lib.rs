@@ -76,7 +76,8 @@ mod _headwater {
     use super::signals::set_stop_check;
     #[pymodule_export]
     use super::tables::export::{
-        TableColumns, TableFile, TableReader, TableRows, exchange_paths, manifest_file, manifest_text,
+        Migration, TableColumns, TableFile, TableReader, TableRows, exchange_paths, manifest_file,
+        manifest_text,
     };
     #[pymodule_export]
     use super::tables::inference::{Inference, Recognition};

@@ -8,6 +8,7 @@ from typing import Any
 
 import polars as pl
 
+from headwater._scan.names import DELETIONS
 from headwater.errors import MisuseError
 from headwater.streams._operators.keys import read_keys
 from headwater.streams._operators.node import REASON, Node, Output, Step
@@ -33,8 +34,6 @@ from headwater.streams._operators.updates import destinations, exchange_destinat
 
 TOMBSTONE = "@@tombstone"
 OPERATION = "__op"
-# The fields of flattened change events, with the value that marks a deletion.
-DELETIONS = {OPERATION: "d", "__deleted": "true"}
 # The column that says what a record does to its table, and its values.
 ACTION = "__action on table"
 UPSERT, DELETE, TRUNCATE = "upsert", "delete", "truncate"

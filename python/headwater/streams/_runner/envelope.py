@@ -6,8 +6,9 @@ from contextlib import suppress
 
 import polars as pl
 
+from headwater._scan.names import DELETIONS
 from headwater.errors import HeadwaterError, MisuseError
-from headwater.streams._operators.inputs import DELETIONS, OPERATION, TOMBSTONE, Source
+from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
 from headwater.streams._runner.topics import Settings
 
 # A schema with one of these fields reads the envelope itself.

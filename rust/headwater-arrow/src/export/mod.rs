@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  Scan ─► split_bad ─► split_by_day ─┬─► TableColumns::convert ─► TableFile
-//!  FileRows (to widen or merge) ──────┘
+//!  FileRows ─► Migration::rows ───────┘
 //! ```
 //!
 //! Deliberately absent: which records to export, and commits. `headwater.lake` has one loop for Parquet, Iceberg and
@@ -23,6 +23,8 @@ pub use file::{TableFile, manifest_file};
 use headwater_error::{Explain, Explanation};
 pub use read::{FileRows, manifest_text};
 pub use split::{BadRecord, split_bad, split_by_day};
+
+pub use crate::typed::Migration;
 
 /// Why rows could not be converted, written or read.
 #[derive(Debug, thiserror::Error)]

@@ -53,7 +53,7 @@ fn days(times: &dyn Array) -> Result<Int64Array, ArrowError> {
     let micros = match times.data_type() {
         DataType::Date32 => return numbers(),
         DataType::Timestamp(unit, _) => microseconds(&numbers()?, *unit).0,
-        other if other.is_integer() => microseconds(&numbers()?, TimeUnit::Millisecond).0,
+        other if other.is_numeric() => microseconds(&numbers()?, TimeUnit::Millisecond).0,
         _ => {
             let parse = |text: Option<&str>| {
                 let text = text.filter(|text| text.as_bytes().get(4) == Some(&b'-'))?;

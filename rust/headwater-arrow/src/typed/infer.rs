@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ValueSchema;
 use super::decode::schema_header;
-use super::formats::{Content, Lineages, Part, Reader, Resolver, Writer, framing_hint};
+use super::formats::{Content, Lineage, Lineages, Part, Reader, Resolver, Writer, framing_hint};
 use super::json::Json;
 use super::shape::{Comparison, Guard, Objects, Survey};
 use crate::extent::listed;
@@ -55,6 +55,12 @@ pub struct Inferred {
     /// Which fields of the schemas fill which columns.
     #[serde(default, skip_serializing_if = "is_default")]
     lineages: Lineages,
+    /// Whether a record had no value. Otherwise a row of nulls is a value whose fields are null.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) has_tombstones: bool,
+    /// Whether a valid value had no record type, as in plain JSON.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) has_untyped: bool,
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -136,8 +142,8 @@ struct Examiner {
     reader: Reader,
     resolver: Resolver,
     comparison: Comparison,
-    /// Whether a value outside the range of its type makes its column text. Otherwise the value is bad: types that are
-    /// already in use must stay, and a user who sets `bad_rows` has said what to do.
+    /// Whether a value outside the range of its type makes its column text. Otherwise the value is bad: the types of
+    /// earlier polls must stay, and a user who sets `bad_rows` has said what to do.
     widens: bool,
     limit: DecodeLimit,
 }
@@ -157,6 +163,7 @@ impl Inferred {
     ) -> Result<(), InferError> {
         let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
         let (projection, mut parts) = self.begin(table, &topic)?;
+        parts.iter_mut().for_each(|examiner| examiner.widens = table.bad_rows.is_none());
         let mut left = sample.unwrap_or(usize::MAX);
         let limits =
             BatchLimits { rows: left.min(BatchLimits::default().rows), bytes: BATCH_BYTES, ..plan.limits };
@@ -253,6 +260,7 @@ impl Inferred {
         let headers = headers.filter(|headers| !headers.values().is_empty());
         let mut bad_rows = BTreeSet::new();
         for (examiner, column) in parts.iter_mut().zip(batch.columns()) {
+            self.has_tombstones |= examiner.part == Part::Value && column.null_count() > 0;
             for (row, bytes) in column.as_binary_view().iter().enumerate() {
                 let header = headers.and_then(|headers| schema_header(headers, row, examiner.part));
                 if let Some(bytes) = bytes
@@ -297,6 +305,9 @@ impl Inferred {
             }
             _ => None,
         };
+        self.has_untyped |= *part == Part::Value
+            && bad.is_none()
+            && writer.is_none_or(|writer| writer.record_types.iter().all(Option::is_none));
         let has_invalid_time = std::mem::take(&mut comparison.has_invalid_time);
         Ok(bad.or_else(|| has_invalid_time.then(|| note("a date or timestamp is not valid"))))
     }
@@ -336,6 +347,14 @@ impl Inferred {
             self.record_types.extend(only_type(writer));
         }
         resolver.get(index).fields.as_ref().ok_or(InferError::TooMany)?;
+        // A list cannot hold the single values of plain JSON, or those of another topic.
+        let has_other_topics = self
+            .lineages
+            .keys()
+            .any(|subject| subject.ends_with(part.name()) && *subject != resolver.subject);
+        if !has_other_topics && (part == Part::Key || !self.has_untyped) {
+            resolver.lineage.root().repeat_fields(self.of(part));
+        }
         self.merge(part, std::mem::take(&mut resolver.declared)).map(|()| index)
     }
 
@@ -346,6 +365,16 @@ impl Inferred {
 
     fn of(&mut self, part: Part) -> &mut Objects {
         if part == Part::Key { &mut self.key } else { &mut self.fields }
+    }
+
+    /// Returns the lineage of the keys or values of a single topic; `None` if they had no schemas.
+    pub(super) fn lineage(&self, part: Part) -> Option<&Lineage> {
+        self.lineages.iter().find(|(subject, _)| subject.ends_with(part.name())).map(|(_, lineage)| lineage)
+    }
+
+    /// Returns whether any key or value had a schema.
+    pub fn has_schemas(&self) -> bool {
+        !self.lineages.is_empty()
     }
 
     /// Returns what is known about the keys. Its schema has the one field `key`.

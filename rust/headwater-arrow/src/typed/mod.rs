@@ -27,6 +27,7 @@ pub(crate) mod formats;
 mod infer;
 mod json;
 mod limit;
+mod migration;
 mod names;
 mod nested;
 mod numbers;
@@ -52,6 +53,7 @@ pub use formats::{
 pub use infer::{Coverage, InferError, Inference, Inferred, first_record_type};
 pub(crate) use json::compact_json;
 pub use limit::DecodeLimit;
+pub use migration::Migration;
 pub(crate) use names::{
     ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, column_of_field, distinct_fields, field_of_column,
 };

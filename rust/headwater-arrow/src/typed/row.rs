@@ -49,6 +49,11 @@ pub(super) struct RowState {
 }
 
 impl RowState {
+    /// Creates the state for values that were already within the limits when they were decoded.
+    pub(super) fn unlimited() -> RowState {
+        RowState { bytes_max: usize::MAX, ..RowState::default() }
+    }
+
     /// Begins the row for a record of this length.
     pub(super) fn begin(&mut self, length: usize, limit: DecodeLimit) {
         self.problems.clear();

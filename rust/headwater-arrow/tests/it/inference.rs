@@ -97,7 +97,7 @@ proptest! {
 #[test]
 fn the_stored_form_does_not_change() {
     let inferred = infer(&values(&[r#"{"a": [1.5], "b": {"c": null, "d": "x"}}"#]), 1).unwrap();
-    let stored = r#"{"fields":[["a",{"list":{"number":{"integers":false,"longs":false,"doubles":true,"whole_digits":1,"scale":1}}}],["b",{"object":[["c","null"],["d","text"]]}]],"records":1,"bad":0}"#;
+    let stored = r#"{"fields":[["a",{"list":{"number":{"integers":false,"longs":false,"doubles":true,"whole_digits":1,"scale":1}}}],["b",{"object":[["c","null"],["d","text"]]}]],"records":1,"bad":0,"has_untyped":true}"#;
     assert_eq!(inferred.to_json(), stored);
     let deep = format!("{}1{}", r#"{"a":"#.repeat(100), "}".repeat(100));
     let inferred = infer(&values(&[&deep]), 1).unwrap();

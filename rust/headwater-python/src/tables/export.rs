@@ -15,6 +15,7 @@ use pyo3::types::{PyCapsule, PyDict, PyTuple};
 
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::signals::check_stop;
+use crate::tables::inference::Inference;
 use crate::tables::{capsule, loss, values};
 use crate::wait::without_gil;
 
@@ -157,6 +158,32 @@ impl TableRows {
         _requested_schema: Option<Py<PyAny>>,
     ) -> PyResult<Bound<'py, PyTuple>> {
         capsule::array(py, &self.0)
+    }
+}
+
+/// What new schema versions change in the rows of a table.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct Migration(export::Migration);
+
+#[pymethods]
+impl Migration {
+    #[new]
+    fn new(before: Option<&Inference>, after: Option<&Inference>) -> Self {
+        let [before, after] =
+            [before, after].map(|one| one.map(|one| one.0.inferred.clone()).unwrap_or_default());
+        Self(export::Migration::new(&before, &after))
+    }
+
+    fn affects(&self, columns: &TableColumns) -> bool {
+        self.0.affects(&columns.0)
+    }
+
+    fn columns(&self, py: Python<'_>, columns: &TableColumns) -> PyResult<TableColumns> {
+        run(py, |_| self.0.columns(&columns.0)).map(TableColumns)
+    }
+
+    fn rows(&self, py: Python<'_>, rows: &TableRows) -> PyResult<TableRows> {
+        run(py, |warnings| self.0.rows(&rows.0, warnings)).map(TableRows)
     }
 }
 

@@ -36,6 +36,11 @@ impl Inference {
         self.0.inferred.record_types.iter().collect()
     }
 
+    #[getter]
+    fn has_schemas(&self) -> bool {
+        self.0.inferred.has_schemas()
+    }
+
     fn without_counts(&self) -> Inference {
         Inference(self.0.without_counts())
     }

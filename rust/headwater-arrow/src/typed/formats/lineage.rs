@@ -31,13 +31,13 @@ pub(crate) type Lineages = BTreeMap<String, Lineage>;
 
 /// Numbers the versions of one record type. Field numbers, aliases and defaults only apply within a family, because
 /// a topic can hold unrelated types.
-type Family = usize;
+pub(crate) type Family = usize;
 
 /// The columns of a topic's keys or values, across all versions of their schemas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The labels of the registered schemas that were added.
-    versions: BTreeSet<String>,
+    /// The labels of the registered schemas that were added, each with its position in that order.
+    versions: BTreeMap<String, usize>,
     families: BTreeMap<String, Family>,
     root: Place,
     bytes: usize,
@@ -49,7 +49,7 @@ pub(crate) struct Lineage {
 /// What the versions have stored at one position of a row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Place {
+pub(crate) struct Place {
     #[serde(skip_serializing_if = "is_default")]
     form: Form,
     /// Whether a version of this Protobuf field is repeated.
@@ -76,16 +76,30 @@ enum Form {
 /// A field of a record, or a branch of a union.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Member {
+pub(crate) struct Member {
     column: String,
     /// Its names in all versions, oldest first. The next two lists have the same order.
     names: Vec<String>,
     keys: Vec<(Family, String)>,
     #[serde(skip_serializing_if = "is_default")]
     aliases: Vec<(Family, String)>,
+    /// The default in the first version that has the field, and in each version that changes it.
     #[serde(skip_serializing_if = "is_default")]
-    defaults: BTreeMap<Family, Constant>,
-    place: Place,
+    defaults: BTreeMap<Family, BTreeMap<usize, Constant>>,
+    pub(crate) place: Place,
+}
+
+impl Member {
+    /// Returns the value of rows that are older than the field; `None` if the family has no such field.
+    pub(crate) fn first_default(&self, family: Family) -> Option<&Constant> {
+        self.defaults.get(&family)?.values().next()
+    }
+
+    /// Returns the default that applies to a version. Taking the newest one would change rows that are already stored.
+    fn default_at(&self, family: Family, version: usize) -> Option<&Constant> {
+        let earlier = self.defaults.get(&family)?.range(..=version).next_back();
+        earlier.map(|(_, default)| default).or_else(|| self.first_default(family))
+    }
 }
 
 /// The columns of a sink's table.
@@ -124,7 +138,7 @@ impl ExistingColumns {
 /// Where a writer comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// A subject that is read for the first time. Its names and defaults replace those of older versions.
+    /// A subject that is read for the first time. Its names replace those of older versions.
     NewSubject,
     /// A subject whose columns are already in use.
     KnownSubject,
@@ -133,7 +147,7 @@ pub(super) enum Origin {
 
 impl Lineage {
     pub(super) fn has_version(&self, writer: &Writer) -> bool {
-        self.versions.contains(&writer.version())
+        self.versions.contains_key(&writer.version())
     }
 
     /// Returns whether no schema was added yet.
@@ -144,7 +158,9 @@ impl Lineage {
     /// Adds a writer. Returns its fields under their column names, and its conversion; `None` if a limit is reached.
     pub(super) fn add(&mut self, writer: &Writer, origin: Origin) -> Option<(Objects, Conversion)> {
         let (fields, model) = (writer.fields.as_ref()?, &writer.model);
-        if self.versions.insert(writer.version()) {
+        let count = self.versions.len();
+        let version = *self.versions.entry(writer.version()).or_insert(count);
+        if version == count {
             grow(&mut self.bytes, &writer.version())?;
         }
         if !writer.has_identities() {
@@ -154,6 +170,7 @@ impl Lineage {
             model,
             output: writer.output,
             family: self.family(&model.type_names)?,
+            version,
             renames: origin == Origin::NewSubject,
             bytes: &mut self.bytes,
             work: 0,
@@ -185,6 +202,22 @@ impl Lineage {
             }
         }
         Some(family)
+    }
+
+    pub(crate) fn root(&self) -> &Place {
+        &self.root
+    }
+
+    pub(crate) fn families(&self) -> Vec<Family> {
+        Vec::from_iter(BTreeSet::from_iter(self.families.values().copied()))
+    }
+
+    pub(crate) fn only_family(&self) -> Option<Family> {
+        if let [only] = self.families()[..] { Some(only) } else { None }
+    }
+
+    pub(crate) fn family_of(&self, record_type: &str) -> Option<Family> {
+        self.families.get(record_type).copied()
     }
 
     /// Gives the columns the names in `chosen`, which may be those of any version.
@@ -226,13 +259,47 @@ impl Lineage {
             while let Some(items) = &place.items {
                 place = items;
             }
-            place.members.iter().find(|member| member.column == *name).map(|member| &member.place)
+            place.member(name).map(|member| &member.place)
         });
         found.is_some()
     }
 }
 
 impl Place {
+    pub(crate) fn member(&self, column: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.column == column)
+    }
+
+    /// Returns the columns of the other branches, if a record has become a union. Only fields have defaults.
+    pub(crate) fn branches(&self) -> Vec<String> {
+        let branches = self.members.iter().filter(|member| member.defaults.is_empty());
+        branches.map(|member| member.column.clone()).collect()
+    }
+
+    /// Returns the place of the elements of a list or map. A repeated Protobuf field shares its place with them.
+    pub(crate) fn elements(&self) -> &Place {
+        self.items.as_deref().unwrap_or(self)
+    }
+
+    /// Makes lists of the `fields` that were inferred before a version made them repeated.
+    pub(crate) fn repeat_fields(&self, fields: &mut Objects) {
+        for Member { column, place, .. } in &self.members {
+            let Some(shape) = fields.0.get_mut(column) else { continue };
+            if place.is_repeated && place.form == Form::Unknown && !matches!(shape, Shape::List(_)) {
+                *shape = Shape::List(Box::new(std::mem::replace(shape, Shape::Null)));
+            }
+            place.repeat_inside(shape);
+        }
+    }
+
+    fn repeat_inside(&self, shape: &mut Shape) {
+        match shape {
+            Shape::Object(fields) => self.repeat_fields(fields),
+            Shape::List(item) | Shape::Map(item) => self.elements().repeat_inside(item),
+            _ => {}
+        }
+    }
+
     fn columns(&self) -> HashSet<String> {
         self.members.iter().map(|member| member.column.clone()).collect()
     }
@@ -326,6 +393,7 @@ struct Walk<'a> {
     model: &'a Model,
     output: Output,
     family: Family,
+    version: usize,
     renames: bool,
     bytes: &'a mut usize,
     work: usize,
@@ -400,21 +468,20 @@ impl Walk<'_> {
         for (((name, identity), ty), index) in entries.into_iter().zip(&record.types).zip(&indexes) {
             let member = &mut place.members[*index];
             let (shape, conversion) = self.value(&mut member.place, ty, shapes.0.get(name)?)?;
-            if (self.renames || !member.defaults.contains_key(&self.family))
-                && let Some(default) = self.default_of(identity, ty, &conversion)
-            {
-                grow(&mut self.work, default.text())?;
-                if member.defaults.get(&self.family) != Some(&default) {
-                    grow(self.bytes, default.text())?;
-                    member.defaults.insert(self.family, default);
-                }
+            let default = self.default_of(identity, ty, &conversion).unwrap_or(Constant::Null);
+            grow(&mut self.work, default.text())?;
+            if member.default_at(self.family, self.version) != Some(&default) {
+                grow(self.bytes, default.text())?;
+                member.defaults.entry(self.family).or_default().insert(self.version, default);
             }
             columns.0.insert(member.column.clone(), shape);
             fields.push(conversion);
         }
         let (mut names, mut defaults) = (Vec::from_iter(columns.0.keys().cloned()), Vec::new());
         for member in place.members.iter().filter(|member| !columns.0.contains_key(&member.column)) {
-            if let Some(default) = member.defaults.get(&self.family).filter(|one| **one != Constant::Null) {
+            if let Some(default) =
+                member.default_at(self.family, self.version).filter(|one| **one != Constant::Null)
+            {
                 names.push(member.column.clone());
                 defaults.push(default.clone());
             }

@@ -37,10 +37,11 @@ mod writer;
 
 pub(crate) use avro::{branch_names, logical as avro_logical};
 pub use cell::Cell;
+pub(super) use conversion::Constant;
 pub(super) use datum::{Datum, Names};
 pub use encode::TextEncoder;
 pub use lineage::ExistingColumns;
-pub(super) use lineage::Lineages;
+pub(super) use lineage::{Family, Lineage, Lineages, Place};
 pub(crate) use logical::{Logical, Scalar};
 pub use options::{Decoding, Definition, Encoding, Envelope, Format, Part};
 pub use reader::has_schema_id;

@@ -1,0 +1,280 @@
+"""No compatible change blocks an export, and many commits give the same table as one commit and as a scan.
+
+The cases follow the registry's rules in rust/headwater-schema/src/*/compare.rs. Each case is one field of a wide
+schema, so a table covers all of them. Reversed, they are the changes that forward compatibility allows.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from decimal import Decimal
+from typing import Any
+
+import fastavro
+import headwater
+import pyarrow as pa
+import pytest
+import requests
+from support.lakes import Lake
+
+pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
+
+
+def field(name: str, kind: Any = "int", **more: Any) -> dict[str, Any]:
+    return {"name": name, "type": kind, **more}
+
+
+def record(*fields: Any, name: str = "In") -> dict[str, Any]:
+    return {"type": "record", "name": name, "fields": list(fields)}
+
+
+def logical(kind: str, name: str, **more: Any) -> dict[str, Any]:
+    return {"type": kind, "logicalType": name, **more}
+
+
+def array(items: Any) -> dict[str, Any]:
+    return {"type": "array", "items": items}
+
+
+def mapping(values: Any) -> dict[str, Any]:
+    return {"type": "map", "values": values}
+
+
+def closed(**properties: Any) -> dict[str, Any]:
+    return {"type": "object", "properties": properties, "additionalProperties": False}
+
+
+OLD, NEW = record(field("a")), record(field("a", "long"), field("c", default=7))
+OTHER, NEW_ROW = record(field("z"), name="Other"), {"a": 2, "c": 3}
+ENUM = {"type": "enum", "name": "E", "symbols": ["A", "B"]}
+PRICE, MILLIS = logical("bytes", "decimal", precision=5, scale=2), logical("long", "timestamp-millis")
+DEFAULTS = [
+    field("text", ["string", "null"], default="x"),
+    field("bytes", "bytes", default="ÿ"),
+    field("price", PRICE, default="d"),
+    field("at", MILLIS, default=1),
+    field("list", array(OTHER), default=[{"z": 1}]),
+    field("union", ["int", "string"], default=1),
+]
+WITH_DEFAULTS = {"a": 2, "text": None, "bytes": b"", "price": Decimal(2), "at": 2, "list": [], "union": "u"}
+
+# The old type, a value, the new type, and a value.
+AVRO = {
+    "int_to_long": ("int", 1, "long", 2**40),
+    "int_to_float": ("int", 2**24 + 1, "float", 0.1),
+    "long_to_double": ("long", 2**53 + 1, "double", 0.5),
+    "float_to_double": ("float", 0.1, "double", 0.1),
+    "string_to_bytes": ("string", "abcd", "bytes", b"\xff"),
+    "null_to_optional": ("null", None, ["null", OLD], {"a": 1}),
+    "optional": ("int", 1, ["null", "long"], None),
+    "symbols": (ENUM, "B", ENUM | {"symbols": ["C", "A"], "default": "A"}, "C"),
+    "more_digits": (PRICE, Decimal("1.50"), PRICE | {"precision": 30}, Decimal(10**20)),
+    "bytes_to_decimal": ("bytes", b"\xff", PRICE, Decimal("1.50")),
+    "int_to_date": ("int", 1, logical("int", "date"), 2),
+    "int_to_time": ("int", 1, logical("int", "time-millis"), 2000),
+    "long_to_timestamp": ("long", 1, MILLIS, 2500),
+    "date_to_timestamp": (logical("int", "date"), 1, MILLIS, 2),
+    "finer_timestamp": (MILLIS, 1, logical("long", "timestamp-micros"), 2),
+    "local_timestamp": (MILLIS, 1, logical("long", "local-timestamp-millis"), 2),
+    "float_to_union": ("float", 1e20, ["float", "string"], "a"),
+    "boolean_to_union": ("boolean", True, ["boolean", "int"], 2),
+    "bytes_to_union": ("bytes", b"\xff", ["bytes", "int"], 2),
+    "string_to_union": ("string", "{}", ["string", OLD], {"a": 1}),
+    "array_to_union": (array(OLD), [{"a": 1}], [array(OLD), "string"], "a"),
+    "map_to_union": (mapping("double"), {"k": 1.0}, [mapping("double"), "int"], 2),
+    "record_to_union": (OLD, {"a": 1}, [OTHER, NEW], {"z": 2}),
+    "union_to_number": (["int", "long"], 1, "double", 0.5),
+    "new_branch": (["int", OLD], {"a": 1}, ["long", NEW, "string"], "a"),
+    "defaults": (OLD, {"a": 1}, record(field("a"), *DEFAULTS), WITH_DEFAULTS),
+    "default_in_an_array": (array(OLD), [{"a": 1}, {"a": 2}], array(NEW), [NEW_ROW]),
+    "default_in_a_map": (mapping(["null", OLD]), {"k": {"a": 1}, "l": None}, mapping(["null", NEW]), {"k": NEW_ROW}),
+    "default_in_an_empty_record": (record(), {}, record(field("c", default=7)), {"c": 3}),
+    "removed_field": (record(field("a"), field("b")), {"a": 1, "b": 2}, OLD, {"a": 3}),
+}
+
+# The fields of a message, and its bytes.
+A = "message A { int32 b = 1; }"
+PROTOBUF = {
+    "wider": ("int32 a = 1;", "0801", "int64 a = 1;", "08808080808020"),
+    "unsigned": ("int64 a = 1;", "08ffffffffffffffffff01", "uint64 a = 1;", "08ffffffffffffffffff01"),
+    "zigzag": ("sint32 a = 1;", "0801", "sint64 a = 1;", "0803"),
+    "fixed": ("sfixed32 a = 1;", "0dffffffff", "fixed32 a = 1;", "0dffffffff"),
+    "bool_to_number": ("bool a = 1;", "0801", "uint64 a = 1;", "0805"),
+    "number_to_enum": ("int32 a = 1;", "0801", "enum E { X = 0; Y = 1; } E a = 1;", "0801"),
+    "string_to_bytes": ("string a = 1;", "0a0178", "bytes a = 1;", "0a01ff"),
+    "repeated_string": ("string a = 1;", "0a0178", "repeated bytes a = 1;", "0a01ff 0a00"),
+    "repeated_empty_string": ("string a = 1;", "", "repeated string a = 1;", ""),
+    "repeated_message": (f"{A} A a = 1;", "0a020801", f"{A.replace('32', '64')} repeated A a = 1;", "0a00 0a020802"),
+    "repeated_absent_message": (f"{A} A a = 1;", "", f"{A} repeated A a = 1;", "0a00"),
+    "repeated_empty_message": ("message A {} A a = 1;", "0a00", f"{A} repeated A a = 1;", "0a020802"),
+    "elements": ("repeated bool a = 1;", "0a020100", "repeated int32 a = 1;", "0a0105"),
+    "values": ("map<int32, bool> a = 1;", "0a0408011001", "map<int64, int32> a = 1;", "0a0408011005"),
+    "into_a_oneof": ("int32 a = 1;", "", "oneof o { int32 a = 1; string b = 2; }", "120178"),
+    "reused_name": (f"{A} A a = 1;", "0a020801", f"{A} double a = 2;", ""),
+}
+
+INTEGER, NUMBER, STRING = ({"type": name} for name in ("integer", "number", "string"))
+JSON_SCHEMA = {
+    "integer_to_number": (INTEGER, 1, NUMBER, 0.5),
+    "large_integer_to_number": (INTEGER, 2**53 + 1, NUMBER, 0.5),
+    "nullable": (INTEGER, 1, {"type": ["integer", "null"]}, None),
+    "second_type": (INTEGER, 1, {"type": ["integer", "string"]}, "a"),
+    "any_type": ({"type": "boolean"}, True, {}, [1]),
+    "no_date": (STRING | {"format": "date"}, "2026-03-01", STRING, "soon"),
+    "no_timestamp": (STRING | {"format": "date-time"}, "2026-03-01T10:00:00Z", STRING, "soon"),
+    "new_property": (closed(a=INTEGER), {"a": 1}, closed(a=NUMBER, b=STRING), {"b": "x"}),
+    "object_or_text": (closed(a=INTEGER, b=STRING), {"a": 1}, {"oneOf": [closed(a=INTEGER, b=STRING), STRING]}, "a"),
+    "one_or_many": (array(STRING), ["a"], {"anyOf": [array(STRING), STRING]}, "b"),
+    "items": (array(INTEGER), [1], array({"type": ["integer", "boolean"]}), [True]),
+    "object_to_map": (closed(a=INTEGER), {"a": 1}, {"type": "object", "additionalProperties": NUMBER}, {"b": 0.5}),
+    "empty_to_map": (closed(), {}, {"type": "object", "additionalProperties": NUMBER}, {"b": 0.5}),
+}
+
+
+class Subject:
+    """The topic of a table, and its schemas. The registry checks each version."""
+
+    def __init__(self, broker: headwater.Broker, table: Lake, producer: headwater.Producer) -> None:
+        self.url, self.table, self.producer = broker.schema_registry_url, table, producer
+
+    def allow(self, compatibility: str) -> None:
+        url = f"{self.url}/config/{self.table.topic}-value"
+        requests.put(url, json={"compatibility": compatibility}, timeout=120).raise_for_status()
+
+    def frame(self, kind: str, text: str, subject: str = "value") -> bytes:
+        url = f"{self.url}/subjects/{self.table.topic}-{subject}/versions"
+        response = requests.post(url, json={"schema": text, "schemaType": kind}, timeout=120)
+        assert response.ok, response.text
+        return response.json()["id"].to_bytes(5, "big")
+
+    def avro(self, *fields: Any, name: str = "Row", subject: str = "value", **values: Any) -> bytes:
+        schema = record(field("n"), *fields, name=name)
+        fastavro.schemaless_writer(out := io.BytesIO(), schema, {"n": self.table.sent} | values)
+        return self.frame("AVRO", json.dumps(schema), subject) + out.getvalue()
+
+    def all_avro(self, at: int) -> bytes:
+        fields = (field(name, record(field("x", case[at]), name=f"{name}.Case")) for name, case in AVRO.items())
+        return self.avro(*fields, **{name: {"x": case[at + 1]} for name, case in AVRO.items()})
+
+    def all_protobuf(self, at: int) -> bytes:
+        fields, value = "int32 n = 1;", bytes([0, 8, self.table.sent])
+        for number, (name, case) in enumerate(PROTOBUF.items(), 16):
+            fields += f"message M{number} {{ {case[at]} }} M{number} {name} = {number};"
+            inner = bytes.fromhex(case[at + 1])
+            value += bytes([number << 3 & 127 | 130, number >> 4, len(inner)]) + inner
+        return self.frame("PROTOBUF", f'syntax = "proto3"; message Row {{ {fields} }}') + value
+
+    def all_json(self, at: int) -> bytes:
+        schema = closed(n=INTEGER, **{name: case[at] for name, case in JSON_SCHEMA.items()})
+        value = {"n": self.table.sent} | {name: case[at + 1] for name, case in JSON_SCHEMA.items()}
+        return self.frame("JSON", json.dumps(schema)) + json.dumps(value).encode()
+
+    def add(self, value: bytes | None, key: bytes | None = None, **options: Any) -> None:
+        """Sends a record and commits it. A scan of the table and the topic already has the same rows before that."""
+        self.producer.produce(self.table.topic, value, key=key, partition=0)
+        self.producer.flush()
+        before = self.table.scan() if self.table.sent else None
+        self.table.sent += 1
+        self.table.export(value_format="auto", **options)
+        if before is not None:
+            assert before.to_pydict() == self.table.scan().to_pydict()
+
+    def check(self, *, like_a_scan: bool = True, **options: Any) -> dict[str, list[Any]]:
+        """Compares the table with one from a single commit and with a scan, and returns its columns."""
+        table, options = self.table, {"value_format": "auto", **options}
+        at_once = replace(table, to=f"{table.to}-at-once")
+        at_once.export(**options)
+        assert table.read().to_pydict() == at_once.read().to_pydict()
+        rows = table.scan()
+        assert set(rows.schema) == set(at_once.scan().schema)
+        if like_a_scan:
+            scanned = pa.table(headwater.scan(table.topic, table.target, **options))
+            assert rows.to_pydict() == scanned.sort_by("n").to_pydict()
+        return rows.to_pydict()
+
+
+@pytest.fixture
+def subject(request: pytest.FixtureRequest, broker: headwater.Broker, new_lake: Any) -> Iterator[Subject]:
+    with headwater.Producer(broker) as producer:
+        yield Subject(broker, new_lake(getattr(request, "param", "parquet")), producer)
+
+
+all_formats = pytest.mark.parametrize("subject", ["parquet", "iceberg", "delta"], indirect=True)
+
+
+@all_formats
+@pytest.mark.parametrize(("compatibility", "order"), [("BACKWARD", (0, 2)), ("FORWARD", (2, 0))])
+@pytest.mark.parametrize("encode", [Subject.all_avro, Subject.all_protobuf, Subject.all_json])
+def test_compatible_changes(subject: Subject, encode: Any, compatibility: str, order: tuple[int, int]) -> None:
+    subject.allow(compatibility)
+    for at in order:
+        subject.add(encode(subject, at))
+    subject.check()
+
+
+@all_formats
+def test_a_later_default_changes_no_earlier_row(subject: Subject) -> None:
+    subject.add(subject.avro())
+    subject.add(None)
+    subject.add(subject.avro(field("c", ["int", "null"], default=1), c=None))
+    subject.add(subject.avro(field("c", ["int", "null"], default=2), c=5))
+    subject.add(subject.avro(field("d", default=0)))
+    # The tombstone is sorted last.
+    assert subject.check()["c"] == [1, None, 5, 2, None]
+
+
+def test_only_rows_of_the_same_record_type_get_a_default(subject: Subject) -> None:
+    subject.add(subject.avro(name="Paid", subject="Paid"))
+    subject.add(subject.avro(field("c"), name="Sent", subject="Sent", c=1))
+    subject.add(subject.avro(field("c", default=7), field("d", default=8), name="Paid", subject="Paid", c=2))
+    rows = subject.check()
+    assert (rows["__type"], rows["c"], rows["d"]) == (["Paid", "Sent", "Paid"], [7, 1, 2], [8, None, 8])
+
+
+def test_other_branches_get_no_default(subject: Subject) -> None:
+    for kind, value in [(OLD, {"a": 1}), ([OLD, OTHER], {"z": 1}), ([NEW, OTHER], NEW_ROW)]:
+        subject.add(subject.avro(field("x", kind), x=value))
+    assert [x["c"] for x in subject.check()["x"]] == [7, None, 3]
+
+
+def test_rows_of_an_unknown_type_get_no_default(subject: Subject) -> None:
+    subject.add(b'{"n": 0}')
+    subject.add(subject.avro())
+    with pytest.warns(RuntimeWarning, match="stay null in earlier rows"):
+        subject.add(subject.avro(field("c", default=7)))
+    assert subject.table.column("c") == [None, None, 7]
+
+
+def test_keys_and_selected_fields(subject: Subject) -> None:
+    options = {"key_format": "avro", "columns": ["__key", "n", "x.a"]}
+    for kind, more in [("bytes", []), (["bytes", "int"], [field("tenant", default=1)])]:
+        value = subject.avro(field("x", record(field("a", kind))), x={"a": b"\xff"})
+        subject.add(value, subject.avro(*more, subject="key"), **options)
+    subject.check(**options)
+
+
+def test_names_that_differ_only_in_case(subject: Subject) -> None:
+    subject.add(subject.avro(field("id", OLD), field("ID", OTHER), id={"a": 1}, ID={"z": 1}))
+    subject.add(subject.avro(field("id", NEW), field("Id", default=7), id=NEW_ROW))
+    assert subject.check()["Id"] == [7, 7]
+
+
+def test_a_decimal_outgrows_the_table_formats(subject: Subject) -> None:
+    for digits, price in [(5, "1.50"), (50, f"{10**45}.00")]:
+        subject.add(subject.avro(field("x", PRICE | {"precision": digits}), x=Decimal(price)))
+    assert subject.check(like_a_scan=False)["x"] == ["1.50", price]
+
+
+def test_a_later_date_is_out_of_range(subject: Subject) -> None:
+    for days in (1, 2**31 - 1):
+        subject.add(subject.avro(field("x", {"type": "int", "connect.name": "io.debezium.time.Date"}), x=days))
+    assert subject.check()["x"] == ["1970-01-02", "infinity"]
+
+
+def test_the_column_of_the_days_changes_its_type(subject: Subject) -> None:
+    for kind in ("long", "double"):
+        subject.add(subject.avro(field("at_ms", kind), at_ms=1), partition_by="at_ms")
+    assert list(map(str, subject.table.column("at_ms_day"))) == ["1970-01-01"] * 2
