@@ -227,6 +227,7 @@ bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, a
 	@$(PY) benches/follow_export.py
 	@$(PY) benches/decoding.py
 	@$(PY) benches/sql.py
+	@$(PY) benches/tpch_json.py
 	@scripts/need-packages initdb
 	@$(PY) benches/connectors.py
 	@$(MAKE) bench-streams BENCH_ARGS=
