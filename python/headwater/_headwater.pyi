@@ -79,6 +79,7 @@ __all__ = [
     "replica_end_offset",
     "run_cli",
     "set_stop_check",
+    "sql_type_of_texts",
     "start_backup",
     "start_backup_check",
     "start_backup_description",
@@ -1200,8 +1201,11 @@ class Plan:
         """
     def first_record_type(self) -> str | None:
         """Reads the type of the first values if the fields are given. Otherwise `inference` has all types."""
-    def after(self, inference: Inference | None) -> Plan:
-        """Returns a plan whose columns also fit the records of an earlier inference. It does not print them."""
+    def after(self, inference: Inference | None, *, nanoseconds: bool = False) -> Plan:
+        """Returns a plan whose columns also fit the records of an earlier inference. It does not print them.
+
+        Without `nanoseconds`, which exported tables and Spark lack, timestamps of plain JSON that need them stay text.
+        """
     def with_sample(self, inference: Inference) -> Plan:
         """Returns a plan with the columns of this inference. A value that does not fit them is bad."""
     def select(self, columns: Sequence[str] | None) -> Plan:
@@ -1296,6 +1300,9 @@ def partition_bounds(
     topic: str, cluster: ClusterOrFiles, config: Mapping[str, Any] | None
 ) -> list[tuple[int, int, int]]:
     """Returns number, first offset and end offset of each partition. Internal, for `headwater._topic`."""
+
+def sql_type_of_texts(texts: list[str], column: str | None) -> str:
+    """Returns PostgreSQL's type for strings of plain JSON, and the values of a column of this type. Internal."""
 
 def read_records(
     topic: str,

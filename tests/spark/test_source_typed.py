@@ -105,6 +105,16 @@ def test_an_inferred_schema_can_be_reused(read: Read, bootstrap: str, topic: str
     assert tuple(row[0]) == (1, 2, "b", "a", 3, 4)
 
 
+def test_times_and_maps_are_inferred(read: Read, bootstrap: str, topic: str) -> None:
+    times = {"day": "2024-05-01", "at": "2024-05-01T09:00Z", "local": "2024-05-01 09:00"}
+    times["fine"] = "2024-05-01T09:00:00.123456789Z"
+    produce(bootstrap, topic, [json.dumps(times | {"cart": {f"sku{n}": n}}) for n in range(20)])
+    frame = read().select(*times, "cart")
+    assert [kind for _, kind in frame.dtypes] == ["date", "timestamp", "timestamp_ntz", "string", "map<string,bigint>"]
+    found = frame.where("cart.sku7 = 7").selectExpr("string(day)", "unix_seconds(at)", "hour(local)", "fine")
+    assert found.collect() == [(times["day"], 1_714_554_000, 9, times["fine"])]
+
+
 @pytest.fixture
 def zoned(spark: SparkSession) -> Iterator[Callable[[str], None]]:
     """Sets the session's time zone for one test."""

@@ -122,7 +122,7 @@ def test_the_schema_is_inferred_and_printed_once(
 ) -> None:
     schema = headwater.infer_schema(flights, target)
     ddl = (
-        "carrier string, distance double, cancelled boolean, departure string, "
+        "carrier string, distance double, cancelled boolean, departure timestamp, "
         "legs array<struct<from: string, to: string>>, delay long"
     )
     # The first record of the first partition has no delay, so the field comes last.

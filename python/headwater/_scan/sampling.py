@@ -1,7 +1,7 @@
 """Infers the fields of a large topic from its first and last records, so that a small query stays fast.
 
-The decoder checks each value against such a schema, and fails instead of rounding or dropping what does not fit. It
-would only set such a field to null if the scan kept bad rows, so those scans infer from all records.
+The decoder checks all fields of each record against such a schema, and fails if one would have changed it. A scan that
+keeps bad rows would not fail, so it infers from all records.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from headwater._headwater import Inference, Plan, Record, read_records
+from headwater._headwater import Inference, Plan, Record, TableColumns, read_records
 from headwater._scan.pushdown import Where
 from headwater._scan.source import Source, TopicSource
 
@@ -62,6 +62,9 @@ def sampled(whole: Source) -> Source:
     options, ranges = plan.options, plan.ranges
     if plan.has_columns or options["columns"] or options.get("sample") or options.get("bad_rows") == "column":
         return whole
+    # The decoder only sees the keys if they are selected.
+    if options.get("key_format") and not options.get("key_schema"):
+        return whole
     peeked = peek(plan.topic, plan.cluster, _longest(ranges, 1), options)
     size = RECORD_BYTES + sum(len(each.key or b"") + len(each.value or b"") for each in peeked) // max(len(peeked), 1)
     if size * sum(end - first for first, end in ranges.values()) <= SMALL_TOPIC_BYTES:
@@ -89,9 +92,13 @@ def _inferred(whole: Source, inference: Inference | None, parts: list[Plan], con
         since, until = (None if time_ms is None else f"@{time_ms}" for time_ms in part.times)
         if ends := {at: end for at, (first, end) in part.ranges.items() if first < end}:
             bounds = {"start": (part.start_offsets, since), "end": (ends, until), "partitions": list(ends)}
-            inference = Plan(plan.topic, plan.cluster, **options, **bounds).after(inference).inference
+            inference = Plan(plan.topic, plan.cluster, **options, **bounds).after(inference, nanoseconds=True).inference
     if inference is None or inference.bad_records:
         return whole
     sample = plan.with_sample(inference).narrow(plan.ranges)
+    types = TableColumns(sample.value_schema).types().values()
+    # Without a field, no record would be decoded. And other records can show that a map of plain JSON is a struct.
+    if not types or ("map" in types and not inference.record_types):
+        return whole
     note(f"value schema of {plan.topic}, from a sample of {inference.records} records: {sample.value_schema}")
     return TopicSource(sample)

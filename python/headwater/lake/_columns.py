@@ -20,11 +20,13 @@ def retyped(old: TableColumns, new: TableColumns) -> list[str]:
 
 
 def check_new_text(before: State, after: State) -> None:
-    """Warns if a schema or a database turns a column into text. Raises an error if a plain JSON value would."""
+    """Warns if a column becomes text. Raises an error if a stray value of plain JSON would do that to numbers."""
     options = after.options
     is_declared = after.has_schemas or options.keys() & {"value_schema", "envelope"}
     for path, old, new in _changes(before.columns, after.columns):
-        if new == "string" and is_declared:
+        # Times were text in the records, and each new key of a map can bring another type.
+        is_expected = old in ("date", "timestamp", "timestamp_ntz") or before.columns.types().get(path[:-2]) == "map"
+        if new == "string" and (is_declared or is_expected):
             warn(f"column `{'.'.join(path)}` changes from {old} to string, so its values now compare as text")
         elif new == "string":
             raise MisuseError(

@@ -90,6 +90,8 @@ fn wider(old: &DataType, new: &DataType, name: &str) -> Result<DataType, ExportE
             let old = if let List(item) = old { item.data_type() } else { old };
             List(Arc::new(Field::new("element", wider(old, new.data_type(), name)?, true)))
         }
+        // Inference has chosen a type for the values that also holds the old fields.
+        (Struct(_), Map(..)) => wider(&Utf8, new, name)?,
         (Utf8 | Map(..), Map(..)) => {
             let [key, value] = [0, 1].map(|at| wider(entry_type(old, at), entry_type(new, at), name));
             map_of(key?, Field::new("value", value?, true))
@@ -120,6 +122,7 @@ fn wider_scalar(old: &DataType, new: &DataType) -> Option<DataType> {
         (_, Float32 | Float64) if old.is_numeric() => Float64,
         (Float32 | Float64, Int32 | Int64) => Float64,
         (Float32 | Float64, decimal @ Decimal128(..)) => decimal,
+        (DataType::Date32, local @ DataType::Timestamp(_, None)) => local,
         (Binary, Utf8) => Binary,
         (_, Utf8) => Utf8,
         _ => return None,

@@ -7,11 +7,14 @@ use arrow_array::types::{Float64Type, Int64Type};
 use arrow_array::{
     Array, ArrayRef, Int64Array, ListArray, MapArray, RecordBatch, StringArray, StructArray, new_null_array,
 };
+use arrow_buffer::OffsetBuffer;
 use arrow_cast::cast;
-use arrow_schema::{DataType, Fields, TimeUnit};
+use arrow_schema::{DataType, Field, Fields, TimeUnit};
+use arrow_select::interleave::interleave;
 
 use super::columns::{entry_type, incompatible};
 use super::{ExportError, TableColumns};
+use crate::send::json::Json;
 
 impl TableColumns {
     /// Returns the rows with these columns, and adds to `warnings`. Missing columns are null.
@@ -71,6 +74,17 @@ fn convert(
             let entries = StructArray::try_new(pair.clone(), vec![keys?, values?], None)?;
             Arc::new(MapArray::try_new(field.clone(), maps.offsets().clone(), entries, nulls, false)?)
         }
+        (_, DataType::Map(field, _))
+            if let DataType::Struct(pair) = field.data_type()
+                && (matches!(from, DataType::Struct(_)) || has_only(array, &["{}"])) =>
+        {
+            let (offsets, entries) = map_entries(array, pair, name, warnings)?;
+            Arc::new(MapArray::try_new(field.clone(), offsets, entries, nulls, false)?)
+        }
+        // The fields of a struct that becomes a map may have no other type in common.
+        (_, DataType::Utf8) if from.is_nested() => {
+            Arc::new(json_texts(array).ok_or_else(|| incompatible(name, from, to))?)
+        }
         (DataType::Timestamp(unit, _), DataType::Timestamp(..)) => {
             let (micros, loss) = microseconds(cast(array, &DataType::Int64)?.as_primitive(), *unit);
             warnings.extend(loss.map(|loss| format!("tables store microseconds, so `{name}` loses {loss}")));
@@ -85,6 +99,41 @@ fn convert(
             converted.ok_or_else(|| incompatible(name, from, to))?
         }
     })
+}
+
+/// Returns the fields of structs as the entries of maps. A null field has no entry, because it may have been absent.
+fn map_entries(
+    array: &dyn Array,
+    pair: &Fields,
+    name: &str,
+    warnings: &mut Vec<String>,
+) -> Result<(OffsetBuffer<i32>, StructArray), ExportError> {
+    let Some(structs) = array.as_struct_opt() else {
+        return Ok((OffsetBuffer::new_zeroed(array.len()), StructArray::new_null(pair.clone(), 0)));
+    };
+    let columns = structs.columns().iter().map(|column| convert(column, pair[1].data_type(), name, warnings));
+    let columns = columns.collect::<Result<Vec<_>, _>>()?;
+    let (mut cells, mut lengths) = (Vec::new(), Vec::new());
+    for row in 0..structs.len() {
+        let present = (0..columns.len()).filter(|at| structs.is_valid(row) && columns[*at].is_valid(row));
+        let before = cells.len();
+        cells.extend(present.map(|at| (at, row)));
+        lengths.push(cells.len() - before);
+    }
+    let names = structs.column_names();
+    let keys = StringArray::from_iter_values(cells.iter().map(|(at, _)| names[*at]));
+    let values = interleave(&Vec::from_iter(columns.iter().map(AsRef::as_ref)), &cells)?;
+    let entries = StructArray::try_new(pair.clone(), vec![Arc::new(keys), values], None)?;
+    Ok((OffsetBuffer::from_lengths(lengths), entries))
+}
+
+fn json_texts(array: &ArrayRef) -> Option<StringArray> {
+    let (json, field) = (Json::default(), Arc::new(Field::new("", array.data_type().clone(), true)));
+    let column = json.column(&field, array.clone());
+    let mut rows = column.rows().ok()?;
+    (0..array.len())
+        .map(|row| Some(rows.of(row).ok()?.map(|text| String::from_utf8_lossy(text).into_owned())))
+        .collect()
 }
 
 /// Returns `None`, or additional nulls, if a value does not fit.

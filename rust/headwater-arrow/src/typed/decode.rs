@@ -13,6 +13,7 @@ use super::formats::{Content, Datum, Part, Reader, Resolver, framing_hint};
 use super::infer::FIELDS_MAX;
 use super::json::Json;
 use super::row::{Row, RowState, width};
+use super::sample::SampleCheck;
 use super::shape::{Comparison, Objects, Survey};
 use super::warnings::SAMPLE_RECORDS;
 use super::{BadRows, TypedValues};
@@ -49,6 +50,7 @@ pub(crate) struct ValueDecoder {
     /// For the topic of the current row.
     resolver: Resolver,
     comparison: Comparison,
+    sample: Option<SampleCheck>,
     names_schemas: bool,
     /// The first two record types of the current topic, if the schema is chosen.
     record_types: Vec<String>,
@@ -85,6 +87,7 @@ impl Values for BinaryViewArray {
 impl ValueDecoder {
     pub(crate) fn new(typed: &TypedValues, part: Part, names_schemas: bool) -> ValueDecoder {
         let reader = Reader::new(&typed.decoding, part, true);
+        let sampled = typed.guard.as_ref().and_then(|guard| guard.allowed.as_ref());
         ValueDecoder {
             typed: typed.clone(),
             row: None,
@@ -92,6 +95,7 @@ impl ValueDecoder {
             reader,
             resolver: resolver(typed, &Arc::default(), part),
             comparison: Comparison::default(),
+            sample: sampled.map(|fields| SampleCheck::new(fields, &typed.fields, typed.decoding.limit)),
             names_schemas: names_schemas && part == Part::Value,
             record_types: Vec::new(),
         }
@@ -103,8 +107,7 @@ impl ValueDecoder {
         values: &'a dyn Array,
         headers: Option<&'a ListArray>,
     ) -> Result<RowsInProgress<'a>, ArrowError> {
-        let mut columns = self.row.take().map_or_else(|| Row::new(&self.typed.fields), Ok)?;
-        columns.allowed = self.typed.guard.as_ref().and_then(|guard| guard.allowed.clone());
+        let columns = self.row.take().map_or_else(|| Row::new(&self.typed.fields), Ok)?;
         Ok(RowsInProgress {
             columns,
             width: self.typed.fields.iter().map(width).sum(),
@@ -157,6 +160,9 @@ impl ValueDecoder {
             self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
         }
         match found {
+            (Content::Json(text), _) if let Some(sample) = &mut self.sample => {
+                sample.read(&text, columns, state)?
+            }
             (Content::Json(text), _) => {
                 let (mut json, rows) = (Json::new(&text), columns.rows());
                 let read = columns

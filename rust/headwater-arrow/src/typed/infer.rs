@@ -18,7 +18,8 @@ use super::ValueSchema;
 use super::decode::schema_header;
 use super::formats::{Content, Lineage, Lineages, Part, Reader, Resolver, Writer, framing_hint};
 use super::json::Json;
-use super::shape::{Comparison, Guard, Objects, Survey};
+use super::maps::find_maps;
+use super::shape::{Comparison, Guard, Objects, Shape, Survey};
 use crate::extent::listed;
 use crate::source::Sources;
 use crate::{
@@ -26,7 +27,7 @@ use crate::{
     ScanError, ScanPlan, TableOptions, Unread, decode_fetched,
 };
 
-/// The maximum number of fields, including nested ones: more indicate objects that are used as maps.
+/// The maximum number of fields, including nested ones. The keys of maps do not count.
 pub(super) const FIELDS_MAX: usize = 4096;
 /// The maximum number of names in [`Inferred::record_types`].
 const RECORD_TYPES_MAX: usize = 64;
@@ -78,7 +79,7 @@ pub enum Coverage {
     SoFar,
     /// Other records may follow. A value that would have changed the schema is a bad value.
     Sample,
-    /// Like `Sample`, but a new field is bad even if only others are selected: a query might have selected it too.
+    /// Like `Sample`, but for any change of the schema, also in the fields that are not selected.
     StrictSample,
 }
 
@@ -129,7 +130,7 @@ impl Explain for InferError {
             Self::Scan(error) => error.explain(),
             Self::TooMany => {
                 format!("no schema can be inferred: the values have more than {FIELDS_MAX} different fields")
-                    .with_hint("set `value_schema`, with `map<string, …>` for objects with arbitrary keys")
+                    .with_hint("choose the fields with `value_schema`")
                     .mentions("value_schema", None)
             }
         }
@@ -250,6 +251,7 @@ impl Inferred {
     }
 
     fn end(&mut self, parts: Vec<Examiner>) {
+        parts.iter().for_each(|examiner| find_maps(self.of(examiner.part)));
         let lineages = parts.into_iter().map(|part| (part.resolver.subject, part.resolver.lineage));
         self.lineages.extend(lineages.filter(|(_, lineage)| !is_default(lineage)));
     }
@@ -360,6 +362,10 @@ impl Inferred {
 
     fn merge(&mut self, part: Part, fields: Objects) -> Result<(), InferError> {
         self.of(part).merge(fields);
+        if self.of(part).count() <= FIELDS_MAX {
+            return Ok(());
+        }
+        find_maps(self.of(part));
         if self.of(part).count() > FIELDS_MAX { Err(InferError::TooMany) } else { Ok(()) }
     }
 
@@ -377,10 +383,21 @@ impl Inferred {
         !self.lineages.is_empty()
     }
 
+    /// Keeps the timestamps of plain JSON as text if they have nanoseconds, for a target that would drop these.
+    pub fn avoid_nanoseconds(&mut self) {
+        for part in [Part::Value, Part::Key] {
+            self.of(part).visit(&|shape| {
+                if let Shape::Time(times) = shape {
+                    times.allows_nanos = false;
+                }
+            });
+        }
+    }
+
     /// Returns what is known about the keys. Its schema has the one field `key`.
     pub fn of_keys(&self) -> Inferred {
         let mut fields = self.key.clone();
-        fields.0.entry(Part::Key.name().to_owned()).or_insert(super::Shape::Null);
+        fields.0.entry(Part::Key.name().to_owned()).or_insert(Shape::Null);
         Inferred { fields, record_types: BTreeSet::new(), ..self.clone() }
     }
 

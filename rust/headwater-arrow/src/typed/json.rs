@@ -173,6 +173,25 @@ impl<'a> Json<'a> {
         found
     }
 
+    /// Skips the next value if `length_of` finds it at the start of the remaining text. Returns whether it did.
+    #[inline]
+    pub(super) fn skip_with(&mut self, length_of: impl FnOnce(&[u8]) -> Option<usize>) -> bool {
+        self.peek();
+        let length = length_of(&self.text[self.at..]);
+        self.at += length.unwrap_or(0);
+        length.is_some()
+    }
+
+    /// Skips the next value if it is an ASCII string without escapes that `accepts`. Returns whether it did.
+    #[inline]
+    pub(super) fn skip_ascii_text(&mut self, accepts: impl FnOnce(&[u8]) -> bool) -> bool {
+        self.skip_with(|rest| {
+            let rest = rest.strip_prefix(b"\"")?;
+            let (text, rest) = rest.split_at(ascii_length(rest));
+            (rest.first() == Some(&b'"') && accepts(text)).then_some(text.len() + 2)
+        })
+    }
+
     /// Reads the next value of any type.
     #[inline]
     pub(super) fn value(&mut self) -> Result<Value<'a>, Malformed> {
@@ -204,7 +223,7 @@ impl<'a> Json<'a> {
     fn text(&mut self) -> Result<Text<'a>, Malformed> {
         let start = self.at;
         let mut escaped = false;
-        let mut at = start + 1;
+        let mut at = start + 1 + ascii_length(&self.text[start + 1..]);
         loop {
             match self.text.get(at) {
                 Some(b'"') => break,
@@ -316,6 +335,25 @@ impl<'a> Json<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the number of bytes before the first quote, backslash, control character or byte outside ASCII.
+#[inline]
+fn ascii_length(text: &[u8]) -> usize {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    let mut rest = text;
+    while let Some((chunk, next)) = rest.split_first_chunk() {
+        // A byte that goes below zero gets its high bit set. Its borrow only affects later bytes.
+        let bytes = u64::from_le_bytes(*chunk);
+        let equal = |byte| (bytes ^ each(byte)).wrapping_sub(each(1));
+        let ends = (bytes | bytes.wrapping_sub(each(b' ')) | equal(b'"') | equal(b'\\')) & each(0x80);
+        if ends != 0 {
+            return text.len() - rest.len() + ends.trailing_zeros() as usize / 8;
+        }
+        rest = next;
+    }
+    let last = rest.iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..));
+    text.len() - rest.len() + last.count()
 }
 
 /// Returns the text up to the next byte that ends a word.

@@ -25,14 +25,17 @@ pub(crate) mod encoding;
 mod filter;
 pub(crate) mod formats;
 mod infer;
+mod iso_times;
 mod json;
 mod limit;
+mod maps;
 mod migration;
 mod names;
 mod nested;
 mod numbers;
 mod primitives;
 mod row;
+mod sample;
 mod schema;
 mod shape;
 mod time_zone;
@@ -51,6 +54,7 @@ pub use formats::{
     Recognized, Recognizer, RowDecoder, RowError, Schemas, SqlTypes, TextDecoder, TextEncoder, has_schema_id,
 };
 pub use infer::{Coverage, InferError, Inference, Inferred, first_record_type};
+pub use iso_times::sql_type_of_texts;
 pub(crate) use json::compact_json;
 pub use limit::DecodeLimit;
 pub use migration::Migration;
@@ -58,7 +62,7 @@ pub(crate) use names::{
     ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, column_of_field, distinct_fields, field_of_column,
 };
 pub use schema::{ValueSchema, ValueSchemaError};
-pub(crate) use shape::{Guard, Shape};
+pub(crate) use shape::Guard;
 pub(crate) use type_names::data_type as type_name;
 pub use warnings::Warnings;
 

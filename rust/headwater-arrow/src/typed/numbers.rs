@@ -164,6 +164,22 @@ impl Numbers {
         })
     }
 
+    /// Returns the length of the number that `text` starts with, if it is short and changes no property.
+    #[inline]
+    pub(super) fn covered_length(self, text: &[u8]) -> Option<usize> {
+        let (whole, rest) = digits(text.strip_prefix(b"-").unwrap_or(text));
+        let (fraction, rest) = match rest {
+            [b'.', b'0'..=b'9', ..] if !self.integers => digits(&rest[1..]),
+            _ => (&[][..], rest),
+        };
+        let is_covered = matches!(whole, [_] | [b'1'..=b'9', ..])
+            && matches!(rest, [b',' | b'}' | b']', ..])
+            && whole.len() + fraction.len() <= f64::DIGITS as usize
+            && whole.len() <= self.whole_digits.into()
+            && fraction.iter().skip(self.scale.into()).all(|digit| *digit == b'0');
+        is_covered.then_some(text.len() - rest.len())
+    }
+
     /// Combines the properties of two sets of numbers.
     pub(super) fn and(self, other: Numbers) -> Numbers {
         Numbers {

@@ -9,9 +9,8 @@ use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
 
 use super::columns::{Column, column_of};
 use super::formats::{self, Datum};
-use super::json::{Json, Malformed, Text, Value};
+use super::json::{Json, Malformed, Text};
 use super::limit::{DecodeLimit, TOO_LARGE};
-use super::shape::Objects;
 
 /// Maximum number of problems stored per row: a list may have a million elements with one problem each.
 const PROBLEMS_MAX: usize = 8;
@@ -150,8 +149,6 @@ pub(super) struct Row {
     sources: (formats::Names, Vec<Option<usize>>),
     /// The column and the position of each valid value of the last JSON object, without nulls.
     pub(super) found: Vec<(usize, usize)>,
-    /// The fields that a JSON object may have; `None` for any.
-    pub(super) allowed: Option<Arc<Objects>>,
 }
 
 impl Row {
@@ -163,7 +160,6 @@ impl Row {
             rows: 0,
             sources: Default::default(),
             found: Vec::new(),
-            allowed: None,
         })
     }
 
@@ -174,11 +170,31 @@ impl Row {
     /// Reads an object. An invalid field becomes null and is added to `state`. After an error no row is added.
     pub(super) fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
         let result = self.read_fields(json, state);
-        match result {
-            Ok(()) => self.rows += 1,
-            Err(_) => self.truncate(self.rows),
-        }
-        result
+        self.end_object(result)
+    }
+
+    /// Like [`Row::read`], for an object whose `fields` are already found: their columns and positions.
+    pub(super) fn read_at(
+        &mut self,
+        mut fields: impl Iterator<Item = (usize, usize)>,
+        json: &mut Json<'_>,
+        state: &mut RowState,
+    ) -> Result<(), Malformed> {
+        self.found.clear();
+        let result = fields.try_for_each(|(index, position)| {
+            json.rewind(position);
+            self.read_field(index, json, state)
+        });
+        self.end_object(result)
+    }
+
+    #[inline]
+    fn end_object(&mut self, result: Result<(), Malformed>) -> Result<(), Malformed> {
+        result.inspect_err(|_| self.truncate(self.rows))?;
+        let missing = self.columns.iter_mut().filter(|column| column.len() == self.rows);
+        missing.for_each(|column| column.null());
+        self.rows += 1;
+        Ok(())
     }
 
     /// Adds a decoded record. An invalid field becomes null and is added to `state`.
@@ -211,7 +227,7 @@ impl Row {
 
     fn read_fields(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
         let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
-        let (mut guess, mut allowed_guess) = (0, 0);
+        let mut guess = 0;
         self.found.clear();
         while more {
             let name = json.name()?;
@@ -220,22 +236,10 @@ impl Row {
                     self.read_field(index, json, state)?;
                     guess = index + 1;
                 }
-                None => {
-                    let value = json.value()?;
-                    if let Some(allowed) = &self.allowed {
-                        match allowed.find(name, allowed_guess) {
-                            Some((index, ..)) => allowed_guess = index,
-                            None if matches!(value, Value::Word(b"null")) => {}
-                            None => state.problems.add_unknown(name),
-                        }
-                    }
-                }
+                None => json.value().map(drop)?,
             }
-            allowed_guess += 1;
             more = json.more_fields()?;
         }
-        let missing = self.columns.iter_mut().filter(|column| column.len() == self.rows);
-        missing.for_each(|column| column.null());
         Ok(())
     }
 

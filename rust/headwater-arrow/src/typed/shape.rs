@@ -4,15 +4,18 @@
 //! |---|---|
 //! | numbers | the first of `long`, `double` and `decimal` that keeps all digits, see [`Numbers`] |
 //! | `true`, `false` | `boolean` |
-//! | strings | `string` |
+//! | dates and timestamps of ISO 8601 | `date`, `timestamp` or `timestamp_ntz`, see [`Times`] |
+//! | other strings | `string` |
 //! | arrays, objects | `array`, `struct` with inferred element and field types |
+//! | objects whose keys are data | `map`, see [`super::maps`] |
 //! | values of different types, or only empty objects | `string` with the JSON text |
 //!
-//! Shapes only grow, and the order of merging changes nothing but the order of the fields. Times stay strings, as in
-//! Spark. Exports store shapes in their files, so the serialized form is a file format.
+//! Shapes only grow, and the order of merging changes nothing but the order of the fields. Exports store shapes
+//! in their files, so the serialized form is a file format.
 //!
 //! A schema that was inferred from other records has a [`Guard`], which reports values that would have changed it.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Fields};
@@ -23,8 +26,10 @@ use super::columns::mismatch;
 use super::ddl::map_of;
 use super::formats::{Datum, Scalar};
 use super::infer::FIELDS_MAX;
+use super::iso_times::Times;
 use super::json::{Json, Malformed, Text, Value};
 use super::limit::DecodeLimit;
+use super::maps::Undeclared;
 use super::numbers::{Numbers, not_finite};
 use super::primitives::date;
 use super::row::Problems;
@@ -45,14 +50,17 @@ pub(crate) enum Shape {
     Null,
     Boolean,
     Number(Numbers),
+    Time(Times),
     Text,
     /// `"NaN"` or the like: either a non-finite number in standard JSON, or just a string.
     NotFinite,
     /// Values that have no common type.
     Mixed,
     List(Box<Shape>),
+    /// A record that a schema declares.
     Object(Objects),
-    /// A type that a schema declares. Maps also come only from schemas.
+    Undeclared(Undeclared),
+    /// A type that a schema declares.
     Declared(Scalar),
     Map(Box<Shape>),
 }
@@ -83,9 +91,21 @@ pub(super) struct Comparison {
     pub(super) has_invalid_time: bool,
     /// The fields that the types of the shape cannot hold.
     pub(super) problems: Problems,
-    // The indexes of the fields found so far in each enclosing object.
-    found: Vec<usize>,
+    /// The index of each known field of the value, and the position of its value. While a nested object is compared,
+    /// its fields follow. The keys of a map have their hash as the index.
+    pub(super) found: Vec<(usize, usize)>,
     scratch: String,
+}
+
+impl Comparison {
+    /// Notes if a name occurs twice in the object whose fields begin at `start` in `found`.
+    fn check_unique(&mut self, start: usize) {
+        let found = &mut self.found[start..];
+        if !found.is_sorted_by(|one, next| one.0 < next.0) {
+            found.sort_unstable();
+            self.is_new |= found.windows(2).any(|pair| pair[0].0 == pair[1].0);
+        }
+    }
 }
 
 /// The state of reading the shape of one record.
@@ -162,11 +182,13 @@ impl Objects {
             let name = json.name()?;
             if let Some((index, name, shape)) = self.find(name, guess) {
                 guess = index + 1;
-                result.found.push(index);
-                let known = result.problems.len();
-                let misfit = shape.compare(json, result)?;
-                result.problems.add_parent(known, name);
-                misfit.into_iter().for_each(|reason| result.problems.add(name, format!(": {reason}")));
+                result.found.push((index, json.position()));
+                if !shape.skip_usual(json) {
+                    let known = result.problems.len();
+                    let misfit = shape.compare(json, result)?;
+                    result.problems.add_parent(known, name);
+                    misfit.into_iter().for_each(|reason| result.problems.add(name, format!(": {reason}")));
+                }
             } else {
                 result.is_new = true;
                 if !matches!(json.value()?, Value::Word(b"null")) && !is_partial {
@@ -175,15 +197,25 @@ impl Objects {
             }
             more = json.more_fields()?;
         }
-        let found = &mut result.found[enclosing..];
-        found.sort_unstable();
-        result.is_new |= found.windows(2).any(|pair| pair[0] == pair[1]);
-        result.found.truncate(enclosing);
+        result.check_unique(enclosing);
         Ok(())
     }
 
+    /// Compares a nested object, and returns how many of the known fields it has.
+    fn compare_nested(&self, json: &mut Json<'_>, result: &mut Comparison) -> Result<usize, Malformed> {
+        let enclosing = result.found.len();
+        self.compare(json, false, result)?;
+        Ok(result.found.drain(enclosing..).len())
+    }
+
+    /// Calls `change` for the shapes of all levels, the outer ones first.
+    pub(super) fn visit(&mut self, change: &dyn Fn(&mut Shape)) {
+        self.0.values_mut().for_each(|shape| shape.visit(change));
+    }
+
     /// Looks up a field. Most objects have the same field order, so `guess` is usually its index.
-    pub(super) fn find(&self, name: Text<'_>, guess: usize) -> Option<(usize, &String, &Shape)> {
+    #[inline]
+    fn find(&self, name: Text<'_>, guess: usize) -> Option<(usize, &String, &Shape)> {
         match self.0.get_index(guess) {
             Some((known, shape)) if name.plain() == Some(known.as_bytes()) => Some((guess, known, shape)),
             _ => self.0.get_full(&*name.resolve().ok()?),
@@ -210,11 +242,10 @@ impl Objects {
     /// Appends the path of every field whose values are kept as text because no other type holds all of them.
     pub(super) fn find_mixed(&self, prefix: &str, paths: &mut Vec<String>) {
         for (name, shape) in &self.0 {
-            match shape.element() {
-                Shape::Object(fields) => fields.find_mixed(&format!("{prefix}{name}."), paths),
-                Shape::Number(numbers) if numbers.data_type() != DataType::Utf8 => {}
-                Shape::Mixed | Shape::Number(_) => paths.push(format!("`{prefix}{name}`")),
-                _ => {}
+            if let Some(fields) = shape.inner() {
+                fields.find_mixed(&format!("{prefix}{name}."), paths);
+            } else if shape.is_mixed() {
+                paths.push(format!("`{prefix}{name}`"));
             }
         }
     }
@@ -232,7 +263,8 @@ impl Shape {
             return json.copy_to(&mut String::new()).map(|()| Shape::Mixed);
         }
         if json.at_object() {
-            return Objects::read(json, depth, survey).map(Shape::Object);
+            let fields = Objects::read(json, depth, survey)?;
+            return Ok(Shape::Undeclared(Undeclared { keys_max: fields.0.len(), fields }));
         }
         if let Some(mut more) = json.open_array() {
             let (mut item, before, mut kept) = (Shape::Null, survey.fields_left, 0);
@@ -258,7 +290,7 @@ impl Shape {
             Value::Word(b"true" | b"false") => Shape::Boolean,
             Value::Word(word) => Shape::Number(Numbers::of(word)?),
             Value::Text(text) if text.plain().and_then(not_finite).is_some() => Shape::NotFinite,
-            Value::Text(text) => text.resolve().map(|_| Shape::Text).ok()?,
+            Value::Text(text) => Times::of(text.resolve().ok()?.as_bytes()).map_or(Shape::Text, Shape::Time),
             Value::Nested(_) => Shape::Mixed,
         })
     }
@@ -272,7 +304,24 @@ impl Shape {
             (Shape::Number(numbers), Shape::NotFinite) | (Shape::NotFinite, Shape::Number(numbers)) => {
                 Shape::Number(numbers.and(Numbers::NOT_FINITE))
             }
-            (Shape::Text | Shape::NotFinite, Shape::Text | Shape::NotFinite) => Shape::Text,
+            (Shape::Time(one), Shape::Time(other)) => Shape::Time(one.and(other)),
+            (
+                Shape::Text | Shape::NotFinite | Shape::Time(_),
+                Shape::Text | Shape::NotFinite | Shape::Time(_),
+            ) => Shape::Text,
+            (Shape::Undeclared(mut one), Shape::Undeclared(other)) => {
+                one.fields.merge(other.fields);
+                Shape::Undeclared(Undeclared { keys_max: one.keys_max.max(other.keys_max), ..one })
+            }
+            // A JSON Schema can declare an object without naming a field.
+            (Shape::Object(fields), shape @ Shape::Undeclared(_))
+            | (shape @ Shape::Undeclared(_), Shape::Object(fields))
+                if fields.0.is_empty() =>
+            {
+                shape
+            }
+            (Shape::Undeclared(one), other) => Shape::Object(one.fields).merge(other),
+            (one, Shape::Undeclared(other)) => one.merge(Shape::Object(other.fields)),
             (Shape::List(one), Shape::List(other)) => Shape::List(Box::new(one.merge(*other))),
             (Shape::Object(mut one), Shape::Object(other)) => {
                 one.merge(other);
@@ -313,15 +362,28 @@ impl Shape {
     fn beside(&self, declared: Scalar) -> Option<Scalar> {
         match (self, declared) {
             (Shape::Declared(scalar), _) => Some(*scalar),
-            (Shape::Text, Scalar::Date | Scalar::Time | Scalar::Timestamp { .. })
+            (Shape::Text | Shape::Time(_), Scalar::Date | Scalar::Time | Scalar::Timestamp { .. })
             | (Shape::NotFinite, Scalar::Float | Scalar::Double) => Some(declared),
-            (Shape::Text | Shape::NotFinite, Scalar::Text) => Some(Scalar::Text),
+            (Shape::Text | Shape::NotFinite | Shape::Time(_), Scalar::Text) => Some(Scalar::Text),
             (Shape::Number(numbers), _) => match numbers.data_type() {
                 DataType::Int64 => Some(Scalar::Long),
                 DataType::Float64 => Some(Scalar::Double),
                 _ => None,
             },
             _ => None,
+        }
+    }
+
+    /// Skips the next value if it has a common form and adds nothing to the shape. Returns whether it did.
+    #[inline]
+    fn skip_usual(&self, json: &mut Json<'_>) -> bool {
+        match self {
+            Shape::Number(numbers) => json.skip_with(|rest| numbers.covered_length(rest)),
+            Shape::Text => json.skip_ascii_text(|_| true),
+            Shape::Time(times) => {
+                json.skip_ascii_text(|text| Times::of(text).is_some_and(|one| times.and(one) == *times))
+            }
+            _ => false,
         }
     }
 
@@ -333,15 +395,25 @@ impl Shape {
                 return json.copy_to(&mut result.scratch).map(|()| None);
             }
             Shape::Object(fields) if json.at_object() => {
-                return fields.compare(json, false, result).map(|()| None);
+                return fields.compare_nested(json, result).map(|_| None);
             }
+            Shape::Undeclared(objects) if json.at_object() => {
+                result.is_new |= objects.fields.compare_nested(json, result)? > objects.keys_max;
+                return Ok(None);
+            }
+            _ if self.skip_usual(json) => return Ok(None),
             Shape::Map(value) if let Some(mut more) = json.open_object() => {
-                let mut misfit = None;
+                let (mut misfit, enclosing) = (None, result.found.len());
                 while more {
-                    json.name()?;
+                    let key = json.name()?.resolve();
+                    result.is_new |= key.is_err();
+                    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
+                    result.found.push((hash as usize, json.position()));
                     misfit = misfit.or(value.compare(json, result)?);
                     more = json.more_fields()?;
                 }
+                result.check_unique(enclosing);
+                result.found.truncate(enclosing);
                 return Ok(misfit);
             }
             Shape::List(item) if let Some(mut more) = json.open_array() => {
@@ -365,7 +437,7 @@ impl Shape {
         let merged = match (self, Shape::of_leaf(value)) {
             (_, Some(Shape::Null)) => return Ok(None),
             // Their types can have thousands of fields, which is too much work for each wrong element of a list.
-            (Shape::List(_) | Shape::Object(_) | Shape::Map(_), _) => {
+            (Shape::List(_) | Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_), _) => {
                 result.is_new = true;
                 let expected = if matches!(self, Shape::List(_)) { "an array" } else { "an object" };
                 return Ok(Some(mismatch(expected, &value)));
@@ -394,9 +466,27 @@ impl Shape {
         }
     }
 
+    /// Returns whether the values or their elements are kept as text because no other type holds all of them.
+    pub(super) fn is_mixed(&self) -> bool {
+        match self.element() {
+            Shape::Number(numbers) => numbers.data_type() == DataType::Utf8,
+            Shape::Time(times) => times.data_type() == DataType::Utf8,
+            other => *other == Shape::Mixed,
+        }
+    }
+
+    fn visit(&mut self, change: &dyn Fn(&mut Shape)) {
+        change(self);
+        match self {
+            Shape::List(item) | Shape::Map(item) => item.visit(change),
+            Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => fields.visit(change),
+            _ => {}
+        }
+    }
+
     pub(super) fn inner(&self) -> Option<&Objects> {
         match self.element() {
-            Shape::Object(fields) => Some(fields),
+            Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => Some(fields),
             _ => None,
         }
     }
@@ -409,7 +499,10 @@ impl Shape {
             Shape::Map(value) => map_of(DataType::Utf8, Field::new("value", value.data_type(null), true)),
             Shape::Number(numbers) => numbers.data_type(),
             Shape::List(item) => DataType::List(Arc::new(Field::new("element", item.data_type(null), true))),
-            Shape::Object(fields) if !fields.0.is_empty() => DataType::Struct(fields.fields(null)),
+            Shape::Time(times) => times.data_type(),
+            Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) if !fields.0.is_empty() => {
+                DataType::Struct(fields.fields(null))
+            }
             _ => DataType::Utf8,
         }
     }
@@ -421,7 +514,7 @@ pub(crate) struct Guard {
     fields: Arc<Objects>,
     /// Whether the user has selected some fields, so that the values of the others do not matter.
     is_partial: bool,
-    /// All inferred fields, if any other field is a problem even after a selection.
+    /// All inferred fields, if they are checked even after a selection.
     pub(super) allowed: Option<Arc<Objects>>,
 }
 
@@ -442,9 +535,8 @@ impl Guard {
     /// Returns the names of the fields of a schema that the inferred types cannot hold, with the reasons.
     pub(super) fn misfits(&self, declared: &Objects) -> Vec<(String, String)> {
         let reason = |(name, shape): (&String, &Shape)| {
-            let Some(known) = self.fields.0.get(name) else {
-                let is_unknown =
-                    self.allowed.as_ref().map_or(!self.is_partial, |all| !all.0.contains_key(name));
+            let Some(known) = self.allowed.as_ref().unwrap_or(&self.fields).0.get(name) else {
+                let is_unknown = self.allowed.is_some() || !self.is_partial;
                 return is_unknown.then(|| " is not in the inferred schema".to_owned());
             };
             let [own, inferred, both] = [shape, known, &known.clone().merge(shape.clone())]

@@ -62,6 +62,95 @@ fn scanned(objects: &[Value]) -> RecordBatch {
     Scan::new(plan, sources_of(&values, Compression::None)).unwrap().next().unwrap().unwrap()
 }
 
+/// Returns whether the field `id` can be read with the schema of a sample.
+fn passes_strictly(values: &[Option<Vec<u8>>], sample: &Inferred) -> bool {
+    let options = TableOptions { columns: Some(vec!["id".into()]), ..only_values(None) };
+    let projection = options.inferred(sample, Coverage::StrictSample).unwrap();
+    let plan = ScanPlan { projection, ..ScanPlan::default() };
+    Scan::new(plan, sources_of(values, Compression::None)).unwrap().all(|batch| batch.is_ok())
+}
+
+/// Returns the type of a field with these values, which must all be readable, in both orders.
+fn type_of(cells: impl IntoIterator<Item = Value>) -> String {
+    let mut objects = Vec::from_iter(cells.into_iter().map(|cell| json!({"a": cell})));
+    assert_eq!(scanned(&objects)["a"].null_count(), 0);
+    let [backwards, forwards] = [(); 2].map(|()| {
+        objects.reverse();
+        infer(&encoded(&objects), objects.len()).unwrap().schema(Coverage::All).to_string()
+    });
+    let [backwards, forwards] = [&backwards, &forwards]
+        .map(|schema| if schema.starts_with("a struct") { "struct" } else { &schema[2..] });
+    assert_eq!(forwards, backwards);
+    forwards.to_owned()
+}
+
+#[test]
+fn times_get_a_type_that_holds_them_exactly() {
+    let (day, local, zoned) = ("2024-02-29", "2024-05-01 09:00", "2024-05-01T09:00:00.5+02:00");
+    let (nanos, first) = ("2024-05-01T09:00:00.123456789Z", "0001-01-01T00:00:00Z");
+    let cases: [(&[&str], &str); 9] = [
+        (&[day, "0001-01-01", "9999-12-31"], "date"),
+        (&[day, local], "timestamp_ntz"),
+        (&[zoned, first, "2024-05-01T09:00-08", "2024-05-01 09:00:00.123456000+2359"], "timestamp"),
+        (&[zoned, nanos], "timestamp[ns, UTC]"),
+        (&[nanos, first], "string"),
+        (&[zoned, local], "string"),
+        (&[zoned, day], "string"),
+        (&[day, ""], "string"),
+        (&[day, "NaN"], "string"),
+    ];
+    for (texts, expected) in cases {
+        assert_eq!(type_of(texts.iter().map(|text| json!(text))), expected, "{texts:?}");
+    }
+    let times =
+        ["24:00", "23:59:60", "09", "09:00.5", "09:00:00.", "09:00:00.0123456789", "09:00+24", "09:00+02:"];
+    let others = ["2023-02-29", "0000-01-01", "2024-5-1", "20240501", "2024-05-01Z", "9999-12-31T23:00-02"];
+    for text in times.map(|time| format!("{day}T{time}")).into_iter().chain(others.map(str::to_owned)) {
+        assert_eq!(type_of([json!(text)]), "string", "{text}");
+    }
+}
+
+#[test]
+fn objects_whose_keys_are_data_are_maps() {
+    let of = |records: usize, keys: usize, value: &dyn Fn(usize) -> Value| {
+        type_of(
+            (0..records)
+                .map(|at| (at * keys..(at + 1) * keys).map(|key| (format!("k{key}"), value(key))).collect()),
+        )
+    };
+    let (same, mixed) = (&|key| json!(key), &|key| if key % 2 == 0 { json!(1) } else { json!([true]) });
+    for (records, keys) in [(11, 1), (5000, 1), (1, 201)] {
+        assert_eq!(of(records, keys, same), "map<string, long>");
+    }
+    assert_eq!([of(10, 1, same), of(1, 200, same), of(200, 1, mixed), of(1, 300, mixed)], ["struct"; 4]);
+    assert_eq!([of(201, 1, mixed), of(1, 5000, mixed)], ["map<string, string>"; 2]);
+    assert_eq!(of(20, 1, &|key| json!({key.to_string(): "2024-05-01"})), "map<string, map<string, date>>");
+}
+
+#[test]
+fn a_key_that_occurs_twice_in_a_map_is_bad() {
+    let mut texts = encoded(&Vec::from_iter((0..5000).map(|key| json!({"a": {key.to_string(): 1}}))));
+    texts.extend(values(&[r#"{"a": {"x": 1, "y": 1, "\u0078": 1}}"#, r#"{"a": {"\q": 1}}"#]));
+    assert_eq!(infer(&texts, texts.len()).unwrap().bad, 2);
+}
+
+#[test]
+fn a_strict_sample_checks_the_fields_that_are_not_selected() {
+    let passes = |usual: &str, late: &str| {
+        let values = [usual, late].map(|text| Some(format!(r#"{{"a":{text},"id":1}}"#).into_bytes()));
+        passes_strictly(&values, &infer(&values, 1).unwrap())
+    };
+    assert!(passes("20", "-3000") && passes("0.5", "1e3") && passes("20", "null"));
+    for late in ["19.5", "20.0", "2e1", "02", "-", "2.", r#"1,"a":1"#, r#"1,"b":null"#] {
+        assert!(!passes("20", late), "{late}");
+    }
+    for length in 0..20 {
+        let text = |odd| format!(r#""{}{odd}""#, "#".repeat(length));
+        assert!(["", "é", "\\\"", " "].into_iter().all(|odd| passes(r#""x""#, &text(odd))));
+        assert!(!["\x1f", "\\q", "\""].into_iter().any(|odd| passes(r#""x""#, &text(odd))));
+    }
+}
+
 proptest! {
     #[test]
     fn a_row_holds_its_value_or_has_an_error(objects in objects(), sample in 1usize..6) {
@@ -81,6 +170,17 @@ proptest! {
     }
 
     #[test]
+    fn a_strict_sample_fails_or_has_the_schema_of_all_records(mut objects in objects(), sample in 1usize..4) {
+        objects.iter_mut().for_each(|object| object["id"] = json!(1));
+        let values = encoded(&objects);
+        let [some, all] = [sample, values.len()].map(|count| infer(&values, count).unwrap());
+        if passes_strictly(&values, &some) {
+            prop_assert_eq!(some.schema(Coverage::All).to_string(), all.schema(Coverage::All).to_string());
+        }
+        prop_assert!(passes_strictly(&values, &all));
+    }
+
+    #[test]
     fn a_table_widens_without_changing_a_value(first in objects(), second in objects()) {
         let (old, new) = (scanned(&first), scanned(&[first.clone(), second].concat()));
         let columns = no_columns().widen(old.schema_ref()).unwrap();
@@ -97,7 +197,7 @@ proptest! {
 #[test]
 fn the_stored_form_does_not_change() {
     let inferred = infer(&values(&[r#"{"a": [1.5], "b": {"c": null, "d": "x"}}"#]), 1).unwrap();
-    let stored = r#"{"fields":[["a",{"list":{"number":{"integers":false,"longs":false,"doubles":true,"whole_digits":1,"scale":1}}}],["b",{"object":[["c","null"],["d","text"]]}]],"records":1,"bad":0,"has_untyped":true}"#;
+    let stored = r#"{"fields":[["a",{"list":{"number":{"integers":false,"longs":false,"doubles":true,"whole_digits":1,"scale":1}}}],["b",{"undeclared":[2,["c","d"],["null","text"]]}]],"records":1,"bad":0,"has_untyped":true}"#;
     assert_eq!(inferred.to_json(), stored);
     let deep = format!("{}1{}", r#"{"a":"#.repeat(100), "}".repeat(100));
     let inferred = infer(&values(&[&deep]), 1).unwrap();

@@ -584,13 +584,13 @@ fn schemas_are_inferred_in_order_of_appearance() {
     let inferred = infer(&texts, 5).unwrap();
     assert_eq!(
         inferred.schema(Coverage::All).to_string(),
-        "z double, a string, n array<string>, when string, b boolean, o struct<x: decimal(20, 0), y: array<string>>, \
+        "z double, a string, n array<string>, when timestamp, b boolean, o struct<x: decimal(20, 0), y: array<string>>, \
          mixed string, e string, `odd name` boolean, late long"
     );
     assert_eq!((inferred.records, inferred.bad), (5, 1));
     assert_eq!(
         infer(&texts, 1).unwrap().schema(Coverage::All).to_string(),
-        "z long, a string, n array<string>, when string"
+        "z long, a string, n array<string>, when timestamp"
     );
     assert_eq!(infer(&["{}", "[]", "1"], 1000).unwrap().summary(Coverage::All), "from 3 records: no fields");
 

@@ -83,6 +83,11 @@ impl Recognition {
     }
 }
 
+#[pyfunction]
+pub(crate) fn sql_type_of_texts(texts: Vec<String>, column: Option<&str>) -> &'static str {
+    headwater_arrow::sql_type_of_texts(&texts, column)
+}
+
 /// Adds the values of records.
 pub(super) fn add_values(
     py: Python<'_>,

@@ -57,6 +57,8 @@ pub(crate) struct Plan {
     coverage: Coverage,
     /// What earlier plans have inferred, if this one continues them.
     earlier: Option<Arc<Inferred>>,
+    /// Whether the target of the rows has timestamps with nanoseconds.
+    nanoseconds: bool,
     // These are set when they are first needed.
     extent: OnceLock<Arc<Extent>>,
     inferred: OnceLock<Arc<Inferred>>,
@@ -154,6 +156,7 @@ impl Plan {
             config,
             coverage: table.coverage(),
             earlier: None,
+            nanoseconds: true,
             extent: OnceLock::new(),
             inferred: OnceLock::new(),
             projection: known_projection(py, &table)?,
@@ -286,10 +289,12 @@ impl Plan {
             .map_err(|error| error.into_py_err(py))
     }
 
-    fn after(&self, py: Python<'_>, inference: Option<&Inference>) -> PyResult<Plan> {
+    #[pyo3(signature = (inference, *, nanoseconds=false))]
+    fn after(&self, py: Python<'_>, inference: Option<&Inference>, nanoseconds: bool) -> PyResult<Plan> {
         let earlier = Some(inference.map(|inference| inference.0.inferred.clone()).unwrap_or_default());
         Ok(Plan {
             earlier,
+            nanoseconds,
             inferred: OnceLock::new(),
             projection: known_projection(py, &self.table)?,
             ..self.clone()
@@ -448,6 +453,9 @@ impl Plan {
         add(&mut inferred, &plan, sources, self.table.sample())?;
         if let Some(whole) = plan.whole_topic().filter(|_| inferred.records == 0) {
             add(&mut inferred, &whole, self.open(py, BytesLayout::Binary)?.1, Some(SAMPLE_IF_EMPTY))?;
+        }
+        if !self.nanoseconds {
+            inferred.avoid_nanoseconds();
         }
         values::warn(py, &self.table.decoding.warnings.take())?;
         Ok(self.inferred.get_or_init(|| Arc::new(inferred)))

@@ -69,7 +69,7 @@ impl Field<'_> {
         match shape {
             None => Field::Absent,
             Some(Shape::Null) => Field::Null,
-            Some(Shape::Object(_) | Shape::Map(_)) => Field::Object,
+            Some(Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_)) => Field::Object,
             Some(_) => Field::Other(None),
         }
     }

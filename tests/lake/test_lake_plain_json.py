@@ -1,0 +1,42 @@
+"""The dates, timestamps and maps of plain JSON in tables that grow."""
+
+from __future__ import annotations
+
+from datetime import date, datetime
+
+import pytest
+from support.lakes import Lake
+
+pytestmark = pytest.mark.strict_warnings
+
+
+def test_a_struct_becomes_a_map(local: Lake) -> None:
+    values = [{"cart": {"a": 1, "b": 2}, "empty": {}, "any": {"x": [1], "y": True}}, {"cart": {}}, {}]
+    local.send(values)
+    local.export()
+    local.send({"cart": {f"k{n}": 0.5}, "empty": {f"k{n}": n}, "any": {f"k{n}": "z"}} for n in range(300))
+    with pytest.warns(RuntimeWarning, match="`any`, so they are read as text"):
+        before = local.scan()
+    with pytest.warns(RuntimeWarning, match="`any`, so they are read as text"):
+        local.export()
+    for table in (before, local.scan()):
+        assert table["cart"].to_pylist()[:4] == [[("a", 1), ("b", 2)], [], None, [("k0", 0.5)]]
+        assert table["empty"].to_pylist()[:4] == [[], None, None, [("k0", 0)]]
+        assert table["any"].to_pylist()[0] == [("x", "[1]"), ("y", "true")]
+    local.send([{"cart": {"gift": "yes"}}])
+    with pytest.warns(RuntimeWarning, match="as text"):
+        local.export()
+    assert [len(cart) for cart in local.column("cart") if cart] == [2, *[1] * 301]
+
+
+def test_times_widen_without_a_loss(local: Lake) -> None:
+    time, fine = "2024-05-01T09:00:00Z", "2024-05-01T09:00:00.123456789Z"
+    local.send([{"day": "2024-05-01", "at": time, "fine": time}])
+    local.export(partition_by="at")
+    assert local.column("day") == [date(2024, 5, 1)]
+    assert local.column("at") == [datetime.fromisoformat("2024-05-01T09:00+00:00")]
+    local.send([{"day": "2024-05-02 10:00", "at": "2024-05-01T10:00", "fine": fine}])
+    with pytest.warns(RuntimeWarning, match="as text"):
+        local.export()
+    assert list(map(str, local.column("day"))) == ["2024-05-01 00:00:00", "2024-05-02 10:00:00"]
+    assert (local.column("at"), local.column("fine")) == ([time, "2024-05-01T10:00"], [time, fine])
