@@ -65,6 +65,20 @@ def test_text_does_not_silently_become_another_number(pipeline, sql):
     assert "`007` as 7" in pipeline.run(sink_of(pipeline, sql, "chosen", "append"), "-chosen").warnings[0]
 
 
+def test_times_in_plain_json_get_columns_that_widen(pipeline, pg):
+    first = {"day": "2024-05-01", "at": "2024-05-01T09:00:00+02:00", "fine": "2024-05-01T09:00:00Z"}
+    sink = sink_of(pipeline, pg, mode="append")
+    pipeline.send((None, first))
+    assert pipeline.run(sink).warnings == []
+    assert pg("select day - '2024-04-30' from t where at < '2024-05-01 08:00Z'") == [(1,)]
+    pipeline.send((None, {"day": "2024-05-02 10:00", "at": "now", "fine": "2024-05-01T09:00:00.123456789Z"}))
+    assert len(pipeline.run(sink).warnings) == 3
+    assert pg("select extract(hour from day), at, fine from t order by day") == [
+        (0, "2024-05-01T07:00:00+00:00", "2024-05-01T09:00:00+00:00"),
+        (10, "now", "2024-05-01T09:00:00.123456789Z"),
+    ]
+
+
 def test_binary_values_stay_binary(pipeline, sql, lite):
     kind, value = ("blob", "x'00ff'") if isinstance(sql, SqliteFile) else ("bytea", r"'\x00ff'")
     sql(f"create table t (id int primary key, data {kind}, note text)")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from decimal import Decimal
 
+from headwater._headwater import sql_type_of_texts
 from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError
 from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
@@ -19,6 +20,7 @@ Changes = dict[Key, Row]
 _NAME_BYTES_MAX = 63
 # Whole numbers are `numeric` too, because JSON does not tell whether the next one has a fraction.
 _INFERRED = {type(None): None, bool: "boolean", str: "text", bytes: "bytea", dict: "jsonb", list: "jsonb"}
+_TIMES = ("date", "timestamp without time zone", "timestamp with time zone")
 _NUMBER = re.compile(r"\s*[+-]?((\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?|0[xXoObB]\w+|\d+_[\d_.]+)\s*", re.ASCII)
 _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?", re.ASCII)
 # The text that PostgreSQL accepts for a type although it changes its meaning, and what happens to it.
@@ -92,7 +94,7 @@ class Table:
                     self._warn(f"the field `{name}` is not stored, because the table computes that column")
                 elif database.fold(name) in self._existing:
                     self.types[name] = self._existing[database.fold(name)]
-                elif kind := row.types.get(name) or _INFERRED.get(type(row.fields[name]), "numeric"):
+                elif kind := row.types.get(name) or self._inferred_type(name, row.fields[name]):
                     self._report_renaming(name, row, earlier)
                     self.types[name] = database.column_type(kind)
                     self.created.append(name)
@@ -103,6 +105,22 @@ class Table:
         elif added:
             key = f", primary key ({quote(*self._key)})" if self._key else ""
             database.execute(f"create table {self._name} ({', '.join(added)}{key})")
+
+    def _inferred_type(self, name: str, value: object) -> str | None:
+        # Keys stay text, because two spellings of one time are different keys in the topic.
+        if isinstance(value, str) and name not in self._key:
+            return sql_type_of_texts([value], None)
+        return _INFERRED.get(type(value), "numeric")
+
+    def _widen_times(self, name: str, rows: Collection[Row]) -> None:
+        """Gives a column of times a type that also holds the new strings of plain JSON."""
+        texts = [text for row in rows if type(text := row.fields.get(name)) is str and not row.types.get(name)]
+        if (kind := sql_type_of_texts(texts, self.types[name])) != self.types[name]:
+            self._warn(f"the column `{name}` becomes `{kind}`, because `{self.types[name]}` cannot hold a new value")
+            # JSON has the form of ISO 8601.
+            old = f"(to_json({quote(name)}) #>> '{{}}')::{kind}"
+            self._database.execute(f"alter table {self._name} alter {quote(name)} type {kind} using {old}")
+            self.types[name] = kind
 
     def _report_renaming(self, name: str, row: Row, earlier: list[str]) -> None:
         """Warns if the values of a new column probably belong into one that the row lacks."""
@@ -115,6 +133,9 @@ class Table:
     def check_values(self, rows: Collection[Row]) -> None:
         """Handles the values that their column would reject or change, such as the text `007` among numbers."""
         if isinstance(self._database, Postgres):
+            for name in self.created:
+                if self.types[name] in _TIMES and name not in self._key:
+                    self._widen_times(name, rows)
             for name, kind in self.types.items():
                 self._check_postgres_column(name, re.sub(r"\(.*\)| without time zone", "", kind), rows)
         suspects = (str,) if isinstance(self._database, Postgres) else (str, Decimal)
