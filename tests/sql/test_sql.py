@@ -159,6 +159,37 @@ def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, sele
 
 
 @pytest.mark.usefixtures("_large")
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id FROM TOPIC WHERE price % 1 <> 0",
+        "SELECT count(*) FROM TOPIC WHERE price = 19.5",
+        "SELECT id FROM TOPIC WHERE price % 1 <> 0 OR id = 3",
+        "SELECT id FROM TOPIC WHERE price::double = 19.5 LIMIT 1",
+        "(SELECT id FROM TOPIC LIMIT 1) UNION ALL SELECT id FROM TOPIC WHERE price % 1 <> 0",
+        "SELECT typeof(price), price::text FROM TOPIC LIMIT 1",
+        "SELECT price * 9223372036854775807 FROM TOPIC",
+        "DESCRIBE SELECT price FROM TOPIC",
+        "CREATE TABLE odd AS SELECT id FROM TOPIC WHERE price % 1 <> 0; FROM odd",
+    ],
+)
+def test_the_types_of_a_sample_decide_nothing(broker: Any, topic: str, query: str, monkeypatch: Any) -> None:
+    monkeypatch.setattr(formats, "BATCH_SIZE", 5)
+    send(broker, topic, [{"id": n, "price": 19.5 if n == 100 else 20} for n in range(200)])
+    query = query.replace("TOPIC", f'"{topic}"')
+    expected = rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
+    assert rows(query, broker) == expected != []
+
+
+@pytest.mark.usefixtures("_large")
+def test_a_query_of_all_records_confirms_its_sample(broker: Any, ordered: str, capsys: Any) -> None:
+    assert rows("SELECT count(*) FROM (FROM ordered WHERE n < 7) JOIN ordered USING (a)", broker) == [(3000,)]
+    assert "inferring" not in capsys.readouterr().err
+    with pytest.raises(MisuseError, match="no option `sample`"):
+        rows("FROM ordered", broker, sample=1)
+
+
+@pytest.mark.usefixtures("_large")
 def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str, capsys: Any) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 2, "user": "Ann"}, *[{"n": 1}] * 30])
     assert rows(f"""SELECT n FROM "{topic}" WHERE n::text = 'user' AND "__offset" < 5""", broker) == []

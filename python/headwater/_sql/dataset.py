@@ -20,6 +20,7 @@ from pyarrow.fs import LocalFileSystem
 from headwater._scan.pushdown import ALL, Where, where_of
 from headwater._scan.source import Source
 from headwater._sql.interruption import Interruption
+from headwater._sql.outline import Outline
 from headwater._sql.tables import Table
 
 MICROSECONDS = pa.timestamp("us", "UTC")
@@ -37,13 +38,29 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         self.table, self._interruption = table, interruption
         self.selections: list[Where] = []
         self.failure: BaseException | None = None
+        # The parts that were read to their end.
+        self._finished: list[Source] = []
+
+    def confirms_schema(self, outline: Outline) -> bool:
+        """Returns whether the schema is known to fit all records that the answer of a query depends on."""
+        if not self.table.is_sample:
+            return True
+        source = self.table.source
+        if _extent(source) in map(_extent, self._finished):
+            return True
+        fields = source.value_fields
+        return (
+            len(self.selections) == 1
+            and bool(self._finished or outline.only_lists_rows)
+            and outline.skips_by_metadata(self.table.view.name, fields, set(source.columns).difference(fields))
+        )
 
     @property
     def schema(self) -> pa.Schema:
         """Opens the topic. DuckDB asks for this only if the statement uses it."""
         with self._keeping_failure():
             self._interruption.watch()
-            return pa.schema(self.table.columns)
+            return pa.schema(map(_as_in_duckdb, pa.schema(self.table.columns)))
 
     @contextmanager
     def _keeping_failure(self) -> Iterator[None]:
@@ -76,10 +93,10 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
             needed = [in_source[name] for name in needed]
             self.selections.append(where)
             if self.table.is_sample and set(fields_of_values := source.value_fields).isdisjoint(needed):
-                # Only decoding finds a field that the sample lacks, whose name DuckDB may have bound to something else.
+                # Decoding one field checks all of them against the sample.
                 needed = [*needed, *fields_of_values[:1]]
             part = source.narrow(list(dict.fromkeys(needed)), where)
-            for batch in map(pa.record_batch, self._read(part)):
+            for batch in self._read(part):
                 rows = _renamed(batch, in_sql) if self.table.renamings else batch
                 if condition is None:
                     yield rows.select(columns)
@@ -88,10 +105,23 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
 
     def _read(self, part: Source) -> Iterator[Any]:
         self._interruption.watch()
-        for batch in part.batches():
-            yield batch
+        schema = pa.schema(map(_as_in_duckdb, pa.schema(part)))
+        for batch in map(pa.record_batch, part.batches()):
+            yield from [batch] if batch.schema == schema else pa.table(batch).cast(schema, safe=False).to_batches()
             # DuckDB may ask for the next batch from another thread.
             self._interruption.watch()
+        self._finished.append(part)
+
+
+def _extent(source: Source) -> tuple[object, ...]:
+    return {at: (first, end) for at, (first, end) in source.plan.ranges.items() if first < end}, source.plan.times
+
+
+def _as_in_duckdb(field: pa.Field) -> pa.Field:
+    """DuckDB cuts times with a zone to microseconds, so the conditions that it passes on must see the same values."""
+    if pa.types.is_struct(field.type):
+        return field.with_type(pa.struct(map(_as_in_duckdb, field.type)))
+    return field.with_type(MICROSECONDS) if field.type == pa.timestamp("ns", "UTC") else field
 
 
 def _renamed(rows: pa.RecordBatch, fields: dict[str, pa.Field]) -> pa.RecordBatch:

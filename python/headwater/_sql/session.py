@@ -1,7 +1,7 @@
 """`headwater.sql`: runs statements in DuckDB, with topics as tables.
 
-A statement runs again if a schema from a sample turns out too narrow. That is why results are complete before we
-return them. The offsets stay the same in all attempts.
+A statement runs again if a schema from a sample turns out too narrow, or stays unconfirmed. That is why results are
+complete before we return them. The offsets stay the same in all attempts.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from headwater._query.scan import Scan
 from headwater._scan.sampling import note
 from headwater._sql.interruption import Interruption
 from headwater._sql.mistakes import explained
+from headwater._sql.outline import Outline
 from headwater._sql.tables import Catalog, Table
 from headwater._sql.views import STATE, View, Views, call_with, quoted
 from headwater._topic import Topic
@@ -151,11 +152,17 @@ class Session:
         views = self._views.create(text, params, visible, self.catalog.scans)
         # A topic and its current state share one scan, so they have the same offsets.
         open_topic = cache(self.catalog.open)
-        tables = [Table(view, open_topic, text) for view in views]
+        outline = Outline(self.connection, text)
+        tables = [Table(view, open_topic, text, may_sample=outline.is_query) for view in views]
         while True:
             datasets = {table.view: ScanDataset(table, interruption) for table in tables}
             try:
-                return self._attempt(text, params, datasets)
+                result = self._attempt(text, params, datasets)
+                if not (unconfirmed := [each.table for each in datasets.values() if not each.confirms_schema(outline)]):
+                    return result
+                note("inferring the fields from all records, because the answer may depend on unread ones")
+                for table in unconfirmed:
+                    table.infer_from_all()
             except self.engine.Error as error:
                 self._widen_or_raise(error, list(datasets.values()))
             finally:
@@ -196,7 +203,7 @@ class Session:
             return
         # No read has failed, but the statement may need a field or a type that a sample lacks.
         samples = [dataset.table for dataset in datasets if dataset.table.is_sample]
-        if not (samples and isinstance(error, self.engine.BinderException | self.engine.ConversionException)):
+        if not samples or isinstance(error, self.engine.InterruptException | self.engine.OutOfMemoryException):
             raise error
         note(f"inferring the fields from all records, after this: {str(error).splitlines()[0]}")
         for table in samples:

@@ -35,6 +35,8 @@ class Catalog:
     def __init__(
         self, cluster: Any, scans: Mapping[str, Scan | Topic], lakes: Sequence[Any], options: dict[str, Any]
     ) -> None:
+        if options.get("sample"):
+            raise MisuseError("SQL has no option `sample`", hint="`value_schema` also saves the inference")
         iceberg_catalog = options.pop("catalog", None)
         self._cluster, self._options = pinned(cluster), options
         self.scans = scans
@@ -66,7 +68,8 @@ class Table:
     Its schema may come from a sample, and become wider between the attempts. Its offsets stay the same.
     """
 
-    def __init__(self, view: View, open_topic: Callable[[str], Scan], statement: str) -> None:
+    def __init__(self, view: View, open_topic: Callable[[str], Scan], statement: str, *, may_sample: bool) -> None:
+        self._may_sample = may_sample
         self.view, self._open_topic, self._statement = view, open_topic, statement.lower()
         self._source: Source | None = None
         self._was_widened = False
@@ -113,7 +116,7 @@ class Table:
 
     def _sampled(self) -> Source:
         """Avoids a sample that may lack a field such as `user`: DuckDB would answer `user = 'Ann'` without reading."""
-        sample = sampled(self._whole)
+        sample = sampled(self._whole) if self._may_sample else self._whole
         if sample is self._whole:
             return sample
         words = re.findall(r"\w+", re.sub(r"'[^']*'", "", self._statement))

@@ -1,0 +1,109 @@
+"""Plain JSON gives the same table as DuckDB's `read_json`, except for the differences in docs/reference/types.md."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import duckdb
+import headwater
+import pytest
+from headwater._scan import sampling
+
+pytestmark = pytest.mark.strict_warnings
+
+RECORDS = 300
+
+
+def generator(draw: Random, depth: int) -> Callable[[], Any]:
+    """Returns a function that draws the values of a field of a random type."""
+
+    def time() -> datetime:
+        return datetime.fromisoformat("1900-01-01") + timedelta(microseconds=draw.randrange(6 * 10**15))
+
+    separator, precision = draw.choice("T "), draw.choice(["seconds", "milliseconds", "microseconds"])
+    choices: list[Callable[[], Any]] = [
+        lambda: draw.random() < 0.5,
+        lambda: draw.randrange(-(2**63), 2**63) >> draw.randrange(64),
+        lambda: draw.uniform(-1, 1) * 10 ** draw.randrange(-20, 20),
+        lambda: 19.5 if draw.random() < 0.005 else 20,
+        lambda: "x" + "".join(draw.choices('ab "\\\né🙂', k=draw.randrange(20))),
+        lambda: str(time().date()),
+        lambda: "unknown" if draw.random() < 0.005 else str(time().date()),
+        lambda: time().isoformat(separator, precision),
+        lambda: time().isoformat(separator, precision) + "Z",
+        lambda: time().isoformat(separator, precision) + draw.choice(["+02:00", "-09:30"]),
+    ]
+    if depth and draw.random() < 0.5:
+        one, other = generator(draw, depth - 1), generator(draw, depth - 1)
+        number = draw.choice(choices[:3])
+        choices = [
+            lambda: [one() for _ in range(draw.randrange(4))],
+            lambda: {"one": one()} | ({"other": other()} if draw.random() < 0.7 else {}),
+            lambda: {f"sku{draw.randrange(1000)}": number() for _ in range(draw.randrange(4))},
+        ]
+    chosen = draw.choice(choices)
+    return lambda: None if draw.random() < 0.1 else chosen()
+
+
+def both(broker: Any, topic: str, file: Path, lines: list[str], query: str) -> tuple[Any, Any]:
+    """Returns our result and that of DuckDB."""
+    file.write_text("\n".join(lines), encoding="utf-8")
+    with headwater.Producer(broker) as producer:
+        for line in lines:
+            producer.produce(topic, line, partition=0)
+    connection = duckdb.connect().execute("SET TimeZone = 'UTC'")
+    theirs = connection.sql(query.replace("TOPIC", f"read_json('{file}', sample_size=-1)"))
+    return headwater.sql(query.replace("TOPIC", f'"{topic}"'), broker), theirs
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_generated_lines(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, seed: int) -> None:
+    if seed % 2:
+        monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
+        monkeypatch.setattr(sampling, "SAMPLE_BYTES", 10_000)
+    draw = Random(seed)
+    fields = {name: generator(draw, 2) for name in "abcdef"}
+    values = [{name: fields[name]() for name in draw.sample(list(fields), 5)} for _ in range(RECORDS)]
+    lines = [json.dumps(value, ensure_ascii=draw.random() < 0.5) for value in values]
+    ours, theirs = both(broker, topic, tmp_path / "lines.json", lines, f"SELECT {', '.join(fields)} FROM TOPIC")
+    # DuckDB can leave times as text if another field has another form.
+    pattern = re.sub(r"DATE|TIMESTAMP[A-Z\\ ]*", r"(\g<0>|VARCHAR)", re.escape(str(ours.types)))
+    assert re.fullmatch(pattern, str(theirs.types).replace("HUGEINT", "BIGINT"))
+    texts = ", ".join(map("to_json({}::{})".format, fields, ours.types))
+    assert ours.select(texts).fetchall() == theirs.select(texts).fetchall()
+
+
+@pytest.mark.usefixtures("recwarn")
+@pytest.mark.parametrize(
+    ("texts", "our_type", "their_type"),
+    [
+        (['"2024-05-01T09:00:00.123456789"'], "TIMESTAMP_NS", "VARCHAR"),
+        (["-1", "1"], "BIGINT", "HUGEINT"),
+        (["12345678901234567.89"], "DECIMAL(38,2)", "DOUBLE"),
+        (['"01-02-2024"'], "VARCHAR", "DATE"),
+        (['"09:00:00"'], "VARCHAR", "TIME"),
+        (['"123e4567-e89b-12d3-a456-426614174000"'], "VARCHAR", "UUID"),
+        (["1", '"x"'], "VARCHAR", "JSON"),
+        (["null"], "VARCHAR", '"NULL"'),
+        (["{}"], "VARCHAR", "MAP(VARCHAR, JSON)"),
+        (['{"b": 1}', *["{}"] * 20], "STRUCT(b BIGINT)", "MAP(VARCHAR, BIGINT)"),
+    ],
+    ids=range(10),
+)
+def test_differences(broker: Any, topic: str, tmp_path: Path, *, texts: Any, our_type: str, their_type: str) -> None:
+    lines = [f'{{"a": {text}}}' for text in texts]
+    results = both(broker, topic, tmp_path / "lines.json", lines, "SELECT a FROM TOPIC")
+    assert [str(result.types[0]) for result in results] == [our_type, their_type]
+
+
+@pytest.mark.parametrize("fraction", ["", ".123456789"])
+def test_times_compare_as_times(broker: Any, topic: str, tmp_path: Path, fraction: str) -> None:
+    lines = [json.dumps({"id": hour, "created": f"2024-05-01T{hour}:00:00{fraction}Z"}) for hour in (10, 13)]
+    query = "SELECT a.id FROM TOPIC a JOIN TOPIC b USING (created) WHERE created > '2024-05-01 12:00:00'"
+    assert both(broker, topic, tmp_path / "lines.json", lines, query)[0].fetchall() == [(13,)]
