@@ -13,6 +13,7 @@ from typing import Any
 import duckdb
 import headwater
 import pytest
+from headwater import streams
 from headwater._scan import sampling
 
 pytestmark = pytest.mark.strict_warnings
@@ -73,7 +74,7 @@ def test_generated_lines(broker: Any, topic: str, tmp_path: Path, monkeypatch: A
     lines = [json.dumps(value, ensure_ascii=draw.random() < 0.5) for value in values]
     ours, theirs = both(broker, topic, tmp_path / "lines.json", lines, f"SELECT {', '.join(fields)} FROM TOPIC")
     # DuckDB can leave times as text if another field has another form.
-    pattern = re.sub(r"DATE|TIMESTAMP[A-Z\\ ]*", r"(\g<0>|VARCHAR)", re.escape(str(ours.types)))
+    pattern = re.sub(r"DATE|TIMESTAMP(\\ [A-Z]+)*", r"(\g<0>|VARCHAR)", re.escape(str(ours.types)))
     assert re.fullmatch(pattern, str(theirs.types).replace("HUGEINT", "BIGINT"))
     texts = ", ".join(map("to_json({}::{})".format, fields, ours.types))
     assert ours.select(texts).fetchall() == theirs.select(texts).fetchall()
@@ -107,3 +108,19 @@ def test_times_compare_as_times(broker: Any, topic: str, tmp_path: Path, fractio
     lines = [json.dumps({"id": hour, "created": f"2024-05-01T{hour}:00:00{fraction}Z"}) for hour in (10, 13)]
     query = "SELECT a.id FROM TOPIC a JOIN TOPIC b USING (created) WHERE created > '2024-05-01 12:00:00'"
     assert both(broker, topic, tmp_path / "lines.json", lines, query)[0].fetchall() == [(13,)]
+
+
+def test_all_readers_have_times_and_maps(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        for n in range(20):
+            value = {"day": "2024-05-01", "fine": "2024-05-01T09:00:00.000000007Z", "cart": {f"sku{n}": n}}
+            producer.produce(topic, json.dumps(value), key=str(n))
+    query = f"SELECT month(day), hour(fine) FROM current_state('{topic}') WHERE cart['sku7'] = 7"
+    assert headwater.sql(query, broker).fetchall() == [(5, 9)]
+    job = streams.Job(f"{topic}-job", broker)
+    job.stream(topic, headwater.infer_schema(topic, broker)).select("day", "fine", "cart").to(f"{topic}-copy")
+    job.catch_up()
+    original, copy = (headwater.Topic(name, broker).lazy().collect() for name in (topic, f"{topic}-copy"))
+    for frame in (original, copy):
+        assert (frame["day"].dt.month()[0], frame["fine"].dt.nanosecond()[0]) == (5, 7)
+    assert sorted(map(str, copy["cart"].to_list())) == sorted(map(str, original["cart"].to_list()))

@@ -92,7 +92,7 @@ fn times_get_a_type_that_holds_them_exactly() {
         (&[day, "0001-01-01", "9999-12-31"], "date"),
         (&[day, local], "timestamp_ntz"),
         (&[zoned, first, "2024-05-01T09:00-08", "2024-05-01 09:00:00.123456000+2359"], "timestamp"),
-        (&[zoned, nanos], "timestamp[ns, UTC]"),
+        (&[zoned, nanos], "timestamp[ns, tz=UTC]"),
         (&[nanos, first], "string"),
         (&[zoned, local], "string"),
         (&[zoned, day], "string"),
