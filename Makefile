@@ -47,7 +47,7 @@ endif
 SUITES := $(PY) scripts/suites
 OWN_SUITES := rust rust-docs python stubs
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
-SLOW_SUITES := fuzz-targets seeds slow slow-network slow-spark spark-4.0.5 spark-4.3.0
+SLOW_SUITES := fuzz-targets seeds slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
 PLATFORM_SUITES := macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
 Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
@@ -132,6 +132,8 @@ run-slow-network:
 	@scripts/network-tests $(REPORT) -m slow
 run-slow-spark:
 	@$(PYTEST) $(SPARK_TESTS) -m slow
+run-spark-3.5:
+	@tests/spark/spark.sh pytest 3.5.7 $(REPORT) tests/spark/test_spark_3.py --timeout 300
 run-spark-4.0.5 run-spark-4.3.0: run-spark-%:
 	@tests/spark/spark.sh pytest $* $(REPORT) tests/spark --timeout 300 -m every_spark
 

@@ -132,6 +132,7 @@ nav:
       - Query topics with SQL: guides/sql.md
       - Read Avro, Protobuf and change events: guides/formats.md
       - Export to Parquet, Iceberg or Delta: guides/export.md
+      - Use Spark 3.5: guides/spark-3.md
       - Read a backup without a broker: guides/read-backups.md
       - Use the web console: guides/console.md
       - Use the REST API: guides/rest.md

@@ -5,6 +5,7 @@ not import or register anything. The import is fast and needs neither a broker n
 error here would disable all Python data sources of the session.
 """
 
+from pyspark_headwater import spark_version  # noqa: F401 (must run first)
 from pyspark_headwater.source import DefaultSource
 from pyspark_headwater.workers import check_workers
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import headwater
+import pyspark
 import pytest
 from pyspark.sql import SparkSession
 from support.server import ExternalServer, Server, shared_server
@@ -22,7 +23,9 @@ WITH_BOTH_SOURCES = [
     "test_spark_sql_kafka.py",
     "test_spark_sql_kafka_streams.py",
 ]
-collect_ignore = [] if WITH_SPARK_SQL_KAFKA else WITH_BOTH_SOURCES
+collect_ignore = [] if WITH_SPARK_SQL_KAFKA else [*WITH_BOTH_SOURCES]
+if not pyspark.__version__.startswith("3."):
+    collect_ignore.append("test_spark_3.py")
 
 
 @pytest.fixture(scope="session")

@@ -3,7 +3,7 @@
 #
 #   spark.sh jars                   fetch the jars of spark-sql-kafka, if missing
 #   spark.sh versions               install the other Spark versions, if missing
-#   spark.sh pytest VERSION ARG...  run pytest on another Spark version (4.0.5, the oldest supported, or 4.3.0, the newest)
+#   spark.sh pytest VERSION ARG...  run pytest on another Spark version, which is installed if missing
 #
 # SPARK_CACHE (default .cache) keeps spark-jars/ and pyspark-VERSION/; PYTHON (default python) is the interpreter
 set -euo pipefail
@@ -38,8 +38,8 @@ fetch_sparks() { # at the same time, because pip compresses each into a wheel on
 }
 
 run_pytest() { # VERSION ARG...
+  fetch_spark "$1"
   local other=$SPARK_CACHE/pyspark-$1; shift
-  [ -d "$other/pyspark" ] || { echo "error: $other is missing, run \`tests/spark/spark.sh versions\` first" >&2; return 1; }
   other=$(cd "$other" && pwd)
   unset SPARK_HOME
   PYTHONPATH=$other${PYTHONPATH:+:$PYTHONPATH} exec "$PYTHON" -m pytest "$@"

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 from pyspark.sql import SparkSession
 from support.server import Server
-from support.snippets import EXAMPLES, ROOT, needs_spark, pages, run_example, run_page
+from support.snippets import EXAMPLES, ROOT, SPARK_3_PAGE, needs_spark, pages, run_example, run_page
+
+PAGES = [page for page in pages() if needs_spark(page) and page != SPARK_3_PAGE]
 
 
 @pytest.fixture(autouse=True)
@@ -18,7 +20,7 @@ def _in_an_empty_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> N
     monkeypatch.setenv("PYSPARK_PYTHON", os.environ["PYSPARK_PYTHON"])
 
 
-@pytest.mark.parametrize("page", list(filter(needs_spark, pages())), ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_page(page: Path, own_server: Server, spark: SparkSession) -> None:
     run_page(page, own_server.bootstrap, {"spark": spark})
 
