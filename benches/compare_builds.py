@@ -51,7 +51,7 @@ def load_workloads(address: str, generator: Path, records: int) -> Workloads:
     return {f"load, {name}": partial(run, workload) for name, workload in produce_load.WORKLOADS.items()}
 
 
-def export(topic: str, address: str, **options: str) -> None:
+def export(topic: str, address: str, **options: str | None) -> None:
     with tempfile.TemporaryDirectory() as folder:
         headwater.export(topic, address, Path(folder) / "out", progress=False, **options)
 
@@ -67,7 +67,7 @@ def record_workloads(address: str, records: int, record_bytes: int) -> Workloads
         "consume": partial(clients.consume_headwater, address, topic, PARTITIONS, count, local=False),
         "arrow, local": partial(clients.scan_arrow, address, topic, None),
         "arrow over TCP": partial(clients.scan_arrow, address, topic, {"headwater.local.reads": False}),
-        "parquet": partial(export, topic, address),
+        "parquet": partial(export, topic, address, value_format=None),
     }
     return {f"{name}, {record_bytes} B": run for name, run in workloads.items()}
 

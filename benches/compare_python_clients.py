@@ -325,7 +325,7 @@ def bench_arrow_and_parquet(
     target: str | headwater.Broker, topic: str, record_bytes: int, count: int, transport: str
 ) -> list[Row]:
     with tempfile.TemporaryDirectory() as folder:
-        export = partial(headwater.export, topic, target, Path(folder) / "out", progress=False)
+        export = partial(headwater.export, topic, target, Path(folder) / "out", value_format=None, progress=False)
         scan = partial(scan_arrow, target, topic, None)
         return [
             timed(f"arrow {record_bytes} B", f"headwater {transport}, CRC checked", count, record_bytes, scan),

@@ -333,7 +333,7 @@ def export(server: Server, topic: Topic, exported: Path) -> float:
     log = sum(path.stat().st_size for path in server.data.glob(f"{TOPIC}-*/*.log"))
     children, served = resource.getrusage(resource.RUSAGE_CHILDREN), cpu_seconds(server.pid)
     began = time.perf_counter()
-    command = [sys.executable, "-m", "headwater", "export", TOPIC, "--to", str(exported)]
+    command = [sys.executable, "-m", "headwater", "export", TOPIC, "--raw", "--to", str(exported)]
     subprocess.run([*command, "--bootstrap", topic.bootstrap], check=True, stdout=subprocess.DEVNULL)
     seconds = time.perf_counter() - began
     now = resource.getrusage(resource.RUSAGE_CHILDREN)

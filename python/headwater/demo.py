@@ -241,7 +241,7 @@ def run(data: Path) -> None:
             "export to Parquet",
             total,
             size,
-            lambda _: headwater.export(TOPIC, broker, target, progress=False),
+            lambda _: headwater.export(TOPIC, broker, target, value_format=None, progress=False),
         )
         parquet = pa.dataset.dataset(target, format="parquet", partitioning="hive").to_table()
         summarize_arrow(parquet).check("Parquet", expected)

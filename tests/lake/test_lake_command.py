@@ -118,7 +118,7 @@ def test_typed_values(directory: Lake) -> None:
     typed = ["--value-format", "json", "--value-schema", "n long"]
     assert "hint: `--bad-rows column`" in run(directory, *typed, code=1).stderr
     assert "unknown type `number`" in run(directory, *typed[:3], "a number", code=2).stderr
-    assert "unknown column `n`" in run(directory, "--columns", "n", code=2).stderr
+    assert "unknown column `n`" in run(directory, "--raw", "--columns", "n", code=2).stderr
     assert not Path(directory.to).exists()
     assert run(directory, *typed, "--bad-rows", "column", "--columns", "__offset,__fields", "--quiet").stderr == ""
     assert lake.describe(directory.to).columns == ["__offset", "n", "__value_error", "__value_raw"]
@@ -129,7 +129,7 @@ def test_typed_values(directory: Lake) -> None:
 def test_an_export_of_many_fetches_is_complete(directory: Lake) -> None:
     with headwater.Producer(directory.target) as producer:
         producer.produce_many(directory.topic, [bytes(1000)] * 8000, partition=0)
-    assert json.loads(run(directory, "--json").stdout)["records"] == 8000
+    assert json.loads(run(directory, "--raw", "--json").stdout)["records"] == 8000
 
 
 def test_a_locked_data_directory_names_its_process(directory: Lake, tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ import pytest
         ({"partiton_by": "time"}, "did you mean `partition_by`"),
         ({"xyz": None}, "unknown option `xyz`"),
         ({"partition_by": ["time"]}, "the name of one column"),
-        ({"partition_by": "time"}, "set `value_format`"),
+        ({"partition_by": "time", "value_format": None}, "set `value_format`"),
     ],
 )
 def test_wrong_options(tmp_path: Path, options: dict[str, Any], message: str) -> None:

@@ -81,7 +81,7 @@ def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str
 
 
 def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    headwater.export(topic, broker, tmp_path, columns=["value"])
+    headwater.export(topic, broker, tmp_path, value_format=None, columns=["value"])
     assert duckdb.sql(f"SELECT value FROM '{tmp_path}/*/*.parquet'").fetchall() == []
     assert pq.read_table(tmp_path)["value"].to_pylist() == pl.read_parquet(tmp_path)["value"].to_list() == []
 
@@ -92,7 +92,7 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
         headwater.Admin(broker).create_topic("large", partitions=2)
         with headwater.Producer(broker) as producer:
             producer.produce_many("large", [os.urandom(1_000) for _ in range(1_000)] * 100)
-    command = [sys.executable, "-m", "headwater", "export", "large", "--data", str(data), "--to", str(to)]
+    command = [sys.executable, "-m", "headwater", "export", "large", "--raw", "--data", str(data), "--to", str(to)]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     deadline = time.monotonic() + 90
     while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:

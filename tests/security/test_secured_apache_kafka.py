@@ -280,7 +280,9 @@ def test_large_records_tables_and_exports(kafka: dict[str, str], topic: str, tmp
     assert table.to_arrow()["value"].to_pylist() == values
     assert table.tail(1)[0].value == values[-1]
     with headwater.Admin(address, **SCRAM) as admin:
-        assert headwater.export(topic, address, tmp_path / "export", config=SCRAM).records == len(values)
+        assert headwater.export(topic, address, tmp_path / "export", value_format=None, config=SCRAM).records == len(
+            values
+        )
         assert "hunter2" not in repr([admin, producer, table, table.scan()]) + table._repr_html_()
 
 

@@ -416,8 +416,7 @@ def test_an_ambiguous_topic_asks_for_an_option(broker: Any, topic: str, values: 
 
 
 def test_scans_and_exports_recognize_the_envelope(broker: Any, topic: str, tmp_path: Path) -> None:
-    with pytest.raises(MisuseError, match="no values yet"):
-        headwater.export(topic, broker, tmp_path, envelope="auto")
+    headwater.export(topic, broker, tmp_path, envelope="auto")
     for _ in range(2):
         send(broker, topic, [EVENT])
         headwater.export(topic, broker, tmp_path, envelope="auto")

@@ -52,7 +52,9 @@ def read(request: pytest.FixtureRequest, target: Target, topic: str, tmp_path: P
         return positions(table), scan.end_offsets
 
     def export(**options: Any) -> tuple[list[tuple[int, int]], dict[int, int]]:
-        report = headwater.export(topic, target, tmp_path / "out", overwrite=True, progress=False, **options)
+        report = headwater.export(
+            topic, target, tmp_path / "out", value_format=None, overwrite=True, progress=False, **options
+        )
         return positions(ds.dataset(tmp_path / "out", partitioning="hive").to_table()), report.end_offsets
 
     return scan if request.param == "scan" else export

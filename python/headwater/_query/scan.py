@@ -274,8 +274,7 @@ def _open(
     if catalog is not None:
         raise MisuseError('catalog needs the name of a table, as in lake="NAMESPACE.TABLE"')
     if options["envelope"] == "auto":
-        options["envelope"] = recognize(topic, cluster, options).envelope
-        options["value_format"] = options["value_format"] or "auto"
+        options |= recognize(topic, cluster, options).options
     return TopicSource(Plan(topic, cluster, needs="history", **options))
 
 

@@ -1,11 +1,11 @@
-"""Recognizes the format and the envelope of a topic, for SQL, lazy frames and `envelope="auto"`.
+"""Recognizes the format and the envelope of a topic, for SQL, lazy frames, exports and `envelope="auto"`.
 
 This module picks the first and last records, and reports the result. The rules are in Rust, beside the decoder.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from headwater._headwater import Plan, Recognition
@@ -16,18 +16,26 @@ from headwater.errors import MisuseError
 SEARCHED_RECORDS = 10_000
 # Small, because DuckDB does not pass on a limit: it stops asking for batches.
 BATCH_SIZE = 8192
+FORMAT_OPTIONS = ("value_format", "envelope")
 
 
 class Formats(NamedTuple):
-    value_format: str | None
-    envelope: str | None
+    # `value_format` and `envelope`.
+    options: dict[str, str | None]
+    # False if the topic has no values or schema yet, so that the options are only a default.
+    has_values: bool
+
+
+def needs_recognition(options: Mapping[str, Any]) -> bool:
+    """Returns whether the options of a query or an export leave the formats open. `value_format=None` means bytes."""
+    return options.get("envelope") == "auto" or options.keys().isdisjoint(FORMAT_OPTIONS)
 
 
 def recognized(topic: str, cluster: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the options of a query's scan. Recognizes the formats, unless the options or their `lake` have them."""
     options = {"batch_size": BATCH_SIZE, **options}
-    if not options.keys() & {"value_format", "envelope"} and options.get("lake") is None:
-        options |= recognize(topic, cluster, options)._asdict()
+    if needs_recognition(options) and options.get("lake") is None:
+        options |= recognize(topic, cluster, options).options
     may_have_schemas = any(options.get(name) for name in ("envelope", "key_format", "lake"))
     if options.get("value_format") in (None, "json") and not may_have_schemas:
         # The registry is meant for the other topics of the query.
@@ -35,8 +43,8 @@ def recognized(topic: str, cluster: Any, options: Mapping[str, Any]) -> dict[str
     return options
 
 
-def recognize(topic: str, cluster: Any, options: Mapping[str, Any], *, needs_values: bool = False) -> Formats:
-    """Returns and prints the formats of the records that the `options` of a scan select."""
+def recognize(topic: str, cluster: Any, options: Mapping[str, Any], report: Callable[[str], object] = note) -> Formats:
+    """Returns and reports the formats of the records that the `options` of a scan select."""
 
     def only(*names: str) -> dict[str, Any]:
         return {name: options[name] for name in ("isolation_level", "config", *names) if options.get(name) is not None}
@@ -48,16 +56,11 @@ def recognize(topic: str, cluster: Any, options: Mapping[str, Any], *, needs_val
         ranges = whole.ranges
     must_decode = any(options.get(name) for name in ("value_schema", "bad_rows", "envelope"))
     found = whole.recognize(peek(topic, cluster, ranges, options), must_decode=must_decode)
-    if needs_values and not found.has_values:
-        raise MisuseError(
-            f"cannot recognize the envelope of `{topic}`, because it has no values yet",
-            hint='use `envelope="debezium"` for change events, and otherwise `value_format="auto"`',
-            arguments={"envelope": "debezium", "value_format": "auto"},
-        )
     if found.ambiguity:
         raise _ambiguous(topic, found)
-    note(f"reading {topic} as {found.description}")
-    return Formats(found.value_format, found.envelope)
+    report(f"reading {topic} as {found.description}")
+    value_format = options.get("value_format") or found.value_format
+    return Formats({"value_format": value_format, "envelope": found.envelope}, found.has_values)
 
 
 def _ambiguous(topic: str, found: Recognition) -> MisuseError:

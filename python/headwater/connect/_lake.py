@@ -12,6 +12,7 @@ from typing import Any
 from headwater import lake
 from headwater._durations import Duration, seconds
 from headwater._runtime.dead_letters import BadRecord
+from headwater._scan.formats import FORMAT_OPTIONS
 from headwater._types import Position
 from headwater.connect._connector import Connector, Context, PipelineError
 from headwater.connect._runner.delivery import await_topic
@@ -34,6 +35,7 @@ class LakeSink(Connector):
         start: where a new table starts, as in `headwater.scan`; default: the oldest record.
         on_data_loss: the losses after which the sink warns and continues, as in `headwater.scan`.
         commit_interval: the time between commits once the sink has caught up.
+        raw: keep the values as bytes, instead of recognizing their format.
         options: more arguments of `headwater.lake.Exporter`, such as `format`, `partition_by` and `value_format`.
     """
 
@@ -42,11 +44,14 @@ class LakeSink(Connector):
     start: Position | None = None
     on_data_loss: str = "fail"
     commit_interval: Duration = "1m"
+    raw: bool = False
     options: dict[str, Any] = field(default_factory=dict, repr=False)
 
     def __post_init__(self) -> None:
         if self.dead_letters is not None and "bad_rows" in self.options:
             raise ConfigError("`dead_letters` and the option `bad_rows` both handle bad records", hint="remove one")
+        if self.raw and (formats := self.options.keys() & FORMAT_OPTIONS):
+            raise ConfigError(f"`raw` contradicts the option `{min(formats)}`", hint="remove one")
 
     def identity(self) -> dict[str, Any]:
         to = os.fspath(self.to).rstrip("/")
@@ -103,6 +108,7 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
 
     options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
     options |= {"start": sink.start, "on_data_loss": sink.on_data_loss}
+    options |= {"value_format": None} if sink.raw else {}
     settings = lake.Exporter(sink.topic, clients.cluster, sink.to, **options)._settings
     settings.feed.warn = worker.warn
     transfer = Transfer(settings, set_aside, report)

@@ -50,6 +50,7 @@ def main(
     follow: bool,
     json: bool,
     quiet: bool,
+    raw: bool = False,
     data: str | None = None,
     backup: str | None = None,
     at: str | None = None,
@@ -60,6 +61,7 @@ def main(
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
+    options |= {"value_format": None} if raw else {}
     exporter = Exporter(cluster=cluster_to_read(cluster, data, backup, at), config=config, **options)
     try:
         if follow:

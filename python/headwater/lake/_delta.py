@@ -197,6 +197,8 @@ class DeltaTable(Table):
             skipping = (
                 {"delta.dataSkippingStatsColumns": columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
             )
+            # The columns of a provisional table can still be dropped.
+            skipping = {} if state.is_provisional else skipping
             metadata = metadata | {"configuration": skipping | metadata["configuration"] | {STATE_PROPERTY: stored}}
             actions += _definition(state, metadata)
         actions += [{"txn": {"appId": _application(state, at), "version": end}} for at, end in state.offsets.items()]

@@ -44,6 +44,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     `catch_up` exports the records that exist now. `run` and `start` also export all later ones. Records that are not
     yet committed at `stop` are left for the next run.
 
+    The format of the values is recognized as in `headwater.sql`, unless you give `value_format` or `envelope`.
+    `value_format=None` keeps the bytes.
+
     The table stores `format`, `partition_by` and the options that choose records and columns, so later exporters need
     not repeat them. It does not store `config`, `schema_registry` and `dead_letters`, so pass them each time.
 
@@ -73,7 +76,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         options: the other arguments of `scan`, such as `value_format`, `value_schema`, `columns` and `partitions`.
 
     Raises:
-        MisuseError: an argument is invalid, `to` holds something else, or the records do not fit the table's types.
+        MisuseError: an argument is invalid, the format is ambiguous, `to` holds something else, or the records do not
+            fit the table's types.
         MissingLibraryError: the extra for the format or for S3 is not installed.
         DataLossError: the topic lacks records, and `on_data_loss` does not accept that.
         CorruptRecordError: a value does not match and `bad_rows` is "fail".
@@ -224,7 +228,7 @@ def export(
     Args:
         timeout: how long to wait; default: no limit.
         progress: True shows the progress in terminals and notebooks. A function is called with it instead.
-        options: for example `value_format="json"` for a column per field, `partition_by="__timestamp"` for a folder
-            per day, `start`, `end`, `overwrite=True`, or `format="iceberg"`.
+        options: for example `value_format=None` to keep the bytes, `partition_by="__timestamp"` for a folder per
+            day, `start`, `end`, `overwrite=True`, or `format="iceberg"`.
     """
     return Exporter(topic, cluster, to, **options).catch_up(timeout=timeout, progress=progress)

@@ -195,6 +195,10 @@ class IcebergTable(Table):
                     update.delete_column((name,))
             with transaction.update_schema() as update:
                 update.union_by_name(table_schema(state))
+            if dropped := {*self.state.columns.names} - {*state.columns.names}:
+                with transaction.update_schema() as update:
+                    for name in dropped:
+                        update.delete_column((name,))
             with transaction.update_schema() as update:
                 for name in reversed(table_schema(state).names):
                     update.move_first((name,))

@@ -47,7 +47,8 @@ class TableSource(ProjectedSource):
         bounds = {"start": options.pop("start"), "end": options.pop("end"), "on_data_loss": "warn"}
         self._bounds = Plan(topic, cluster, **bounds, batch_size=self._batch_size, config=options["config"])
         self._on_data_loss: str = options.pop("on_data_loss")
-        self._feed = Feed(topic, cluster, self._on_data_loss, options)
+        given = {name: value for name, value in options.items() if value is not None}
+        self._feed = Feed(topic, cluster, self._on_data_loss, given)
 
     @cached_property
     def _table(self) -> tuple[Table, State]:

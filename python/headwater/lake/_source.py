@@ -11,7 +11,7 @@ from typing import Any
 from headwater._headwater import Loss, Migration, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
-from headwater._scan.formats import recognize
+from headwater._scan.formats import FORMAT_OPTIONS, needs_recognition, recognize
 from headwater._scan.names import KEY_ERRORS, VALUE_ERRORS
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
@@ -44,9 +44,10 @@ class Feed:
         self._cluster = cluster
         self._starts_anywhere = False
         self._given = {name: value for name, value in options.items() if value is not None}
-        # A table stores the envelope that was recognized, so that later records cannot change it.
-        self._recognizes = self._given.get("envelope") == "auto"
-        if self._recognizes:
+        # A table stores the formats that were recognized, so that later records cannot change them.
+        self._recognizes = needs_recognition(options)
+        self._formats = {name: options.get(name) for name in FORMAT_OPTIONS}
+        if self._given.get("envelope") == "auto":
             del self._given["envelope"]
         self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
@@ -77,10 +78,9 @@ class Feed:
         """Resolves the positions of a run. Returns the state of a new table, and the offsets at which the run ends."""
         self._cluster = pinned(self._origin)
         options = self._options(stored) if stored else self._stored
+        is_provisional = False
         if self._recognizes and not stored:
-            bounds = {"start": start, "end": end, "on_data_loss": self._on_data_loss, "envelope": "auto"}
-            found = recognize(self.topic, self._cluster, self._given | bounds, needs_values=True)
-            options = {name: value for name, value in found._asdict().items() if value} | options
+            options, is_provisional = self._recognize(options, start, end)
         plan = self._plan(options, start=start, end=end, on_data_loss="warn")
         times, self._starts_anywhere = plan.times, start in (None, "earliest")
         if stored:
@@ -95,7 +95,15 @@ class Feed:
         if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
             log.warning("the table already has records after the end")
         partition_by = partition_by or (stored.partition_by if stored else None)
-        return State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None), ends
+        state = State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None)
+        return replace(state, is_provisional=is_provisional), ends
+
+    def _recognize(self, options: dict[str, Any], start: Any, end: Any) -> tuple[dict[str, Any], bool]:
+        """Returns the options with the formats of these records, and whether they are provisional."""
+        selection = options | self._given | self._formats | {"start": start, "end": end, "on_data_loss": "warn"}
+        with waiting(f"the cluster to return the first records of `{self.topic}`", after=SLOW_SECONDS):
+            found = recognize(self.topic, self._cluster, selection, log.info)
+        return _changed(options, found.options), not found.has_values
 
     def ends(self, state: State) -> dict[int, int]:
         """Returns the current end of each partition of a table."""
@@ -112,6 +120,15 @@ class Feed:
         if state.topic != self.topic:
             raise MisuseError(
                 f"the table follows the topic `{state.topic}`, not `{self.topic}`", hint="export to a new table"
+            )
+        if state.is_provisional and not self._recognizes:
+            state = replace(state, options=_changed(state.options, self._formats))
+        wants_bytes = not (self._recognizes or any(self._formats.values()))
+        if wants_bytes and state.options.keys() & FORMAT_OPTIONS:
+            raise MisuseError(
+                "the table has decoded values, so it cannot get bytes",
+                hint="export to a new table, or replace this one with `overwrite`",
+                arguments={"overwrite": None},
             )
         for name, value in (state.options | self._stored).items():
             if value == REQUIRED and name not in self._given:
@@ -143,6 +160,8 @@ class Feed:
                     losses.append(loss)
         self.accept(losses, state)
         ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
+        if state.is_provisional and self._recognizes and any(offsets[at] < end for at, end in ends.items()):
+            options, _ = self._recognize(options, offsets, None)
         return replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), options=options), ends
 
     def read(self, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False) -> tuple[Plan, State]:
@@ -161,6 +180,7 @@ class Feed:
             options = options | {"bad_rows": "column"}
         since, until = map(_time, state.times)
         bounds = {"start": (state.checkpoint, since), "end": (Offsets(ends, state.topic_id), until)}
+        state = replace(state, inference=None) if state.is_provisional else state
         records = self._plan(options, **bounds, on_data_loss=self._accepted(state)).after(state.inference)
         if self._look_up(records).topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
@@ -168,6 +188,9 @@ class Feed:
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
             inference = records.inference.without_counts() if records.inference else state.inference
         offsets = state.offsets | _ends(records)
+        if state.is_provisional:
+            blank = replace(state, columns=TableColumns(), original_columns=None, folder_column="")
+            state = replace(blank, is_provisional=offsets == state.offsets)
         migrated = Migration(state.inference, inference).columns(state.fields)
         columns = migrated.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
         # If inference has found a second type, the migration fills the column.
@@ -202,6 +225,11 @@ def _stored(name: str, value: object) -> Any:
         return REQUIRED if name == "schema_registry" else json.loads(json.dumps(value))
     except TypeError:
         return REQUIRED
+
+
+def _changed(options: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
+    """Returns the options with these changes, of which None removes one."""
+    return {name: value for name, value in (options | changes).items() if value is not None}
 
 
 def _ends(plan: Plan) -> dict[int, int]:

@@ -90,6 +90,8 @@ class State:
     record_type: str | None = None
     # Whether rows have expired, or their files were deleted.
     has_deleted_rows: bool = False
+    # Whether the table has never had a record to recognize. The first ones then replace its formats and columns.
+    is_provisional: bool = False
     # The column that readers make of the names of folders. It has the day, or else the topic.
     folder_column: str = ""
     # `fields`, if they differ from `columns`.

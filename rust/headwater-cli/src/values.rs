@@ -24,7 +24,7 @@ pub(crate) struct FormatFlags {
     value_format: Option<Format>,
     /// An `.avsc` or `.proto` file (`FILE#Message`); for a table also fields and types, such as `carrier string, delay
     /// long` [default: from the registry and the records]
-    #[arg(long, value_name = "SCHEMA", requires = "decoded")]
+    #[arg(long, value_name = "SCHEMA")]
     value_schema: Option<String>,
     /// Decode the keys, with the same formats
     #[arg(long, value_name = "FORMAT")]
@@ -76,6 +76,9 @@ impl Serialize for RegistryFlags {
 impl FormatFlags {
     /// Returns the options of a table with all columns.
     pub(crate) fn table(&self, session: &Session, client: &ClientFlags) -> Result<TableOptions, Failure> {
+        if self.value_schema.is_some() && self.value_format.is_none() && self.envelope.is_none() {
+            return Err(Failure::usage("`--value-schema` needs `--value-format`"));
+        }
         let envelope = self.envelope.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
         let (value, fields) =
             encoding(self.value_format.or(envelope.and(Some(Format::Auto))), &self.value_schema, "")?;
@@ -122,6 +125,6 @@ pub(crate) struct ValueFlags {
     /// What to do with a value that does not fit the schema: `fail`, or `column` to set its bad fields to null and keep
     /// it in the column `__value_raw`, with the reason in `__value_error` [default: `column` if inference finds such
     /// values, otherwise `fail`]
-    #[arg(long, value_name = "HOW", requires = "decoded")]
+    #[arg(long, value_name = "HOW")]
     bad_rows: Option<BadRows>,
 }

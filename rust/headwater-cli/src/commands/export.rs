@@ -19,18 +19,18 @@ use crate::values::ValueFlags;
 /// Exports the committed records that exist when the command starts. The target stores its offsets and options, so the
 /// next export to it adds only the new records, each exactly once, also after a crash.
 ///
-/// The columns are key, value, topic, partition, offset, timestamp, timestamp type and headers. With `--value-format`,
-/// each field of the values becomes its own column, and the others begin with `__`. DuckDB, Polars, pandas and Spark
-/// read the directory.
+/// Each field of the values becomes a column, and the record's own columns begin with `__`. The format is recognized as
+/// in `headwater sql`, unless you give `--value-format`, `--envelope` or `--raw`. DuckDB, Polars, pandas and Spark read
+/// the directory.
 ///
 /// Iceberg, Delta and S3 need the wheel's extra `iceberg`, `delta` or `s3`.
 #[derive(Debug, Args, Serialize)]
 #[command(after_help = examples!(
-    "headwater export flights --to flights --value-format json",
+    "headwater export flights --to flights",
     "headwater export flights --to july --start 2013-07-01 --end 2013-08-01",
-    "headwater export flights --to flights --value-format json --value-schema 'carrier string, delay long'",
+    "headwater export flights --to flights --value-schema 'carrier string, delay long'",
     "headwater export flights --to flights --data ./data --overwrite",
-    "headwater export flights --to lake/flights --follow --value-format json --partition-by __timestamp",
+    "headwater export flights --to lake/flights --follow --partition-by __timestamp",
     "headwater export flights --to s3://lake/flights --format iceberg --merge",
 ))]
 pub(crate) struct Export {
@@ -100,6 +100,9 @@ pub(crate) struct Export {
     /// read_committed]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<IsolationLevel>,
+    /// Leave the values as bytes, in the column `value`
+    #[arg(long, conflicts_with = "decoded")]
+    raw: bool,
     /// zstd compression level
     #[arg(long, value_name = "LEVEL", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=22))]
     zstd_level: i32,
