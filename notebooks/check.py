@@ -4,10 +4,11 @@ Format: notebooks are committed without outputs, in a normalized layout that `--
 and what they teach. An exercise is three cells in a row that share a name:
 
     exercise-NAME  (code, tag `exercise`)      the student replaces its placeholder `...`; must run unchanged
-    check-NAME     (code, tag `check`)         checks the answer with `course.check` and gives a hint
+    check-NAME     (code, tag `check`)         only `check.exercise_N(VARIABLES)`, so that it reveals nothing
     solution-NAME  (markdown, tag `solution`)  `<details>` around one block of Python that replaces the exercise
 
-The solution is text, so "Run all" never overwrites the student's answer.
+The solution is text, so "Run all" never overwrites the student's answer. The check's function is in `checks/`; it
+tests each condition with `course.check`, and gives a hint.
 
 Execution: each notebook runs from top to bottom, with this interpreter and in an empty directory. Each check must fail
 for the placeholder and for results of None, as if a `return` was forgotten, and pass for the solution.
@@ -59,6 +60,7 @@ NOTEBOOK_METADATA: dict[str, Any] = {
     "language_info": {"name": "python"},
 }
 SOLUTION = re.compile(r"<details>\s*<summary>[^<]+</summary>\n\n```python\n(?P<code>.+?)\n```\n\n</details>", re.DOTALL)
+CHECK = re.compile(r"check\.exercise_\d+\((?:\s*[A-Za-z_]\w*\b,?)*\s*\)")
 PICTURE = re.compile(r"!\[(?P<alt>[^\]]*)\]\((?P<path>[^)]+)\)")
 COLOR = re.compile(r"\x1b\[[0-9;]*m")
 KAFKA_VARIABLE = "HEADWATER_COURSE_KAFKA"
@@ -177,8 +179,8 @@ def exercise_faults(cells: list[nbformat.NotebookNode]) -> Iterator[str]:
             yield f"cell `{cell.id}` must follow a Markdown cell with **Exercise ...** and the instructions"
         if "..." not in cell.source:
             yield f"cell `{cell.id}` has no placeholder `...`"
-        if "check(" not in cells[index + 1].source:
-            yield f"cell `check-{name}` does not call `check`"
+        if not CHECK.fullmatch(cells[index + 1].source):
+            yield f"cell `check-{name}` must be only `check.exercise_N(VARIABLES)`; move the rest to checks/"
         try:
             compile(solution(cells[index + 2]), f"solution-{name}", "exec")
         except (Broken, SyntaxError) as error:

@@ -23,9 +23,15 @@ NOTEBOOKS = Path(check.__file__).parent
 #: The first bytes of a PNG are enough: the checker only tests whether the file exists.
 PICTURE = b"\x89PNG\r\n\x1a\n"
 
-START = "from course import check\n\nunit = 1"
-ONE_CHECK = 'check("it is one", one == unit, "the smallest there is")'
-TWO_CHECK = 'check("it is two", two == 2 * unit, "one more")'
+START = """import course
+
+class check:
+    exercise_1 = lambda one, unit: course.check("it is one", one == unit, "the smallest there is")
+    exercise_2 = lambda two, unit: course.check("it is two", two == 2 * unit, "one more")
+
+unit = 1"""
+ONE_CHECK = "check.exercise_1(one, unit)"
+TWO_CHECK = "check.exercise_2(two, unit)"
 
 
 def text(name: str, source: str) -> NotebookNode:
@@ -144,6 +150,7 @@ def another_type(name: str, make: Callable[[str, str], NotebookNode]) -> Callabl
 TITLE = "must begin with a Markdown cell that has `# NUMBER. Title` and a **You will learn** list"
 ORPHANS = "has checks or solutions without an exercise"
 WRONG_ORDER = "cell `exercise-two` must be followed by check-two and solution-two with their tags"
+REVEALS = "cell `check-two` must be only `check.exercise_N(VARIABLES)`; move the rest to checks/"
 FORM = "a solution must contain only <details>, <summary> and one Python block"
 
 
@@ -195,7 +202,9 @@ def wrong_cell(name: str, tag: str) -> str:
             ["cell `exercise-two` must follow a Markdown cell with **Exercise ...** and the instructions"],
         ),
         (source("exercise-two", "two = 2"), ["cell `exercise-two` has no placeholder `...`"]),
-        (source("check-two", "assert two == 2"), ["cell `check-two` does not call `check`"]),
+        (source("check-two", "assert two == 2"), [REVEALS]),
+        (source("check-two", "check.exercise_2(two, 2)"), [REVEALS]),
+        (source("check-two", f"right = one + 1\n{TWO_CHECK}"), [REVEALS]),
         (source("solution-two", "two = 2"), [f"cell `solution-two`: {FORM}"]),
         (source("solution-two", solved("two = 2") + "\n\nSo it is."), [f"cell `solution-two`: {FORM}"]),
         (source("solution-two", "Look!\n" + solved("two = 2")), [f"cell `solution-two`: {FORM}"]),
@@ -329,14 +338,14 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunCells]:
 
 def test_a_check_must_reject_the_placeholder(run: RunCells) -> None:
     notebook = lesson()
-    cell(notebook, "check-two").source = 'check("it is two", two, "...")'
+    cell(notebook, "check-two").source = 'course.check("it is two", two, "...")'
     with pytest.raises(check.Broken, match=r"^cell `check-two` accepts the unsolved exercise$"):
         run(notebook)
 
 
 def test_a_check_must_not_raise_on_the_placeholder(run: RunCells) -> None:
     notebook = lesson()
-    cell(notebook, "check-two").source = 'check("it is two", two + 0 == 2, "one more")'
+    cell(notebook, "check-two").source = 'course.check("it is two", two + 0 == 2, "one more")'
     with pytest.raises(
         check.Broken, match=r"^cell `check-two` raised an unexpected error for the unsolved exercise: "
     ) as error:
@@ -348,7 +357,7 @@ def test_a_check_must_not_raise_on_the_placeholder(run: RunCells) -> None:
 def test_a_check_must_not_raise_on_none(run: RunCells) -> None:
     notebook = lesson()
     cell(notebook, "exercise-two").source = "def two():\n    return ..."
-    cell(notebook, "check-two").source = 'check("it is two", two() is not ... and two() + 0 == 2, "one more")'
+    cell(notebook, "check-two").source = 'course.check("it is two", two() is not ... and two() + 0 == 2, "one more")'
     cell(notebook, "solution-two").source = solved("def two():\n    return one + 1")
     cell(notebook, "sum").source = "assert one + two() == 3"
     with pytest.raises(check.Broken, match=r"^cell `check-two` raised an unexpected error for results that are None: "):
