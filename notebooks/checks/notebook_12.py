@@ -10,7 +10,8 @@ from course import check
 def exercise_1(consumer_lag, share_lag, admin, join, new_queue, tasks):
     name = new_queue(tasks[:10])
     with join(name) as ann, join(name) as bob:
-        ann.poll()
+        # The record stays locked only while something refers to it.
+        _held = ann.poll()
         for _ in range(6):
             bob.accept(bob.poll())
         [row] = admin.lag(name)
