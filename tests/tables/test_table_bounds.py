@@ -225,7 +225,7 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
     assert rows("--start", ends) == 0
 
     headwater.Admin(broker).delete_records({(topic, 1): 2})
-    failed = export("--start", "1:1")
+    failed = export("--start", "1:1", "--quiet")
     assert (failed.returncode, failed.stderr.splitlines()) == (
         1,
         [

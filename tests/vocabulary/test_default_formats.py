@@ -11,6 +11,7 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
+import requests
 from headwater import connect
 from support.server import HEADWATER, QUICK_GROUPS
 
@@ -107,3 +108,14 @@ def test_a_table_keeps_its_format_and_later_bad_records(broker: Any, topic: str,
     with pytest.warns(RuntimeWarning, match="cannot be decoded"):
         headwater.export(topic, broker, tmp_path)
     assert set(pl.read_parquet(tmp_path).select("n", "value_raw").rows()) == {(1, None), (None, b"text")}
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_recognized_avro_can_turn_a_column_into_text(broker: Any, topic: str, tmp_path: Path) -> None:
+    send(broker, topic, pl.DataFrame({"n": [1]}))
+    headwater.export(topic, broker, tmp_path)
+    requests.put(f"{broker.console().url}/config/{topic}-value", json={"compatibility": "NONE"}).raise_for_status()
+    send(broker, topic, pl.DataFrame({"n": ["a"]}))
+    with pytest.warns(RuntimeWarning, match="changes from long to string"):
+        headwater.export(topic, broker, tmp_path)
+    assert sorted(pl.read_parquet(tmp_path)["n"]) == ["1", "a"]
