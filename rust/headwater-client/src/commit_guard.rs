@@ -35,7 +35,7 @@ pub(crate) struct Commit {
     /// The ids of all its topics; empty if it uses their names.
     ids: BTreeMap<Arc<str>, Uuid>,
     /// Why some offsets are left out.
-    pub(crate) refusal: Option<ClientError>,
+    pub(crate) error: Option<ClientError>,
 }
 
 impl<'a> CommitGuard<'a> {
@@ -58,7 +58,7 @@ impl<'a> CommitGuard<'a> {
         if !takes_ids || commit.ids.values().any(|id| id.is_zero()) {
             commit.ids.clear();
         }
-        if commit.refusal.is_some() {
+        if commit.error.is_some() {
             client.request_refresh();
         }
         Ok(commit)
@@ -94,14 +94,14 @@ impl<'a> CommitGuard<'a> {
             let Some(&id) = current.get(&*name.topic) else {
                 let error =
                     ClientError::rejected(ErrorCode::UnknownTopicOrPartition, format!("commit of {name}"));
-                commit.refusal.get_or_insert(error);
+                commit.error.get_or_insert(error);
                 continue;
             };
             let is_recreated = !id.is_zero() && self.topic_ids.get(name).is_some_and(|read| *read != id);
             // Offset 0 skips no record in any topic.
             if is_recreated && committed.offset > 0 {
                 let (topic, partition) = (Arc::clone(&name.topic), name.partition);
-                commit.refusal =
+                commit.error =
                     Some(ClientError::TopicRecreated { topic, partition, offset: committed.offset });
             } else {
                 commit.offsets.insert(name.clone(), committed.clone());

@@ -256,7 +256,7 @@ pub(crate) async fn commit(
             let outcomes = commit_once(client, group, committer, &commit).await?;
             outcomes.into_values().collect::<Result<(), _>>().inspect_err(|error| guard.failed(error))?;
         }
-        commit.refusal.filter(|_| !is_automatic).map_or(Ok(()), Err)
+        commit.error.filter(|_| !is_automatic).map_or(Ok(()), Err)
     };
     client.retrying_group(group, timeout, &operation, attempt).await
 }

@@ -192,7 +192,7 @@ impl Coordinators {
         let takes_ids = self.uses_transactions_v2()
             && coordinator.version_of::<TxnOffsetCommitRequest>(i16::MAX)? >= COMMIT_BY_ID_VERSION;
         let commit = guard.prepare(&self.client, takes_ids).await?;
-        if let Some(error) = commit.refusal {
+        if let Some(error) = commit.error {
             return Err(error);
         }
         let entries = commit.offsets.iter().map(|(partition, committed)| {

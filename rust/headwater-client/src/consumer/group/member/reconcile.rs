@@ -172,6 +172,8 @@ impl Member {
             self.shared.client.request_refresh();
         } else {
             self.start_reading(&session.held.values().cloned().collect());
+            // The assignment confirms the topic ids of this metadata. The next metadata may already lack a topic.
+            self.shared.restart_recreated();
         }
     }
 
