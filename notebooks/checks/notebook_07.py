@@ -54,7 +54,7 @@ def exercise_4(bad, broken):
     check(
         "it is the event that was sent",
         bad == [(broken.partition, broken.offset)],
-        "select partition and offset, in that order",
+        "select __partition and __offset, in that order",
     )
 
 

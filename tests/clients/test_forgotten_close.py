@@ -67,7 +67,7 @@ def test_lost_records_cause_a_warning(broker: headwater.Broker) -> None:
     headwater.Admin(broker).create_topic("only-small", config={"max.message.bytes": 1_000})
     producer = headwater.Producer(broker)
     producer.produce("only-small", os.urandom(5_000))
-    with pytest.warns(RuntimeWarning, match="not closed, and some of its records were not delivered.*flush"):
+    with pytest.warns(RuntimeWarning, match="(?s)not closed, and some of its records were not delivered.*flush"):
         del producer
 
 

@@ -284,11 +284,11 @@ def test_mistakes_are_explained(source: Broker, target: Broker) -> None:
         "`groups` expects a name": {"groups": True},
         "INVALID_CONFIG": {"topic_config": {"retention": 1}},
         "before the start 11": {"start": 11, "prefix": "late."},
-        "(?s)exists.*`prefix` or `rename`": {"target": source},
+        "(?s)exists.*`prefix` or `rename`": {"cluster": source},
     }
     for message, arguments in mistakes.items():
         with pytest.raises(headwater.HeadwaterError, match=message):
-            headwater.clone(**{"topics": "orders", "target": target, "source": source, **arguments})
+            headwater.clone(**{"topics": "orders", "cluster": target, "source": source, **arguments})
     headwater.Mirror("orders", target, source=source).catch_up()
     with pytest.raises(headwater.MisuseError, match="either `source` or `force=True`"):
         copies.promote("orders", target)

@@ -1,4 +1,4 @@
-"""A source whose topic was copied without its position does not repeat its rows unless it is told to."""
+"""A source whose topic was copied without its position does not repeat its rows unless the user accepts that."""
 
 from __future__ import annotations
 

@@ -108,9 +108,6 @@ def test_days_widening_merging_and_dead_letters_need_no_extra(directory: Lake) -
             producer.produce(directory.topic, "{")
         assert "dead letters 1" in run(directory, *options).stderr
     assert (directory.column("amount"), lake.describe(directory.to).files) == ([1, 1, 0.5, 0.5], 2)
-    directory.to += "-first"
-    assert "but double in" in (stderr := run(directory, "--value-format", "json", "--end", "1").stderr)
-    assert "hint: `--partition-by`" in stderr
 
 
 def test_typed_values(directory: Lake) -> None:

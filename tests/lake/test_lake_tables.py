@@ -248,13 +248,13 @@ def test_an_end_offset_limits_one_run(directory: Lake) -> None:
     assert directory.column() == [3, 5, 7]
 
 
-def test_a_period_gets_its_late_records(directory: Lake, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_period_gets_its_late_records(directory: Lake) -> None:
     period = {"start": "2026-03-02", "end": "2026-03-03"}
-    for options in (period, period, {}):
-        assert not caplog.text
+    for _ in range(3):
         directory.send(3, days=[0, 1, 2])
-        assert directory.export(**options).records == 1
-    assert "created with an end time" in caplog.text
+        assert directory.export(**period).records == 1
+    with pytest.raises(headwater.MisuseError, match="pass the same `end`"):
+        directory.export()
     directory.send(3, days=[0, 1, 2])
     assert (directory.column(), directory.scan()["n"].to_pylist()) == ([1, 4, 7], [1, 4, 7, 10])
 

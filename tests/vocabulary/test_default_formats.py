@@ -61,7 +61,7 @@ def send(broker: headwater.Broker, topic: str, values: Any) -> None:
         pytest.param(["text"], {}, {"value": [b"text"]}, id="text"),
         pytest.param([ROW], {"value_format": None}, {"value": [ROW]}, id="raw"),
         pytest.param([ROW], {"value_schema": "n string"}, {"n": ["1"]}, id="schema"),
-        pytest.param([ROW] * 19 + ["{"], {}, {"n": [1] * 19 + [None], "value_raw": [None] * 19 + [b"{"]}, id="bad"),
+        pytest.param([ROW] * 19 + ["{"], {}, {"n": [1] * 19 + [None], "__value_raw": [None] * 19 + [b"{"]}, id="bad"),
         pytest.param([ROW, "{"], {"value_schema": "n long"}, "offset 1 is bad", id="bad with a schema"),
         pytest.param([ROW, "text"], {}, "cannot tell the format", id="ambiguous"),
     ],
@@ -107,7 +107,7 @@ def test_a_table_keeps_its_format_and_later_bad_records(broker: Any, topic: str,
         headwater.export(topic, broker, tmp_path, value_format=None)
     with pytest.warns(RuntimeWarning, match="cannot be decoded"):
         headwater.export(topic, broker, tmp_path)
-    assert set(pl.read_parquet(tmp_path).select("n", "value_raw").rows()) == {(1, None), (None, b"text")}
+    assert set(pl.read_parquet(tmp_path).select("n", "__value_raw").rows()) == {(1, None), (None, b"text")}
 
 
 @pytest.mark.filterwarnings("ignore:no type holds")

@@ -28,7 +28,7 @@ DURATION = re.compile(r"(.*_)?(timeout|interval|duration|age|delay|grace|gap|wit
 # Other names for things that the table has a name for.
 SYNONYMS = re.compile(
     r"from|since|until.*|begin.*|(start|end)(ing)?_(at|offsets?|time)|dead_letter(_.*)?|dlq|on_bad_.*|on_error"
-    r"|fail_on_.*|isolation|seconds|bootstrap_servers|cluster|properties"
+    r"|fail_on_.*|isolation|seconds|bootstrap_servers|target|properties"
 )
 
 # By the name of a call: its parameters in order, each with its type.

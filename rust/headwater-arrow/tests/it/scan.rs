@@ -103,7 +103,7 @@ proptest! {
 fn unknown_partitions_are_reported() {
     let plan = ScanPlan { partitions: Some(vec![1, 9, 7]), ..ScanPlan::default() };
     let Err(error) = Scan::new(plan, sources()) else { panic!("partitions 9 and 7 do not exist") };
-    assert_eq!(error.to_string(), "the topic does not have the requested partitions [7, 9]");
+    assert_eq!(error.to_string(), "topic t does not have the requested partitions [7, 9]");
 }
 
 #[test]
