@@ -335,6 +335,15 @@ def test_a_replica_names_its_permission_and_the_triggers_that_it_skips(pipeline,
     assert pg("table t") == [(1, 1)]
 
 
+@pytest.mark.parametrize("mode", ["append", "upsert"])
+def test_a_foreign_key_behind_a_view_makes_no_dead_letters(pipeline, pg, mode):
+    pg("create table t (id int primary key, parent int references t); create view v as table t")
+    pipeline.send((None, {"id": 1, "parent": 2}))
+    key = ["id"] if mode == "upsert" else []
+    with pytest.raises(PipelineError, match="hint: drop the foreign key"):
+        pipeline.run(sink_of(pipeline, pg, "v", mode, key=key, dead_letters=pipeline.dead))
+
+
 def test_sqlite_checks_no_foreign_keys(pipeline, lite):
     lite("create table t (id int primary key, parent int references t)")
     pipeline.send(*rows((1, 404)))

@@ -198,6 +198,10 @@ class Database(ABC):
     def is_conflict(self, error: Exception) -> bool:
         """Returns whether a constraint between rows has caused the error."""
 
+    def violates_foreign_key(self, error: Exception) -> bool:
+        """Returns whether the constraint of a conflict is a foreign key."""
+        return False
+
     @abstractmethod
     def holds_numbers(self, kind: str) -> bool:
         """Returns whether a column of this type converts text to numbers."""
@@ -466,8 +470,12 @@ class Postgres(Database):
         return int(self.execute(f"{before} {query} {after}", dumps(_for_postgres(types, rows))).rowcount)
 
     def is_conflict(self, error: Exception) -> bool:
-        # Restrict, foreign key, unique, exclusion.
-        return getattr(error, "pgcode", None) in ("23001", "23503", "23505", "23P01")
+        # Unique, exclusion.
+        return getattr(error, "pgcode", None) in ("23505", "23P01") or self.violates_foreign_key(error)
+
+    def violates_foreign_key(self, error: Exception) -> bool:
+        # Restrict, foreign key.
+        return getattr(error, "pgcode", None) in ("23001", "23503")
 
     def holds_numbers(self, kind: str) -> bool:
         return kind.startswith(("numeric", "decimal", "smallint", "integer", "bigint", "real", "double", "float8"))

@@ -259,7 +259,10 @@ class SqlSink(DatabaseConnector, RowSink):
         if len(rows) != 1 or not self._database.is_conflict(error):
             return BadRecordError(reason)
         hint = unique_hint(self._database)
-        if self.mode == "append":
+        if self._database.violates_foreign_key(error):
+            # The first check cannot see the tables behind a view or a trigger.
+            hint = "drop the foreign key, or write directly to its table with `replica = true`"
+        elif self.mode == "append":
             hint = 'set `mode = "upsert"` to replace rows, or drop the constraint to keep every record'
             if rows[0].op is None:
                 return BadRecordError(reason, hint=hint)
