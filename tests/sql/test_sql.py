@@ -198,6 +198,13 @@ def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str
 
 
 @pytest.mark.usefixtures("_large")
+def test_a_rare_field_is_not_taken_for_one_in_another_case(broker: Any, topic: str) -> None:
+    send(broker, topic, [*[{"userId": 1}] * 30, {"userID": 2}, *[{"userId": 1}] * 30])
+    with pytest.raises(headwater.QueryError, match="userID_2"):
+        rows(f'SELECT userID FROM "{topic}" WHERE __offset < 2', broker)
+
+
+@pytest.mark.usefixtures("_large")
 def test_values_that_a_sample_has_missed_are_reported(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 0.5}, "oops", *[{"n": 1}] * 30])
     with pytest.raises(CorruptRecordError, match="offset 31"):

@@ -70,7 +70,7 @@ class Table:
 
     def __init__(self, view: View, open_topic: Callable[[str], Scan], statement: str, *, may_sample: bool) -> None:
         self._may_sample = may_sample
-        self.view, self._open_topic, self._statement = view, open_topic, statement.lower()
+        self.view, self._open_topic, self._statement = view, open_topic, statement
         self._source: Source | None = None
         self._was_widened = False
         self.renamings: list[str] = []
@@ -115,12 +115,16 @@ class Table:
         return whole
 
     def _sampled(self) -> Source:
-        """Avoids a sample that may lack a field such as `user`: DuckDB would answer `user = 'Ann'` without reading."""
+        """Avoids a sample if DuckDB could take a field that it lacks for a constant, or `userID` for `userId`."""
         sample = sampled(self._whole) if self._may_sample else self._whole
         if sample is self._whole:
             return sample
         words = re.findall(r"\w+", re.sub(r"'[^']*'", "", self._statement))
-        if missing := CONSTANTS.intersection(words) - {field.lower() for field in sample.value_fields}:
+        names = {path[-1] for path in TableColumns(sample).types()}
+        folded = set(map(str.lower, names))
+        respelled = {word for word in words if word.lower() in folded} - names
+        constants = CONSTANTS.intersection(map(str.lower, words)) - set(map(str.lower, sample.value_fields))
+        if missing := constants | respelled:
             note(f"inferring the fields from all records, because the sample has no `{min(missing)}`")
             return self._whole
         return sample
