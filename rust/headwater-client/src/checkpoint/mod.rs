@@ -150,7 +150,13 @@ pub fn resume(checkpoint: &Checkpoint, topic: &TopicState) -> Result<Resumed, No
     let origin = topic.origins.iter().find(|origin| is_foreign && origin.topic_id == checkpoint.topic_id);
     if let Some(loss) = origin.is_none().then(|| recreation(checkpoint, topic)).flatten() {
         let offsets = topic.partitions.iter().map(|(partition, held)| (*partition, held.start));
-        return Ok(Resumed { offsets: offsets.collect(), losses: vec![loss] });
+        // The reader has seen no record of another topic, so it also lacks those that were deleted there.
+        let deleted = (offsets.clone().filter(|(_, start)| is_foreign && *start > 0))
+            .map(|(partition, start)| Loss::deleted(&topic.name, partition, 0..start));
+        return Ok(Resumed {
+            offsets: offsets.collect(),
+            losses: std::iter::once(loss).chain(deleted).collect(),
+        });
     }
     let mut resumed = Resumed::default();
     let mut partitions = checkpoint.offsets.clone();

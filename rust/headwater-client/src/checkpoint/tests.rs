@@ -42,7 +42,7 @@ fn each_situation_has_its_offsets_and_losses() {
         (OWN, vec![21, 7], [20, 7], vec![Truncated]),
         (OWN, vec![21, 0], [20, 6], vec![Truncated, Deleted]),
         (OWN, vec![5, 7, 0], [5, 7], vec![]),
-        (STRANGER, vec![5, 7, 9], [0, 6], vec![Recreated]),
+        (STRANGER, vec![5, 7, 9], [0, 6], vec![Recreated, Deleted]),
         (UNKNOWN, vec![5, 7], [5, 7], vec![]),
         (UNKNOWN, vec![21, 7], [0, 6], vec![Recreated]),
         (PARENT, vec![15, 7], [15, 7], vec![]),
