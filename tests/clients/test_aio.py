@@ -115,7 +115,8 @@ def test_both_styles_have_the_same_api(name):
 
     listed = "".join(re.findall(rf"- \*\*{name}:.*", (ROOT / "docs/reference/python/asyncio.md").read_text()))
     plain = {method for method in methods if not inspect.iscoroutinefunction(getattr(ours, method))}
-    assert plain == set(re.findall(r"`(\w+)`", listed))
+    # The consumer's `close` is a plain function that returns a coroutine.
+    assert plain - {"close"} == set(re.findall(r"`(\w+)`", listed))
 
 
 @pytest.mark.parametrize("name", ["produce", "send"])
@@ -369,7 +370,8 @@ async def test_a_second_cancellation_during_a_callback_leaves_the_group(broker, 
 
 
 @on_both_loops
-async def test_close_in_finally_awaits_on_revoke_without_the_record_in_progress(broker, topic):
+@pytest.mark.parametrize("wrap", [lambda call: call, asyncio.shield], ids=["same task", "other task"])
+async def test_close_in_finally_awaits_on_revoke_without_the_record_in_progress(broker, topic, wrap):
     async def on_revoke(_):
         await asyncio.sleep(0)
         with pytest.raises(headwater.ClosedError):
@@ -383,7 +385,7 @@ async def test_close_in_finally_awaits_on_revoke_without_the_record_in_progress(
                     asyncio.current_task().cancel()
                     await asyncio.sleep(600)
         finally:
-            await consumer.close()
+            await wrap(consumer.close())
 
     fill(broker, topic, 10)
     consumer = aio.Consumer(broker, group=topic, enable_auto_commit=False, **GROUP)

@@ -8,7 +8,7 @@ import inspect
 import sys
 import time
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, cast
 
@@ -74,9 +74,10 @@ class Consumer(Client):
         self._callbacks.forbid_poll()
         return await run(self._native.poll_arrow(**keywords))
 
-    async def _close(self, timeout: Duration | None = CLOSE_SECONDS) -> None:
+    # Not a coroutine function: `wait_for` or `shield` would run that in another task, without the caller's exception.
+    def _close(self, timeout: Duration | None = CLOSE_SECONDS) -> Coroutine[Any, Any, None]:
         limit = CLOSE_SECONDS if timeout is None else seconds("timeout", timeout)
-        await self._revoke_and_leave(limit, has_failed=sys.exc_info()[0] is not None)
+        return self._revoke_and_leave(limit, has_failed=sys.exc_info()[0] is not None)
 
     async def _exit(self, kind: type[BaseException] | None) -> None:
         # An error here must not hide the original exception.
