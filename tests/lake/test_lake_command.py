@@ -52,12 +52,12 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
     assert directory.column() == list(range(1, 8))
 
 
-@pytest.mark.parametrize("options", [[], ["--value-format", "json"]])
+@pytest.mark.parametrize("options", [[], ["--raw"]])
 def test_the_same_plain_command_continues(directory: Lake, options: list[str]) -> None:
     for count in (3, 2):
         directory.send(count)
         assert json.loads(run(directory, "--json", *options).stdout)["records"] == count
-    prefix = "__" if options else ""
+    prefix = "" if options else "__"
     rows = directory.polars().select(f"{prefix}partition", f"{prefix}offset").collect().rows()
     assert sorted(rows) == [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)]
 

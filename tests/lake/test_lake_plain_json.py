@@ -40,3 +40,37 @@ def test_times_widen_without_a_loss(local: Lake) -> None:
         local.export()
     assert list(map(str, local.column("day"))) == ["2024-05-01 00:00:00", "2024-05-02 10:00:00"]
     assert (local.column("at"), local.column("fine")) == ([time, "2024-05-01T10:00"], [time, fine])
+
+
+def test_a_field_with_unrelated_types_becomes_text_as_in_a_scan(local: Lake) -> None:
+    local.send([{"amount": 1, "repo": {"url": "x", "URL": "y"}, "extra": [], "deep": [{"id": {"a": 1}}]}])
+    with pytest.warns(RuntimeWarning, match="confuse"):
+        local.export()
+    local.send([{"amount": "n/a", "repo": "z", "extra": 7, "deep": [{"id": 2}]}])
+    expected = {
+        "amount": ["1", "n/a"],
+        "repo": ['{"url":"x","URL":"y"}', "z"],
+        "extra": ["[]", "7"],
+        "deep": [[{"id": '{"a":1}'}], [{"id": "2"}]],
+    }
+    with pytest.warns(RuntimeWarning, match="as text"):
+        assert local.scan().select(list(expected)).to_pydict() == expected
+    with pytest.warns(RuntimeWarning, match="as text"):
+        local.export()
+    assert local.read().select(list(expected)).to_pydict() == expected
+
+
+@pytest.mark.filterwarnings("ignore:readers would confuse")
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ({"a": 1, "A": 2}, 3, {"a": 1, "A": 2}),
+        ({"a": {"x": 1}, "b": {"X": 2}}, {"x": 3}, {"a": {"x_1": 1, "X_2": None}, "b": {"x_1": None, "X_2": 2}}),
+    ],
+)
+def test_a_map_gets_the_names_that_differ_in_case(local: Lake, old: object, new: object, expected: object) -> None:
+    local.send([{"cart": old}])
+    local.export()
+    local.send({"cart": {f"k{n}": new}} for n in range(300))
+    local.export()
+    assert dict(local.column("cart")[0]) == expected

@@ -73,13 +73,11 @@ def test_types_that_not_every_format_has(local: Lake) -> None:
     assert local.polars().filter(pl.col("on") == date(2026, 3, 2)).collect().height == 1
 
 
-@pytest.mark.filterwarnings("ignore:no type holds", "ignore:the chosen schema")
-def test_a_type_that_cannot_widen_has_a_remedy(directory: Lake) -> None:
+@pytest.mark.filterwarnings("ignore:the chosen schema")
+def test_chosen_types_keep_a_stray_value_from_changing_the_table(directory: Lake) -> None:
     directory.send([{"amount": 1, "zip": "007"}])
     directory.export()
     directory.send([{"amount": "n/a"}])
-    with pytest.raises(MisuseError, match="`amount` cannot change from long to string"):
-        directory.export()
     with pytest.raises(MisuseError, match="`zip` cannot change from string to long"):
         directory.export(value_schema="n long, zip long")
     with pytest.raises(headwater.CorruptRecordError, match="offset 0"):

@@ -19,22 +19,10 @@ def retyped(old: TableColumns, new: TableColumns) -> list[str]:
     return sorted({path[0] for path, _, _ in _changes(old, new)})
 
 
-def check_new_text(before: State, after: State) -> None:
-    """Warns if a column becomes text. Raises an error if a stray value of plain JSON would do that to numbers."""
-    options = after.options
-    is_declared = after.has_schemas or options.keys() & {"value_schema", "envelope"}
+def warn_about_new_text(before: State, after: State) -> None:
     for path, old, new in _changes(before.columns, after.columns):
-        # Times were text in the records, and each new key of a map can bring another type.
-        is_expected = old in ("date", "timestamp", "timestamp_ntz") or before.columns.types().get(path[:-2]) == "map"
-        if new == "string" and (is_declared or is_expected):
+        if new == "string":
             warn(f"column `{'.'.join(path)}` changes from {old} to string, so its values now compare as text")
-        elif new == "string":
-            raise MisuseError(
-                f"column `{'.'.join(path)}` cannot change from {old} to string without changing values",
-                hint="name all fields with their types in `value_schema`, and keep values that do not fit with "
-                '`bad_rows="column"`',
-                arguments={"value_schema": None, "bad_rows": "column"},
-            )
 
 
 def check_partitioning(state: State, *, is_new: bool) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from headwater._headwater import Migration, TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import StorageError
+from headwater.lake._columns import retyped
 from headwater.lake._store import scratch_directory
 from headwater.lake._table import EPOCH, ConflictError, DataFile, MissingFileError, NewFile, State, Table
 
@@ -37,7 +38,9 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
         return _named_for_table(migration.rows(named), after)
 
     migration = Migration(before.inference, after.inference)
-    is_outdated = migration.affects(after.fields)
+    # When a struct becomes a map or text, its names become data, so they must be those of the records.
+    needs_names = (before.original_columns or after.original_columns) and retyped(before.fields, after.fields)
+    is_outdated = needs_names or migration.affects(after.fields)
     stored = before.columns if is_outdated else columns
     rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * max(len(columns.types()), len(stored.types()), 1)))
     with table.open(file) as source:

@@ -189,7 +189,7 @@ class Feed:
             inference = records.inference.without_counts() if records.inference else state.inference
         offsets = state.offsets | _ends(records)
         if state.is_provisional:
-            blank = replace(state, columns=TableColumns(), original_columns=None, folder_column="")
+            blank = replace(state, columns=TableColumns(), original_columns=None)
             state = replace(blank, is_provisional=offsets == state.offsets)
         migrated = Migration(state.inference, inference).columns(state.fields)
         columns = migrated.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))

@@ -16,11 +16,11 @@ from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.errors import MisuseError
 from headwater.lake._columns import (
-    check_new_text,
     check_partitioning,
     retyped,
     warn_about_hidden_columns,
     warn_about_new_names,
+    warn_about_new_text,
 )
 from headwater.lake._directory import ParquetDirectory, replacing
 from headwater.lake._files import committing
@@ -187,7 +187,7 @@ class Transfer:
     def _commit(self, table: Table, before: State, ends: dict[int, int]) -> None:
         records, state = self._feed.read(before, ends, sets_bad_aside=self._set_aside is not None)
         check_partitioning(state, is_new=not table.state)
-        check_new_text(before, state)
+        warn_about_new_text(before, state)
         warn_about_new_names(before, state)
         old = before.columns.types()
         changed = [f"{'.'.join(path)} {type}" for path, type in state.columns.types().items() if old.get(path) != type]

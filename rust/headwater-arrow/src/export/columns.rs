@@ -96,6 +96,7 @@ fn wider(old: &DataType, new: &DataType, name: &str) -> Result<DataType, ExportE
             let [key, value] = [0, 1].map(|at| wider(entry_type(old, at), entry_type(new, at), name));
             map_of(key?, Field::new("value", value?, true))
         }
+        (_, Utf8) if old.is_nested() => Utf8,
         _ => wider_scalar(old, new).ok_or_else(|| incompatible(name, old, new))?,
     })
 }

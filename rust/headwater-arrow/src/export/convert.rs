@@ -81,7 +81,6 @@ fn convert(
             let (offsets, entries) = map_entries(array, pair, name, warnings)?;
             Arc::new(MapArray::try_new(field.clone(), offsets, entries, nulls, false)?)
         }
-        // The fields of a struct that becomes a map may have no other type in common.
         (_, DataType::Utf8) if from.is_nested() => {
             Arc::new(json_texts(array).ok_or_else(|| incompatible(name, from, to))?)
         }

@@ -61,15 +61,15 @@ pub enum ExportError {
 impl Explain for ExportError {
     fn explain(&self) -> Explanation {
         match self {
-            Self::Incompatible { column, from, to } => {
-                format!("column `{column}` cannot change from {from} to {to} without changing values")
-                    .with_hint(
-                        "name all fields with their types in `value_schema`, and keep values that do not fit \
-                         with `bad_rows=\"column\"`",
-                    )
-                    .mentions("value_schema", None)
-                    .mentions("bad_rows", Some("column"))
-            }
+            Self::Incompatible { column, from, to } => format!(
+                "column `{column}` cannot change from {from} to {to} without changing values"
+            )
+            .with_hint(
+                "name all fields with the table's types in `value_schema`, and keep values that do not \
+                         fit with `bad_rows=\"column\"`",
+            )
+            .mentions("value_schema", None)
+            .mentions("bad_rows", Some("column")),
             _ => self.to_string().into(),
         }
     }

@@ -1,7 +1,7 @@
 //! Inferred schemas on generated values: a table holds every value, or says that it does not.
 
 use arrow_array::{Array, RecordBatch};
-use headwater_arrow::export::{ExportError, TableColumns};
+use headwater_arrow::export::TableColumns;
 use headwater_arrow::*;
 use headwater_record::Compression;
 use proptest::collection::{btree_map, vec};
@@ -33,6 +33,12 @@ fn only_values(bad_rows: Option<BadRows>) -> TableOptions {
 
 /// Returns whether a cell has the value. A string may be its JSON text.
 fn holds(cell: &Value, value: &Value) -> bool {
+    matches(cell, value, false)
+}
+
+/// `is_rewritten`: JSON text was made from stored columns, which do not tell a null from a missing field.
+fn matches(cell: &Value, value: &Value, is_rewritten: bool) -> bool {
+    let holds = |cell: &Value, value: &Value| matches(cell, value, is_rewritten);
     match (cell, value) {
         (Value::Number(cell), Value::Number(value)) => cell.as_f64() == value.as_f64(),
         (Value::Array(cells), Value::Array(values)) => {
@@ -41,8 +47,11 @@ fn holds(cell: &Value, value: &Value) -> bool {
         (Value::Object(cells), Value::Object(values)) => {
             cells.keys().chain(values.keys()).all(|name| holds(&cell[name], &value[name]))
         }
-        (Value::String(text), _) if !value.is_string() => serde_json::from_str(text)
-            .is_ok_and(|read: Value| read == *value || read.is_number() && holds(&read, value)),
+        (Value::String(text), _) if !value.is_string() => {
+            serde_json::from_str(text).is_ok_and(|read: Value| {
+                read == *value || (is_rewritten || read.is_number()) && holds(&read, value)
+            })
+        }
         _ => cell == value,
     }
 }
@@ -185,11 +194,9 @@ proptest! {
         let (old, new) = (scanned(&first), scanned(&[first.clone(), second].concat()));
         let columns = no_columns().widen(old.schema_ref()).unwrap();
         prop_assert_eq!(TableColumns::from_text(&columns.to_text()), Some(columns.clone()));
-        match columns.widen(new.schema_ref()).and_then(|wider| wider.convert(&old, &mut Vec::new())) {
-            Ok(batch) => for (row, object) in first.iter().enumerate() {
-                prop_assert!(holds(&row_of(&batch, row), object), "{} for {object}", row_of(&batch, row));
-            },
-            Err(error) => prop_assert!(matches!(&error, ExportError::Incompatible { to, .. } if to == "string"), "{error}"),
+        let batch = columns.widen(new.schema_ref()).unwrap().convert(&old, &mut Vec::new()).unwrap();
+        for (row, object) in first.iter().enumerate() {
+            prop_assert!(matches(&row_of(&batch, row), object, true), "{} for {object}", row_of(&batch, row));
         }
     }
 }
