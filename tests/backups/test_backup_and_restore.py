@@ -63,8 +63,9 @@ def write(cluster: Any, *topics: str, seed: int = 0, size: int = 100) -> None:
 
 
 def rows(cluster: Any, topic: str, **options: Any) -> list[dict[str, Any]]:
-    table = pa.table(headwater.scan(topic, cluster, **options)).drop_columns("topic")
-    return table.sort_by([("partition", "ascending"), ("offset", "ascending")]).to_pylist()
+    prefix = "__" if "value_format" in options else ""
+    table = pa.table(headwater.scan(topic, cluster, **options)).drop_columns(f"{prefix}topic")
+    return table.sort_by([(f"{prefix}partition", "ascending"), (f"{prefix}offset", "ascending")]).to_pylist()
 
 
 def log(cluster: Any, topic: str = "t") -> list[list[dict[str, Any]]]:

@@ -96,7 +96,9 @@ def test_the_first_records_decide(broker: Any, topic: str, tmp_path: Path, forma
     for to in (early, late):
         headwater.export(topic, broker, to, format=format)
     scan = getattr(pl, f"scan_{format}")
-    assert scan(early).collect().to_dicts() == scan(late).collect().to_dicts() == before.to_dicts()
+    for to in (early, late):
+        # Polars adds the column of a directory's folder.
+        assert scan(to).collect().drop("record_topic", strict=False).to_dicts() == before.to_dicts()
 
 
 def test_a_table_keeps_its_format_and_later_bad_records(broker: Any, topic: str, tmp_path: Path) -> None:
