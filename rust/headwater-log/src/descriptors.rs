@@ -30,6 +30,15 @@ pub(crate) enum FileKind {
 }
 
 impl FileKind {
+    /// All kinds, with the log last.
+    pub(crate) const ALL: [FileKind; 5] = [
+        FileKind::OffsetIndex,
+        FileKind::TimeIndex,
+        FileKind::TransactionIndex,
+        FileKind::TransactionChecksums,
+        FileKind::Log,
+    ];
+
     /// The file's extension, with the dot.
     pub(crate) const fn suffix(self) -> &'static str {
         match self {

@@ -40,6 +40,7 @@ mod log_dir;
 mod offset_index;
 mod producer_state;
 mod rebuild;
+mod replacement;
 mod scan;
 mod segment;
 mod segment_range;

@@ -25,7 +25,7 @@ use crate::time_index::TimeEntry;
 use crate::transaction_index::{AbortedEntry, BLOCK_ENTRIES, Checksum, checksums};
 
 /// Largest relative offset an index entry may hold; Kafka reads it as a signed number.
-const RELATIVE_OFFSET_MAX: i64 = i32::MAX as i64;
+pub(crate) const RELATIVE_OFFSET_MAX: i64 = i32::MAX as i64;
 
 /// Bytes that are copied at once from a removed file.
 const RESTORED_BYTES: usize = 1 << 20;
@@ -132,7 +132,7 @@ impl Indexes {
         self.offsets.has_pending() || self.times.has_pending() || self.aborted.has_pending()
     }
 
-    fn aborted_checksums(&self) -> Vec<Checksum> {
+    pub(crate) fn aborted_checksums(&self) -> Vec<Checksum> {
         self.aborted.in_memory().map_or_else(|| self.sealed_checksums.clone(), checksums)
     }
 
@@ -142,10 +142,9 @@ impl Indexes {
         self.aborted.seal();
     }
 
-    /// Takes over the file of the transaction index of a sealed segment.
-    pub(crate) fn inherit_aborted(&mut self, old: &Indexes) {
-        self.aborted = SparseIndex::sealed(old.aborted.len(), old.aborted.last());
-        self.sealed_checksums = old.aborted_checksums();
+    /// Returns the time from which retention counts the age of the segment.
+    pub(crate) fn newest_ms(&self) -> i64 {
+        if self.max_timestamp >= 0 { self.max_timestamp } else { self.opened_ms }
     }
 
     /// Returns whether an index file has reached its maximum size.
@@ -258,11 +257,6 @@ impl Segment {
         file_path(&self.folder, self.base_offset, kind)
     }
 
-    /// Returns the temporary path of the compacted version of a file. The next open removes left-over ones.
-    pub(crate) fn cleaned_path(&self, kind: FileKind) -> PathBuf {
-        with_suffix(self.path(kind), ".cleaned")
-    }
-
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -284,10 +278,10 @@ impl Segment {
         if let Some(file) = self.pinned_file() {
             return Ok(file);
         }
-        let file = self.sealed_file(context, FileKind::Log)?;
-        let Some(pinned) = self.pinned_file() else { return Ok(file) };
-        // Compaction may have replaced the file just before it was opened here. It pins the old file first, so use
-        // that one.
+        let opened = self.sealed_file(context, FileKind::Log);
+        let Some(pinned) = self.pinned_file() else { return opened };
+        // Compaction may have replaced or removed the file just before it was opened here. It pins the old file first,
+        // so use that one.
         context.descriptors.forget(self.id);
         Ok(pinned)
     }
@@ -689,6 +683,11 @@ pub(crate) struct PendingAppend {
 /// Returns `<folder>/<base offset, 20 digits><suffix>`.
 pub(crate) fn file_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
     folder.join(format!("{base_offset:020}{}", kind.suffix()))
+}
+
+/// Returns the temporary path of the compacted version of a file. The next open removes left-over ones.
+pub(crate) fn cleaned_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
+    with_suffix(file_path(folder, base_offset, kind), ".cleaned")
 }
 
 fn with_suffix(path: PathBuf, suffix: &str) -> PathBuf {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_record::{BatchView, DecompressBuffer, batches};
+use headwater_record::{AbortedFilter, BatchView, DecompressBuffer, batches};
 
 use super::generate::Random;
 use super::model::{Model, ModelBatch};
@@ -175,6 +175,14 @@ fn aborted(log: &Log, model: &Model, random: &mut Random) {
             !touches || listed,
             "the transaction of {producer_id} at {first} was aborted, and is not listed"
         );
+    }
+    let mut filter = AbortedFilter::new(slice.aborted.clone());
+    for view in batches(&buffer).flatten() {
+        let (header, is_hidden) = (view.header(), filter.hides(&view).expect("readable"));
+        let is_aborted = aborted.iter().any(|(producer_id, first, marker)| {
+            *producer_id == header.producer_id && (*first..*marker).contains(&header.base_offset)
+        });
+        assert_eq!(is_hidden, is_aborted || header.is_control(), "what a consumer skips: {header:?}");
     }
     for one in &slice.aborted {
         let known = model.is_compacted

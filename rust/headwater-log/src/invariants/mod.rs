@@ -51,6 +51,8 @@ pub struct InvariantsReport {
     pub retired: u64,
     /// Segments that lost records by compaction.
     pub compacted: u64,
+    /// Segments that were merged into others.
+    pub merged: u64,
 }
 
 impl InvariantsReport {
@@ -62,6 +64,7 @@ impl InvariantsReport {
         self.truncations += other.truncations;
         self.retired += other.retired;
         self.compacted += other.compacted;
+        self.merged += other.merged;
     }
 }
 
@@ -89,7 +92,7 @@ fn random_config(random: &mut Random) -> LogConfig {
         retention_ms: -1,
         cleanup_policy: [CleanupPolicy::DELETE, CleanupPolicy::COMPACT, CleanupPolicy::COMPACT_DELETE]
             [random.below(3) as usize],
-        min_cleanable_dirty_ratio: 0.0,
+        min_cleanable_dirty_ratio: if random.one_in(4) { 0.9 } else { 0.0 },
         delete_retention_ms: if random.one_in(2) { 0 } else { 1 << 40 },
         flush: random.one_in(2),
         verify_reads: random.one_in(2),
@@ -307,8 +310,13 @@ impl<'a, W: World> Run<'a, W> {
         self.model.may_be_compacted = true;
         self.model.committed = self.model.committed.max(self.log().high_watermark());
         self.log().set_replicated_offset(self.log().high_watermark());
+        if self.random.one_in(4) {
+            // A pass makes more changes than the power failures of `step` wait for.
+            self.world.crash_after(1 + self.random.below(150));
+        }
         let compacted = self.log().compact(now_ms, keys_max)?;
         self.report.compacted += compacted.segments as u64;
+        self.report.merged += compacted.merged as u64;
         // Removing temporary files ignores errors, including a power failure.
         if self.world.is_powered() {
             self.compacted();

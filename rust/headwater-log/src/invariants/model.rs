@@ -188,6 +188,7 @@ impl Model {
         }
         // Goes backwards, because later batches decide how transactions end and which keys are replaced.
         let mut ends: BTreeMap<i64, bool> = BTreeMap::new();
+        let mut lost_marker: BTreeMap<i64, bool> = BTreeMap::new();
         // The newest committed record of each key, and whether it is still in the log.
         let mut newest: BTreeMap<Vec<u8>, (i64, bool)> = BTreeMap::new();
         for batch in self.batches.iter_mut().rev().filter(|batch| batch.header.last_offset() >= self.start) {
@@ -199,7 +200,12 @@ impl Model {
             }
             if let Some(commit) = batch.marker() {
                 ends.insert(header.producer_id, commit);
+                lost_marker.insert(header.producer_id, after.is_none());
+                assert!(after.is_some() || may_forget_tombstones, "a marker was removed too early");
             } else {
+                let has_lost_marker =
+                    header.is_transactional() && lost_marker.get(&header.producer_id) == Some(&true);
+                assert!(!has_lost_marker || after.is_none(), "a batch outlives its marker: {header:?}");
                 let is_aborted = header.is_transactional() && ends.get(&header.producer_id) == Some(&false);
                 let is_decided = !header.is_transactional() || ends.contains_key(&header.producer_id);
                 let kept = after.as_ref().map(ModelBatch::records).unwrap_or_default();

@@ -12,6 +12,7 @@ use super::repair::remove_if_there;
 use super::{Inner, Log, parse_name};
 use crate::epoch_cache::EpochCache;
 use crate::error::{Damage, StorageError};
+use crate::rebuild::{LogFiles, SegmentRebuild};
 use crate::segment::Segment;
 use crate::segment_range::SegmentRange;
 
@@ -47,12 +48,19 @@ impl Log {
         remove_if_there(&self.0.context, &self.0.folder.join(INCOMPLETE_FILE))
     }
 
-    /// Makes sure that damaged segments no longer change: waits for compaction, and rolls a damaged active segment.
-    pub(crate) fn seal_damaged(&self) -> Result<(), StorageError> {
-        drop(self.0.compacting.lock());
+    /// Finds the holes in the damaged segments. They no longer change afterwards, because a damaged log is not compacted.
+    pub(crate) fn inspect(&self) -> Result<Vec<SegmentRebuild>, StorageError> {
+        // A segment that is merged meanwhile would look as if it were lost.
+        let _compaction_guard = self.0.compacting.lock();
+        let damage = self.damage();
+        self.seal_damaged(&damage)?;
+        LogFiles::of_open(self).inspect(&damage)
+    }
+
+    /// Rolls the active segment if it is damaged.
+    fn seal_damaged(&self, damage: &[Damage]) -> Result<(), StorageError> {
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
-        let damage = self.damage();
         let mut state = self.0.state();
         let active = Some(state.active.base_offset());
         if damage.iter().any(|damage| base_of(&damage.file) == active) {

@@ -49,11 +49,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::{LogConfig, LogIdentity, OpenHints};
-use crate::context::Context;
+use crate::context::{Context, read_failed};
 use crate::epoch_cache::EpochCache;
 use crate::error::{Damage, OpenError, StorageError};
 use crate::flusher::FlushState;
 use crate::producer_state::{Draft, Producers};
+use crate::replacement::finish_interrupted;
 use crate::segment::Segment;
 use crate::segment_range::SegmentRange;
 use crate::types::{Confirmation, EpochEnd, EpochStart, LogListener, ProducerView, Progress, RecoveryReport};
@@ -195,6 +196,7 @@ impl Log {
         hints: OpenHints,
     ) -> Result<(Log, RecoveryReport), OpenError> {
         repair::prepare_folder(&context, folder, &identity)?;
+        finish_interrupted(context.env.disk(), folder).map_err(|error| read_failed(folder, error))?;
         let mut loaded = load(&context, folder, &config, hints)?;
         repair::apply(&context, &mut loaded)?;
         let (report, is_new) = (std::mem::take(&mut loaded.report), loaded.repairs.create);

@@ -8,7 +8,7 @@ use headwater_record::control::EndTransactionMarker;
 use headwater_record::{BatchBuilder, Compression, Uuid};
 
 use super::Log;
-use crate::config::{LogConfig, LogIdentity, OpenHints};
+use crate::config::{CleanupPolicy, LogConfig, LogIdentity, OpenHints};
 use crate::error::{Damage, StorageError};
 use crate::types::{Isolation, Origin};
 
@@ -41,13 +41,34 @@ fn a_transaction_is_aborted_in_a_new_segment_during_a_read() {
     let folder = tempfile::tempdir().unwrap();
     let log = opened(folder.path());
     append(&log, &batch(4000, true), Origin::Client);
-    let segments = log.0.segments.load_full();
+    let segments = log.0.segments.load();
     let marker = EndTransactionMarker { commit: false, coordinator_epoch: 0 };
     append(&log, &marker.to_batch(0, PRODUCER, 0).expect("a marker"), Origin::Coordinator);
     assert_eq!(log.segment_count(), 2);
     let slice = log.read(0, 1, true, Isolation::LastStable).expect("readable");
+    let (segments, _) = log.0.with_offsets(segments);
     let aborted = log.0.aborted(&segments, 0, 0, &slice).expect("readable");
     assert_eq!((aborted.len(), &aborted), (1, &slice.aborted));
+}
+
+#[test]
+fn segments_are_compacted_and_merged_during_a_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = opened(folder.path());
+    log.set_config(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..LogConfig::clone(&log.config()) });
+    append(&log, &batch(4000, true), Origin::Client);
+    let marker = EndTransactionMarker { commit: false, coordinator_epoch: 0 };
+    append(&log, &marker.to_batch(0, PRODUCER, 0).expect("a marker"), Origin::Coordinator);
+    append(&log, &batch(4000, false), Origin::Client);
+    log.flush().expect("flushed");
+    let segments = log.0.segments.load_full();
+    let slice = log.read(0, 1, true, Isolation::LastStable).expect("readable");
+    assert_eq!(log.compact(0, 100).expect("compacted").merged, 1);
+    assert_eq!(log.0.aborted(&segments, 0, 0, &slice).expect("readable").len(), 1);
+    for segment in segments.iter() {
+        let found = segment.locate(&log.0.context, 0, segment.size()).expect("readable").expect("a batch");
+        assert_eq!((found.header.base_offset, found.end()), (segment.base_offset(), segment.size()));
+    }
 }
 
 #[test]

@@ -22,6 +22,8 @@ use crate::types::{Isolation, Slice};
 /// A fetch of a few MiB cannot reach this, since each transaction has a marker batch of 78 bytes.
 const ABORTED_MAX: usize = 1 << 20;
 
+type SegmentList = arc_swap::Guard<Arc<Vec<Arc<Segment>>>>;
+
 /// The cached position of a visibility bound. Consumers at the end of the log request the same bound repeatedly.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BoundPosition {
@@ -60,6 +62,18 @@ impl Log {
 }
 
 impl Inner {
+    /// Returns the offsets and the list of segments of one moment, given a list that was loaded before. An older list
+    /// could lack the marker of a transaction below the last stable offset.
+    pub(super) fn with_offsets(&self, mut segments: SegmentList) -> (SegmentList, Published) {
+        loop {
+            let (published, latest) = (self.published(), self.segments.load());
+            if Arc::ptr_eq(&segments, &latest) {
+                return (segments, published);
+            }
+            segments = latest;
+        }
+    }
+
     fn read(
         &self,
         offset: i64,
@@ -67,9 +81,7 @@ impl Inner {
         at_least_one: bool,
         isolation: Isolation,
     ) -> Result<Slice, ReadError> {
-        // Load the list before the offsets, so that the offsets are never older than the list.
-        let segments = self.segments.load();
-        let published = self.published();
+        let (segments, published) = self.with_offsets(self.segments.load());
         let progress = published.progress();
         if offset < progress.log_start || offset > progress.log_end {
             let (log_start, log_end) = (progress.log_start, progress.log_end);
@@ -219,11 +231,7 @@ impl Inner {
         offset: i64,
         slice: &Slice,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        // `segments` may be older than the last stable offset. Later markers are in segments that are not in this list.
-        let latest = self.segments.load();
-        let known_to = segments.last().map_or(-1, |last| last.base_offset());
-        let newer = latest.iter().filter(|segment| segment.base_offset() > known_to);
-        let searched = segments.iter().skip(from).chain(newer);
+        let searched = segments.iter().skip(from);
         let mut aborted = Vec::new();
         if searched.clone().all(|segment| segment.indexes().aborted.len() == 0) {
             return Ok(aborted);

@@ -17,6 +17,7 @@ use crate::config::LogIdentity;
 use crate::context::{Context, read_failed};
 use crate::descriptors::FileKind;
 use crate::error::{OpenError, StorageError};
+use crate::replacement::ignore_missing;
 use crate::segment::{Segment, file_path};
 
 /// Name of the file with the topic id.
@@ -141,18 +142,13 @@ fn has_cut_damage(context: &Context, loaded: &LoadedLog) -> bool {
 /// Removes the indexes and the log of a segment. The log is removed last, because index files without a log are
 /// recognized as left-overs. The snapshot is kept for now, since a crash may undo the removal of the log.
 pub(super) fn remove_segment_files(context: &Context, folder: &Path, base: i64) -> Result<(), StorageError> {
-    use FileKind::{Log, OffsetIndex, TimeIndex, TransactionChecksums, TransactionIndex};
-    for kind in [OffsetIndex, TimeIndex, TransactionIndex, TransactionChecksums, Log] {
+    for kind in FileKind::ALL {
         remove_if_there(context, &file_path(folder, base, kind))?;
     }
     Ok(())
 }
 
 pub(super) fn remove_if_there(context: &Context, path: &Path) -> Result<(), StorageError> {
-    match context.env.disk().remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(context.write_failed(path, "remove", error))
-        }
-        _ => Ok(()),
-    }
+    ignore_missing(context.env.disk().remove_file(path))
+        .map_err(|error| context.write_failed(path, "remove", error))
 }

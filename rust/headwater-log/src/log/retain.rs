@@ -219,7 +219,7 @@ impl Log {
                 break;
             }
             let indexes = segment.indexes();
-            let newest = if indexes.max_timestamp >= 0 { indexes.max_timestamp } else { indexes.opened_ms };
+            let newest = indexes.newest_ms();
             let too_old =
                 by_policy && config.retention_ms >= 0 && now_ms.saturating_sub(newest) > config.retention_ms;
             let too_large = excess > 0 && excess >= segment.size();

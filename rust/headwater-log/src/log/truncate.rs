@@ -9,6 +9,7 @@
 //! that ends below its recovery point, which recovery reports as data loss. If a crash undoes the removal of later
 //! segments, the scan above the lowered recovery point finds the gap and truncates there.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -83,7 +84,7 @@ impl Log {
         active.pin(&self.0.context)?;
         self.load_indexes(&active)?;
         let restored = self.producers_at(kept, end)?;
-        let outdated: Vec<i64> = self.snapshots()?.into_iter().filter(|offset| *offset > end).collect();
+        let outdated: BTreeSet<i64> = self.snapshots()?.into_iter().filter(|offset| *offset > end).collect();
         let sync_folder = self.0.context.open_folder(&self.0.folder)?;
         self.0.shrink_range(0, active.base_offset())?;
         self.announce_truncation()?;
@@ -351,7 +352,7 @@ impl Log {
     fn replace_files(
         &self,
         new: &Segment,
-        snapshots: &[i64],
+        snapshots: &BTreeSet<i64>,
         ordered: bool,
         sync_folder: impl Fn() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
@@ -426,13 +427,13 @@ impl Log {
         Ok(())
     }
 
-    fn remove_snapshots(&self, offsets: &[i64]) -> Result<(), StorageError> {
+    fn remove_snapshots(&self, offsets: &BTreeSet<i64>) -> Result<(), StorageError> {
         let mut paths = offsets.iter().map(|offset| snapshot_path(&self.0.folder, *offset));
         paths.try_for_each(|path| remove_if_there(&self.0.context, &path))
     }
 
-    /// Returns the offsets of all snapshots on disk, in order.
-    fn snapshots(&self) -> Result<Vec<i64>, StorageError> {
+    /// Returns the offsets of all snapshots on disk.
+    pub(super) fn snapshots(&self) -> Result<BTreeSet<i64>, StorageError> {
         let names = self.0.context.env.disk().read_dir(&self.0.folder);
         let names = names.map_err(|error| read_failed(&self.0.folder, error))?;
         let offset_of = |name: &str| match super::parse_name(name) {

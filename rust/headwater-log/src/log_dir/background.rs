@@ -192,8 +192,9 @@ impl Shared {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         for log in logs {
             match log.compact(now_ms, self.options.compaction_keys_max) {
-                Ok(compacted) if compacted.segments > 0 => tracing::info!(
-                    partition = %log.identity().topic_partition(), compacted.segments, compacted.bytes, "log compacted"
+                Ok(compacted) if compacted.segments + compacted.merged > 0 => tracing::info!(
+                    partition = %log.identity().topic_partition(), compacted.segments, compacted.merged, compacted.bytes,
+                    "log compacted"
                 ),
                 other => log_failure("compaction", other.map(|_| ())),
             }

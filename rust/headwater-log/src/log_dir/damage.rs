@@ -105,9 +105,10 @@ impl LogDir {
     /// # Errors
     /// [`StorageError`].
     pub fn inspect(&self, partition: &TopicPartition) -> Result<Vec<SegmentRebuild>, StorageError> {
-        let damage = self.damage(partition);
-        self.log(partition).iter().try_for_each(Log::seal_damaged)?;
-        self.files(partition)?.inspect(&damage)
+        match self.log(partition) {
+            Some(log) => log.inspect(),
+            None => self.files(partition)?.inspect(&self.damage(partition)),
+        }
     }
 
     /// Closes a log if it is open, puts the finished segments in place, and opens it again. Blocking.

@@ -1,7 +1,8 @@
 //! [`ReadOnlyDir`] and [`ReadOnlyLog`]: read the files of a stopped broker without changing them.
 //!
-//! There are two exceptions. After a power failure, records that are only in the journal are first written to their
-//! segments, as the next start would do. And [`ReadOnlyDir::skip_damage`] rewrites damaged segments.
+//! There are two exceptions. After a crash, records that are only in the journal are first written to their segments,
+//! and a committed compaction is finished, as the next start would do. And [`ReadOnlyDir::skip_damage`] rewrites
+//! damaged segments.
 //!
 //! The directory is locked, so that no broker can start meanwhile. Repairs are only made in memory: the log ends
 //! before an incomplete tail, and missing indexes are rebuilt.
@@ -21,6 +22,7 @@ use crate::error::{OpenError, ReadError, StorageError};
 use crate::journal::{Journal, Restore, restore_for_reading};
 use crate::log::{Log, load};
 use crate::rebuild::{LogFiles, SegmentRebuild};
+use crate::replacement::finish_interrupted;
 use crate::types::{Isolation, Progress, RecoveryReport, Slice, TimestampOffset};
 
 /// The data directory of a stopped broker.
@@ -159,6 +161,7 @@ impl ReadOnlyLog {
         hints: OpenHints,
     ) -> Result<ReadOnlyLog, OpenError> {
         let config = LogConfig::default();
+        finish_interrupted(context.env.disk(), folder).map_err(|error| read_failed(folder, error))?;
         let mut loaded = load(&context, folder, &config, hints)?;
         let report = std::mem::take(&mut loaded.report);
         let hints = OpenHints { high_watermark: loaded.log_end, ..hints };

@@ -30,6 +30,7 @@ use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Damage, StorageError};
 use crate::log::{Log, base_of, parse_name};
+use crate::replacement::finish_interrupted;
 use crate::segment::file_path;
 use crate::segment_range::SegmentRange;
 
@@ -81,6 +82,7 @@ impl LogFiles {
 
     pub(crate) fn of_closed(context: Context, folder: &Path, hints: OpenHints) -> Result<Self, StorageError> {
         let disk = context.env.disk();
+        finish_interrupted(disk, folder).map_err(|error| read_failed(folder, error))?;
         let entries = disk.read_dir(folder).map_err(|error| read_failed(folder, error))?;
         let names = || entries.iter().map(|entry| entry.name.as_str());
         let logs = names().filter_map(parse_name).filter(|(_, suffix)| *suffix == FileKind::Log.suffix());

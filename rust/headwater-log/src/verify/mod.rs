@@ -1,8 +1,8 @@
 //! Checking a stopped broker's files offline: every CRC, index entry, offset, snapshot and checkpoint.
 //!
 //! Nothing is repaired, except that records which a power failure has left in the journal are written to their
-//! segments. Each finding names a file and, if possible, a position. The files are read directly instead of opening the
-//! logs, so that problems that an open would silently repair are found, too.
+//! segments, and a committed compaction is finished. Each finding names a file and, if possible, a position. The files
+//! are read directly instead of opening the logs, so that problems that an open would silently repair are found, too.
 
 mod partition;
 mod replicas;

@@ -14,6 +14,7 @@ use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::log::{METADATA_FILE, SNAPSHOT_SIZE_MAX, parse_name, parse_topic_id};
 use crate::producer_state::Producers;
+use crate::replacement::finish_interrupted;
 use crate::segment::{file_path, snapshot_path};
 use crate::segment_range::{SegmentRange, missing_segment};
 
@@ -23,6 +24,7 @@ pub(super) fn verify(
     hints: OpenHints,
     report: &mut VerifyReport,
 ) -> io::Result<()> {
+    finish_interrupted(disk, folder)?;
     report.partitions += 1;
     metadata(disk, folder, report)?;
     let mut bases = BTreeSet::new();

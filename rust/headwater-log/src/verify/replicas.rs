@@ -19,6 +19,7 @@ use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::log::{parse_name, read_topic_id};
 use crate::log_dir::StoredOffsets;
+use crate::replacement::finish_interrupted;
 use crate::scan::{Found, Walk, WalkError};
 use crate::segment::file_path;
 
@@ -155,6 +156,7 @@ struct Replica<'d> {
 
 impl<'d> Replica<'d> {
     fn new(disk: &'d Disk, folder: PathBuf, hints: OpenHints) -> io::Result<Replica<'d>> {
+        finish_interrupted(disk, &folder)?;
         let names = disk.read_dir(&folder)?.into_iter().filter(|entry| !entry.is_dir);
         let mut segments: Vec<i64> = names
             .filter_map(|entry| match parse_name(&entry.name) {

@@ -318,7 +318,7 @@ impl Indexes {
 /// The expected content of the transaction index.
 #[derive(Default)]
 struct Aborted {
-    /// Compaction keeps markers and their entries even if it removes the records.
+    /// Compaction keeps an entry for as long as its marker, even if it removes the records.
     markers: BTreeSet<AbortMarker>,
     /// Entries of aborted transactions that still have records.
     entries: Vec<AbortedEntry>,

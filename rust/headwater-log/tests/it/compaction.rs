@@ -10,10 +10,10 @@ use headwater_record::{BatchBuilder, Compression, DecompressBuffer, batches};
 use crate::damage::start;
 use crate::support::*;
 
-const KEYS_MAX: usize = 1_000_000;
-const HOUR: i64 = 3_600_000;
+pub(crate) const KEYS_MAX: usize = 1_000_000;
+pub(crate) const HOUR: i64 = 3_600_000;
 
-fn config() -> LogConfig {
+pub(crate) fn config() -> LogConfig {
     LogConfig {
         cleanup_policy: CleanupPolicy::COMPACT,
         min_cleanable_dirty_ratio: 0.0,
@@ -27,7 +27,11 @@ fn opened(path: &Path) -> Log {
 }
 
 /// Builds a batch of these keys and values, optionally of a transactional producer.
-fn keyed(codec: Compression, producer: Option<(i64, i32)>, records: &[(&str, Option<&str>)]) -> Vec<u8> {
+pub(crate) fn keyed(
+    codec: Compression,
+    producer: Option<(i64, i32)>,
+    records: &[(&str, Option<&str>)],
+) -> Vec<u8> {
     let mut builder = BatchBuilder::new(codec);
     if let Some((producer_id, sequence)) = producer {
         builder.set_producer(producer_id, 0, sequence);
@@ -39,12 +43,12 @@ fn keyed(codec: Compression, producer: Option<(i64, i32)>, records: &[(&str, Opt
     builder.finish().expect("a batch").to_vec()
 }
 
-fn append(log: &Log, batch: Vec<u8>) -> i64 {
+pub(crate) fn append(log: &Log, batch: Vec<u8>) -> i64 {
     log.append_as_leader(batch, 0, Origin::Client, 0).expect("appended").first_offset
 }
 
 /// Seals, flushes and commits everything so far, which compaction requires.
-fn seal_and_commit(log: &Log) {
+pub(crate) fn seal_and_commit(log: &Log) {
     let filler = "x".repeat(3_000);
     for _ in 0..2 {
         append(log, keyed(Compression::None, None, &[("filler", Some(&filler))]));
@@ -54,7 +58,7 @@ fn seal_and_commit(log: &Log) {
 }
 
 /// Returns offset, key and value of every record except the fillers.
-fn records(log: &Log) -> Vec<(i64, String, Option<String>)> {
+pub(crate) fn records(log: &Log) -> Vec<(i64, String, Option<String>)> {
     let (bytes, mut buffer) = (read_all(log, log.log_start()), DecompressBuffer::new());
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut found = Vec::new();
@@ -242,8 +246,10 @@ fn consumers_skip_empty_batches() {
     let folder = tempfile::tempdir().unwrap();
     let log = opened(folder.path());
     append(&log, keyed(Compression::None, None, &[("first", Some("1"))]));
+    // The last batch of a producer stays, without its record.
+    log.append_as_leader(batch_of(0, 1, Some((7, 0, 0, false))), 0, Origin::Client, 0).expect("appended");
     for round in 0..400 {
-        append(&log, keyed(Compression::None, None, &[("same", Some(&format!("a value of round {round}")))]));
+        append(&log, keyed(Compression::None, None, &[("key", Some(&format!("a value of round {round}")))]));
     }
     seal_and_commit(&log);
     assert!(log.compact(0, KEYS_MAX).expect("compacted").segments > 5);

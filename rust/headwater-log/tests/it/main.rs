@@ -10,6 +10,7 @@ mod faults;
 mod golden;
 mod invariants;
 mod journal;
+mod merging;
 mod preallocation;
 mod reading;
 mod recovery;

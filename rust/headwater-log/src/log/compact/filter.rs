@@ -4,23 +4,19 @@ use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use headwater_env::DiskFile;
 use headwater_record::{
     BatchHeader, BatchView, DecompressBuffer, Filtered, RecordView, filter_records, without_records,
 };
 
-use super::files::CleanedFiles;
+use super::files::{NewSegment, SegmentWriter};
 use super::keys::OffsetMap;
 use super::{Failure, Scope, for_each_batch};
-use crate::context::Context;
-use crate::descriptors::FileKind;
 use crate::error::StorageError;
+use crate::log::load::read_snapshot;
 use crate::log::{Log, marker_of};
+use crate::producer_state::is_barrier;
 use crate::scan::Walk;
-use crate::segment::{Indexes, Segment};
-
-/// Size of the write buffer in bytes.
-const WRITE_SIZE: usize = 256 << 10;
+use crate::segment::Segment;
 
 /// Filters the batches of a log in order, from the log start.
 pub(super) struct SegmentFilter<'a> {
@@ -33,18 +29,16 @@ pub(super) struct SegmentFilter<'a> {
     replicated: i64,
     /// The offset after the last batch that has lost a tombstone or its marker.
     forgotten: Cell<i64>,
-    /// Base offsets of the last batch and the last marker of each active producer. They are kept, because producer
-    /// state must be recoverable from the log alone.
-    last_of_producers: HashSet<i64>,
-    /// Producers whose current transaction still has a batch in the log, so its marker must be kept.
+    needed: NeededHeaders,
+    /// Producers whose current transaction still has a batch in the log or is open in a snapshot, so its marker must be
+    /// kept.
     in_transaction: HashSet<i64>,
-    /// The leader epoch of the previous batch.
-    leader_epoch: Option<i32>,
 }
 
 impl<'a> SegmentFilter<'a> {
     pub(super) fn new(
         log: &Log,
+        segments: &[Arc<Segment>],
         scope: &'a Scope,
         newest: &'a OffsetMap,
         now_ms: i64,
@@ -56,9 +50,8 @@ impl<'a> SegmentFilter<'a> {
             horizon_ms: now_ms.saturating_add(log.config().delete_retention_ms),
             replicated: log.replicated_offset(),
             forgotten: Cell::new(0),
-            last_of_producers: last_of_producers(log, &scope.segments)?,
+            needed: NeededHeaders::new(log, segments)?,
             in_transaction: HashSet::new(),
-            leader_epoch: None,
         })
     }
 
@@ -71,26 +64,45 @@ impl<'a> SegmentFilter<'a> {
     pub(super) fn filter_segment<'s>(
         &mut self,
         log: &'s Log,
-        segment: &'s Segment,
-    ) -> Result<Option<FilteredSegment<'s>>, StorageError> {
-        let context = &log.0.context;
-        let mut target = Target::new(segment, context, log.config().index_interval_bytes);
+        segment: &'s Arc<Segment>,
+    ) -> Result<Option<NewSegment<'s>>, StorageError> {
+        self.note_open_transactions(log, segment.base_offset())?;
+        let mut writer = SegmentWriter::new(log, std::slice::from_ref(segment));
+        let mut removed_aborts = Vec::new();
         for_each_batch(log, segment, segment.base_offset(), |found, view, buffer| {
-            let is_last = found.end() == segment.size();
+            let (header, is_last) = (view.header(), found.end() == segment.size());
             match self.filter_batch(view, buffer, is_last)? {
-                Filtered::Whole => target.add(view.bytes())?,
+                Filtered::Whole => writer.add(view.bytes())?,
                 Filtered::Part(batch) => {
                     // A batch that was already empty does not change.
                     if batch != view.bytes() {
-                        target.begin(found.position)?;
+                        writer.begin()?;
                     }
-                    target.add(&batch)?;
+                    writer.add(&batch)?;
                 }
-                Filtered::Nothing => target.begin(found.position)?,
+                Filtered::Nothing => {
+                    writer.begin()?;
+                    if marker_of(view)?.is_some_and(|marker| !marker.commit) {
+                        removed_aborts.push(header.last_offset());
+                    }
+                }
             }
             Ok(true)
         })?;
-        target.finish()
+        // Without its marker, an entry would make consumers skip the producer's later transactions.
+        writer.finish(|entry| removed_aborts.binary_search(&entry.last_offset).is_err())
+    }
+
+    /// Keeps the markers of the transactions that are open in the snapshot at `offset`. Recovery and truncation may
+    /// replay the log from there, and would never see them end.
+    fn note_open_transactions(&mut self, log: &Log, offset: i64) -> Result<(), StorageError> {
+        if self.scope.snapshots.contains(&offset)
+            && let Some(producers) = read_snapshot(&log.0.context, log.folder(), offset)?
+        {
+            let open = producers.views().filter(|producer| producer.current_transaction_first_offset >= 0);
+            self.in_transaction.extend(open.map(|producer| producer.producer_id));
+        }
+        Ok(())
     }
 
     fn filter_batch(
@@ -105,11 +117,7 @@ impl<'a> SegmentFilter<'a> {
         if header.base_offset >= self.newest.mapped_to() {
             return Ok(Filtered::Whole);
         }
-        let epoch = header.partition_leader_epoch;
-        let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
-        // The last batch stays, so that the segment still ends where the next one begins. The first batch of each
-        // leader epoch stays, so that a new replica learns from the copied log where the epochs begin.
-        let keeps_header = is_last || begins_epoch || self.last_of_producers.contains(&header.base_offset);
+        let keeps_header = self.needed.includes(header, is_last);
         if header.is_control() {
             return self.filter_marker(view, buffer, keeps_header);
         }
@@ -137,9 +145,15 @@ impl<'a> SegmentFilter<'a> {
         keeps_header: bool,
     ) -> Result<Filtered, Failure> {
         let header = view.header();
+        if header.record_count == 0 && !keeps_header {
+            // Apache Kafka empties a marker before it removes the batch.
+            return Ok(Filtered::Nothing);
+        }
+        if marker_of(view)?.is_none() || is_barrier(header) {
+            return Ok(Filtered::Whole);
+        }
         let ends_something = self.in_transaction.remove(&header.producer_id);
-        let is_commit = marker_of(view)?.is_some_and(|marker| marker.commit);
-        if !is_commit || ends_something || keeps_header {
+        if ends_something || keeps_header {
             return Ok(Filtered::Whole);
         }
         if self.forgets(header) {
@@ -167,6 +181,30 @@ impl<'a> SegmentFilter<'a> {
     }
 }
 
+/// Decides which batches stay even if they have no records.
+pub(super) struct NeededHeaders {
+    /// Base offsets of the last batch and the last marker of each active producer. They are kept, because producer
+    /// state must be recoverable from the log alone.
+    last_of_producers: HashSet<i64>,
+    /// The leader epoch of the previous batch.
+    leader_epoch: Option<i32>,
+}
+
+impl NeededHeaders {
+    pub(super) fn new(log: &Log, segments: &[Arc<Segment>]) -> Result<Self, StorageError> {
+        Ok(NeededHeaders { last_of_producers: last_of_producers(log, segments)?, leader_epoch: None })
+    }
+
+    /// Returns whether a batch must stay. Call this for every batch, in order.
+    pub(super) fn includes(&mut self, header: &BatchHeader, is_last: bool) -> bool {
+        let epoch = header.partition_leader_epoch;
+        let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
+        // The last batch stays, so that the segment still ends where the next one begins. The first batch of each
+        // leader epoch stays, so that a new replica learns from the copied log where the epochs begin.
+        is_last || begins_epoch || self.last_of_producers.contains(&header.base_offset)
+    }
+}
+
 fn last_of_producers(log: &Log, segments: &[Arc<Segment>]) -> Result<HashSet<i64>, StorageError> {
     let remembered: HashSet<i64> = log.producers().iter().map(|producer| producer.producer_id).collect();
     // Key: producer id, and whether the batch is a marker.
@@ -183,92 +221,4 @@ fn last_of_producers(log: &Log, segments: &[Arc<Segment>]) -> Result<HashSet<i64
         }
     }
     Ok(last.into_values().collect())
-}
-
-/// The filtered copy of a segment. It has no file until the first difference from the old segment.
-struct Target<'a> {
-    segment: &'a Segment,
-    context: &'a Context,
-    interval: u32,
-    indexes: Indexes,
-    file: Option<(CleanedFiles<'a>, DiskFile)>,
-    size: u64,
-    pending: Vec<u8>,
-}
-
-/// A filtered segment, written and synced under a temporary name.
-pub(super) struct FilteredSegment<'a> {
-    pub(super) files: CleanedFiles<'a>,
-    pub(super) size: u64,
-    pub(super) indexes: Indexes,
-}
-
-impl FilteredSegment<'_> {
-    pub(super) fn size(&self) -> u64 {
-        self.size
-    }
-}
-
-impl<'a> Target<'a> {
-    fn new(segment: &'a Segment, context: &'a Context, interval: u32) -> Self {
-        let indexes = Indexes::empty(context.env.wall_ms());
-        Target { segment, context, interval, indexes, file: None, size: 0, pending: Vec::new() }
-    }
-
-    /// Creates the file at the first difference, and copies the old segment up to `position` into it.
-    fn begin(&mut self, position: u64) -> Result<(), StorageError> {
-        if self.file.is_some() {
-            return Ok(());
-        }
-        let files = CleanedFiles::of(self.segment, self.context);
-        let file = files.create(FileKind::Log)?;
-        self.file = Some((files, file));
-        let old = self.segment.log_file(self.context)?;
-        let mut copied = 0;
-        let mut buffer = Vec::new();
-        while copied < position {
-            buffer.resize((position - copied).min(WRITE_SIZE as u64) as usize, 0);
-            let read = old.read_exact_at(&mut buffer, copied);
-            read.map_err(|error| crate::context::read_failed(&self.segment.path(FileKind::Log), error))?;
-            self.write(&buffer, copied)?;
-            copied += buffer.len() as u64;
-        }
-        Ok(())
-    }
-
-    fn add(&mut self, batch: &[u8]) -> Result<(), StorageError> {
-        // The header is always valid here: the batch was read from the log or has just been built.
-        if let Ok(header) = BatchHeader::parse(batch) {
-            self.indexes.add_batch(self.segment.base_offset(), self.size, &header, self.interval);
-        }
-        self.size += batch.len() as u64;
-        if self.file.is_some() {
-            self.pending.extend_from_slice(batch);
-            if self.pending.len() >= WRITE_SIZE {
-                self.write_pending()?;
-            }
-        }
-        Ok(())
-    }
-
-    fn write_pending(&mut self) -> Result<(), StorageError> {
-        let pending = std::mem::take(&mut self.pending);
-        self.write(&pending, self.size - pending.len() as u64)?;
-        self.pending = pending;
-        self.pending.clear();
-        Ok(())
-    }
-
-    fn write(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
-        let Some((files, file)) = &self.file else { return Ok(()) };
-        file.write_all_at(bytes, position).map_err(|error| files.failed(FileKind::Log, error))
-    }
-
-    fn finish(mut self) -> Result<Option<FilteredSegment<'a>>, StorageError> {
-        self.write_pending()?;
-        self.indexes.add_time_entry(self.segment.base_offset());
-        let Some((files, file)) = self.file else { return Ok(None) };
-        file.sync().map_err(|error| files.failed(FileKind::Log, error))?;
-        Ok(Some(FilteredSegment { files, size: self.size, indexes: self.indexes }))
-    }
 }

@@ -5,12 +5,14 @@
 
 use std::collections::HashMap;
 use std::hash::Hasher;
+use std::sync::Arc;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::{Scope, for_each_batch};
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::segment::Segment;
 
 /// The newest offset of each key.
 pub(super) struct OffsetMap {
@@ -21,12 +23,17 @@ pub(super) struct OffsetMap {
 
 impl OffsetMap {
     /// Reads the keys of the part that was not compacted yet, up to about `keys_max` keys, but at least one batch.
-    pub(super) fn read(log: &Log, scope: &Scope, keys_max: usize) -> Result<OffsetMap, StorageError> {
+    pub(super) fn read(
+        log: &Log,
+        segments: &[Arc<Segment>],
+        scope: &Scope,
+        keys_max: usize,
+    ) -> Result<OffsetMap, StorageError> {
         let mut seed = [0; 16];
         log.0.context.env.fill_random(&mut seed);
         let mut newest = OffsetMap { seed, offsets: HashMap::new(), mapped_to: scope.dirty_from };
         let mut is_full = false;
-        for segment in &scope.segments {
+        for segment in segments {
             for_each_batch(log, segment, scope.dirty_from, |_, view, buffer| {
                 let header = view.header();
                 is_full = newest.offsets.len() >= keys_max && newest.mapped_to > scope.dirty_from;

@@ -8,20 +8,19 @@
 //!
 //! A pass first reads the keys of records that arrived since the last pass ([`keys`]). Then it filters all segments
 //! from the log start ([`filter`]). It drops replaced records, records of aborted transactions, and tombstones and
-//! markers that are older than `delete.retention.ms` and that every replica has. Offsets never change. The new file
-//! replaces the old one in a single rename ([`replace`]), so a crash leaves either the old or the new version.
+//! markers that are older than `delete.retention.ms` and that every replica has. Offsets never change. Finally, it
+//! merges small segments ([`merge`]), even if there were too few new records to filter. Each new segment replaces the
+//! old ones atomically ([`replace`]), so a crash leaves either the old or the new version.
 //!
 //! Readers continue where they were. The leader tells its followers up to which offset every replica has the records.
-//!
-//! Deliberately absent: merging small segments, and removing abort markers, because their entries in the transaction
-//! index would have to be removed in the same atomic step.
 
 mod files;
 mod filter;
 mod keys;
+mod merge;
 mod replace;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,14 +41,36 @@ use crate::segment::Segment;
 pub struct Compacted {
     /// Number of segments from which records were removed.
     pub segments: usize,
+    /// Number of segments that were merged into earlier ones.
+    pub merged: usize,
     /// Number of bytes removed.
     pub bytes: u64,
 }
 
-/// The input of a pass, fixed when it begins.
+/// The segments of a log at one moment, and how many of them compaction may change.
+struct Settled {
+    all: Arc<Vec<Arc<Segment>>>,
+    /// This many are sealed, synced, below the last stable offset, and older than `min.compaction.lag.ms`.
+    count: usize,
+    log_start: i64,
+    generation: u64,
+}
+
+impl Settled {
+    fn segments(&self) -> &[Arc<Segment>] {
+        &self.all[..self.count]
+    }
+
+    /// Returns the segments. Drop each one as soon as it is replaced, which frees its file descriptor and disk space.
+    fn into_segments(self) -> Vec<Arc<Segment>> {
+        self.segments().to_vec()
+    }
+}
+
+/// The input of filtering, fixed when it begins.
 struct Scope {
-    /// Segments that are sealed, flushed and below the last stable offset, oldest first.
-    segments: Vec<Arc<Segment>>,
+    /// The offsets of the producer snapshots.
+    snapshots: BTreeSet<i64>,
     dirty_from: i64,
     aborted: Aborted,
     decompressed_size_max: usize,
@@ -72,16 +93,16 @@ impl Aborted {
 }
 
 impl Log {
-    /// Compacts the log if its cleanup policy has `compact` and enough records are new. One pass handles about
-    /// `keys_max` keys; the next pass continues from there. Blocks for as long as it takes to read the log, but does
-    /// not block appends, reads and flushes.
+    /// If the cleanup policy has `compact`, compacts the log when enough records are new, and merges small segments.
+    /// One pass handles about `keys_max` keys; the next pass continues from there. Blocks for as long as it takes to
+    /// read the log, but does not block appends and reads. Flushes only wait while files are renamed and removed.
     ///
     /// # Errors
     /// [`StorageError`]. A log with known [damage](Log::damage) is not compacted.
     pub fn compact(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
         let _compaction_guard = self.0.compacting.lock();
         self.check_not_closing()?;
-        if !self.damage().is_empty() {
+        if !self.config().cleanup_policy.compact || !self.damage().is_empty() {
             return Ok(Compacted::default());
         }
         let generation = self.0.generation();
@@ -129,26 +150,39 @@ impl Log {
     }
 
     fn compact_locked(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
-        let Some(scope) = self.compactable(now_ms)? else { return Ok(Compacted::default()) };
-        let newest = OffsetMap::read(self, &scope, keys_max)?;
-        let mut filter = SegmentFilter::new(self, &scope, &newest, now_ms)?;
+        let mut compacted = self.filter_segments(now_ms, keys_max)?;
+        // Each round removes a segment. The limit ends the pass even if new ones keep arriving.
+        for _ in 0..self.segment_count() {
+            if !self.merge_segments(now_ms, &mut compacted)? {
+                break;
+            }
+        }
+        Ok(compacted)
+    }
+
+    fn filter_segments(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
+        let settled = self.settled(now_ms);
+        let Some(scope) = self.compactable(&settled, now_ms)? else { return Ok(Compacted::default()) };
+        let segments = settled.into_segments();
+        let newest = OffsetMap::read(self, &segments, &scope, keys_max)?;
+        let mut filter = SegmentFilter::new(self, &segments, &scope, &newest, now_ms)?;
         let (mut compacted, mut persisted) = (Compacted::default(), 0);
-        let is_known = |segment: &&Arc<Segment>| segment.base_offset() < newest.mapped_to();
-        for segment in scope.segments.iter().take_while(is_known) {
-            let Some(filtered) = filter.filter_segment(self, segment)? else { continue };
-            let size = filtered.size();
+        let is_known = |segment: &Arc<Segment>| segment.base_offset() < newest.mapped_to();
+        for segment in segments.into_iter().take_while(is_known) {
+            let Some(filtered) = filter.filter_segment(self, &segment)? else { continue };
+            let removed_bytes = filtered.removed_bytes();
             if filter.forgotten() > persisted {
                 // Durably record up to which offset tombstones and markers are removed, before removing them.
                 self.inherit_forgotten(filter.forgotten());
                 self.0.context.persist_offsets()?;
                 persisted = filter.forgotten();
             }
-            if !self.replace(segment, filtered, scope.generation)? {
+            if !self.replace(filtered, &scope.snapshots, scope.generation)? {
                 // The log was truncated or the segment deleted meanwhile. The next pass handles the rest.
                 return Ok(compacted);
             }
             compacted.segments += 1;
-            compacted.bytes += segment.size().saturating_sub(size);
+            compacted.bytes += removed_bytes;
         }
         let _flush_guard = self.0.lock_flushing();
         if self.0.published().generation == scope.generation {
@@ -158,44 +192,47 @@ impl Log {
         Ok(compacted)
     }
 
-    /// Returns what to compact, if there is enough.
-    fn compactable(&self, now_ms: i64) -> Result<Option<Scope>, StorageError> {
-        let config = self.0.config.load();
-        if !config.cleanup_policy.compact {
-            return Ok(None);
-        }
-        let published = self.0.published();
-        if published.high_watermark < self.0.reloaded_to.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
+    fn settled(&self, now_ms: i64) -> Settled {
+        let lag_ms = self.config().min_compaction_lag_ms;
+        // The last segment of the range must keep its name.
+        let promised = self.0.range.lock().map(|range| range.last);
+        let state = self.0.state();
+        let (all, published) = (self.0.segments.load_full(), self.0.published());
+        // After a crash, the next flush also writes files below the recovery point.
+        let unsynced = state.unsynced.first().map(|segment| segment.base_offset());
+        let unwritten = state.unsynced_snapshots.first().map(|(offset, _)| *offset);
+        let is_stable_known = published.high_watermark >= self.0.reloaded_to.load(Ordering::Relaxed);
+        drop(state);
         let decided = published.progress().last_stable.min(published.synced);
-        let all = self.0.segments.load();
-        let next_base = |index: usize| all.get(index + 1).map(|next| next.base_offset());
-        let is_compactable = |index: &usize| {
-            let newest = all[*index].indexes().max_timestamp;
-            next_base(*index).is_some_and(|next| next <= decided)
-                && (config.min_compaction_lag_ms == 0
-                    || now_ms.saturating_sub(newest) >= config.min_compaction_lag_ms)
+        let end = [promised, unsynced, unwritten].into_iter().flatten().fold(decided, i64::min);
+        let is_settled = |pair: &&[Arc<Segment>]| {
+            pair[1].base_offset() <= end
+                && (lag_ms == 0 || now_ms.saturating_sub(pair[0].indexes().max_timestamp) >= lag_ms)
         };
-        let count = (0..all.len()).take_while(is_compactable).count();
-        let dirty_from = self.0.cleaned.load(Ordering::Relaxed).max(published.log_start);
-        let is_clean = |index: &usize| next_base(*index).is_some_and(|next| next <= dirty_from);
-        let (clean, dirty) = all[..count].split_at((0..count).take_while(is_clean).count());
-        let size = |segments: &[Arc<Segment>]| segments.iter().map(|one| one.size()).sum::<u64>();
+        let count = if is_stable_known { all.windows(2).take_while(is_settled).count() } else { 0 };
+        Settled { all, count, log_start: published.log_start, generation: published.generation }
+    }
+
+    /// Returns what to filter, if there is enough.
+    fn compactable(&self, settled: &Settled, now_ms: i64) -> Result<Option<Scope>, StorageError> {
+        let config = self.config();
+        let dirty_from = self.cleaned().max(settled.log_start);
+        let is_clean = |index: &usize| settled.all[index + 1].base_offset() <= dirty_from;
+        let dirty = &settled.segments()[(0..settled.count).take_while(is_clean).count()..];
         let Some(oldest) = dirty.first() else { return Ok(None) };
-        let ratio = size(dirty) as f64 / (size(dirty) + size(clean)).max(1) as f64;
+        let ratio = size_of_all(dirty) as f64 / size_of_all(settled.segments()).max(1) as f64;
         if ratio < config.min_cleanable_dirty_ratio
             && !self.is_overdue(oldest, now_ms, config.max_compaction_lag_ms)?
         {
             return Ok(None);
         }
-        let aborted = self.aborted(&all)?;
+        let aborted = self.aborted(&settled.all)?;
         Ok(Some(Scope {
-            segments: all[..count].to_vec(),
+            snapshots: self.snapshots()?,
             dirty_from,
             aborted,
             decompressed_size_max: config.decompressed_size_max,
-            generation: published.generation,
+            generation: settled.generation,
         }))
     }
 
@@ -220,6 +257,10 @@ impl Log {
         }
         Ok(aborted)
     }
+}
+
+fn size_of_all(segments: &[Arc<Segment>]) -> u64 {
+    segments.iter().map(|segment| segment.size()).sum()
 }
 
 /// Calls `visit` for every batch of a segment that reaches `from` or beyond, after checking its CRC. Stops when `visit`

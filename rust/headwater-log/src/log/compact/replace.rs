@@ -1,78 +1,61 @@
-//! Replacing a segment with its compacted version.
+//! Replacing adjacent segments of an open log with a new one; [`crate::replacement`] describes the steps on disk.
 //!
-//! ```text
-//!   write and sync new indexes ─► remove old indexes ─► rename .log.cleaned to .log ─► rename new indexes
-//! ```
-//!
-//! The rename of the log file is the atomic step. After a power failure there is a complete log file, either with its
-//! own indexes or without any; missing ones are rebuilt. The transaction index does not change, because offsets and
-//! markers do not. Readers of the old segment keep its files open; the disk space is freed when the last one is done.
+//! Readers may still use the old segments. So these keep their log files open and their indexes in memory, and their
+//! disk space is freed when the last reader is done.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 
-use super::files::KINDS;
-use super::filter::FilteredSegment;
-use crate::descriptors::FileKind;
+use super::files::NewSegment;
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::replacement::Replacement;
 use crate::segment::Segment;
 
 impl Log {
-    /// Replaces `old` with `new`. Returns `false` and drops `new` if `old` was deleted or the log was truncated since
-    /// `generation`.
+    /// Replaces the segments from which `new` was made, and removes the `snapshots` inside it. Returns `false` and drops
+    /// `new` if one of the segments was deleted, or the log was truncated since `generation`.
     pub(super) fn replace(
         &self,
-        old: &Arc<Segment>,
-        new: FilteredSegment<'_>,
+        new: NewSegment<'_>,
+        snapshots: &BTreeSet<i64>,
         generation: u64,
     ) -> Result<bool, StorageError> {
-        let context = &self.0.context;
-        let disk = context.env.disk();
-        let FilteredSegment { files, size, mut indexes } = new;
-        files.write_index(FileKind::OffsetIndex, &mut indexes.offsets)?;
-        files.write_index(FileKind::TimeIndex, &mut indexes.times)?;
-
+        let (context, folder) = (&self.0.context, &self.0.folder);
+        let NewSegment { old, files, size, indexes } = new;
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
-        let is_there = self.0.segments.load().iter().any(|segment| Arc::ptr_eq(segment, old));
-        if !is_there || self.0.published().generation != generation {
-            return Ok(false);
-        }
-        self.0.discard_journal(old.base_offset() + 1)?;
-        old.pin(context)?;
-        self.load_indexes(old)?;
-        let sync_folder = context.open_folder(&self.0.folder)?;
-        // From here on, a partial failure would leave files and memory inconsistent, so any error takes the directory
-        // offline.
-        let failed = |path: &Path, operation, error| context.health.fail(path, operation, error);
-        for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
-            let path = old.path(kind);
-            disk.remove_file(&path).map_err(|error| failed(&path, "remove", error))?;
-        }
-        sync_folder()?;
-        for kind in KINDS {
-            let (from, to) = (old.cleaned_path(kind), old.path(kind));
-            disk.rename(&from, &to).map_err(|error| failed(&from, "rename", error))?;
-            if kind == FileKind::Log {
-                // The new indexes must never be durable together with the old log.
-                sync_folder()?;
-            }
-        }
-        sync_folder()?;
+        // Retention deletes the oldest segments first, so all of `old` exist if the first one does.
+        let segments = self.0.segments.load_full();
+        let first = segments.iter().position(|segment| Arc::ptr_eq(segment, &old[0]));
+        let Some(first) = first.filter(|_| self.0.generation() == generation) else { return Ok(false) };
+        let replaced = first..first + old.len();
+        let replacement =
+            Replacement { base: old[0].base_offset(), end: segments[replaced.end].base_offset() };
+        let mut offsets: BTreeSet<i64> = old.iter().map(|segment| segment.base_offset()).collect();
+        offsets.extend(snapshots.range(replacement.base..replacement.end));
 
-        indexes.inherit_aborted(&old.indexes());
-        let segment = Arc::new(Segment::new(&self.0.folder, old.base_offset(), size, 0, None, indexes));
+        // The entries of the journal refer to positions in the old files.
+        self.0.discard_journal(replacement.end)?;
+        let sync_folder = context.open_folder(folder)?;
+        old.iter()
+            .try_for_each(|segment| segment.pin(context).and_then(|_| self.load_indexes(segment)))
+            .and_then(|()| files.commit(replacement))
+            .inspect_err(|_| old.iter().for_each(|segment| segment.unpin()))?;
+        // Files and memory differ from here on, so any error takes the directory offline.
+        replacement
+            .finish(context.env.disk(), folder, &offsets, &|| sync_folder().map_err(io::Error::other))
+            .map_err(|error| context.health.fail(folder, "compact", error))?;
+
+        let segment = Arc::new(Segment::new(folder, replacement.base, size, 0, None, indexes));
         segment.unpin();
-        // Appends also change the list of segments, so hold their lock.
+        // Appends add segments to the end of the list, so hold their lock.
         let _state = self.0.state();
-        let replaced = |other: &Arc<Segment>| match Arc::ptr_eq(other, old) {
-            true => Arc::clone(&segment),
-            false => Arc::clone(other),
-        };
-        self.0.segments.store(Arc::new(self.0.segments.load().iter().map(replaced).collect()));
-        // Readers of the old segment hold its pinned file.
-        context.descriptors.forget(old.id());
+        let mut segments = Vec::clone(&self.0.segments.load());
+        segments.splice(replaced, [segment]);
+        self.0.segments.store(Arc::new(segments));
+        old.iter().for_each(|segment| context.descriptors.forget(segment.id()));
         Ok(true)
     }
 }
