@@ -20,6 +20,7 @@ mod generate;
 mod model;
 mod world;
 
+use std::ops::Range;
 use std::path::Path;
 
 use generate::{Generator, Random};
@@ -76,8 +77,14 @@ pub async fn run<W: World>(world: W, directory: &Path, seed: u64, steps: u64) ->
     let mut random = Random::new(seed);
     let config = random_config(&mut random);
     let mut run = Run::start(world, directory, random, config).await;
+    let compacts_often = run.config.cleanup_policy.compact && run.random.one_in(2);
     for _ in 0..steps {
-        run.step().await;
+        run.step(0..100).await;
+        if compacts_often {
+            // Merges and expired markers need several segments and passes without a truncation or a long transaction.
+            run.step(0..36).await;
+            run.step(34..48).await;
+        }
     }
     run.crash_and_check().await;
     run.stop_and_check().await;
@@ -154,13 +161,14 @@ impl<'a, W: World> Run<'a, W> {
         &self.opened.as_ref().expect("open between the steps").1
     }
 
-    async fn step(&mut self) {
+    /// Performs a random step with one of these numbers.
+    async fn step(&mut self, numbers: Range<i64>) {
         if !self.world.is_powered() {
             // A background task hit the simulated power failure before a step did.
             return self.crash_and_check().await;
         }
         let now_ms = self.world.env().wall_ms();
-        let outcome = match self.random.below(100) {
+        let outcome = match self.random.between(numbers.start, numbers.end - 1) {
             0..36 => self.append_as_leader(now_ms),
             36..40 => self.compact(now_ms),
             40..48 => self.end_transaction(now_ms),
