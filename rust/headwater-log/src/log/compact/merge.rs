@@ -46,10 +46,10 @@ impl Log {
         now_ms: i64,
         compacted: &mut Compacted,
     ) -> Result<bool, StorageError> {
-        let settled = self.settled(now_ms);
+        let eligible = self.eligible(now_ms);
         // Segments with deleted records must not grow, so that they are removed when the log start passes their end.
-        let first = settled.segments().partition_point(|segment| segment.base_offset() < settled.log_start);
-        let segments = &settled.all[first..=settled.count];
+        let first = eligible.segments().partition_point(|segment| segment.base_offset() < eligible.log_start);
+        let segments = &eligible.all[first..=eligible.count];
         let candidate = |pair: &[Arc<Segment>]| Candidate {
             offsets: pair[0].base_offset()..pair[1].base_offset(),
             size: pair[0].size(),
@@ -60,10 +60,10 @@ impl Log {
         if groups.is_empty() {
             return Ok(false);
         }
-        let (snapshots, generation) = (self.snapshots()?, settled.generation);
+        let (snapshots, generation) = (self.snapshots()?, eligible.generation);
         let groups: Vec<_> = groups.into_iter().map(|group| segments[group].to_vec()).collect();
         // A replaced segment keeps its file descriptor and disk space until it is dropped.
-        drop(settled);
+        drop(eligible);
         for group in groups {
             let Some(merged) = self.write_merged(&group)? else { return Ok(false) };
             let removed_bytes = merged.removed_bytes();

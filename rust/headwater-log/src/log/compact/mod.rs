@@ -48,7 +48,7 @@ pub struct Compacted {
 }
 
 /// The segments of a log at one moment, and how many of them compaction may change.
-struct Settled {
+struct Eligible {
     all: Arc<Vec<Arc<Segment>>>,
     /// This many are sealed, synced, below the last stable offset, and older than `min.compaction.lag.ms`.
     count: usize,
@@ -56,7 +56,7 @@ struct Settled {
     generation: u64,
 }
 
-impl Settled {
+impl Eligible {
     fn segments(&self) -> &[Arc<Segment>] {
         &self.all[..self.count]
     }
@@ -161,9 +161,9 @@ impl Log {
     }
 
     fn filter_segments(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
-        let settled = self.settled(now_ms);
-        let Some(scope) = self.compactable(&settled, now_ms)? else { return Ok(Compacted::default()) };
-        let segments = settled.into_segments();
+        let eligible = self.eligible(now_ms);
+        let Some(scope) = self.compactable(&eligible, now_ms)? else { return Ok(Compacted::default()) };
+        let segments = eligible.into_segments();
         let newest = OffsetMap::read(self, &segments, &scope, keys_max)?;
         let mut filter = SegmentFilter::new(self, &segments, &scope, &newest, now_ms)?;
         let (mut compacted, mut persisted) = (Compacted::default(), 0);
@@ -192,7 +192,7 @@ impl Log {
         Ok(compacted)
     }
 
-    fn settled(&self, now_ms: i64) -> Settled {
+    fn eligible(&self, now_ms: i64) -> Eligible {
         let lag_ms = self.config().min_compaction_lag_ms;
         // The last segment of the range must keep its name.
         let promised = self.0.range.lock().map(|range| range.last);
@@ -205,34 +205,34 @@ impl Log {
         drop(state);
         let decided = published.progress().last_stable.min(published.synced);
         let end = [promised, unsynced, unwritten].into_iter().flatten().fold(decided, i64::min);
-        let is_settled = |pair: &&[Arc<Segment>]| {
+        let is_eligible = |pair: &&[Arc<Segment>]| {
             pair[1].base_offset() <= end
                 && (lag_ms == 0 || now_ms.saturating_sub(pair[0].indexes().max_timestamp) >= lag_ms)
         };
-        let count = if is_stable_known { all.windows(2).take_while(is_settled).count() } else { 0 };
-        Settled { all, count, log_start: published.log_start, generation: published.generation }
+        let count = if is_stable_known { all.windows(2).take_while(is_eligible).count() } else { 0 };
+        Eligible { all, count, log_start: published.log_start, generation: published.generation }
     }
 
     /// Returns what to filter, if there is enough.
-    fn compactable(&self, settled: &Settled, now_ms: i64) -> Result<Option<Scope>, StorageError> {
+    fn compactable(&self, eligible: &Eligible, now_ms: i64) -> Result<Option<Scope>, StorageError> {
         let config = self.config();
-        let dirty_from = self.cleaned().max(settled.log_start);
-        let is_clean = |index: &usize| settled.all[index + 1].base_offset() <= dirty_from;
-        let dirty = &settled.segments()[(0..settled.count).take_while(is_clean).count()..];
+        let dirty_from = self.cleaned().max(eligible.log_start);
+        let is_clean = |index: &usize| eligible.all[index + 1].base_offset() <= dirty_from;
+        let dirty = &eligible.segments()[(0..eligible.count).take_while(is_clean).count()..];
         let Some(oldest) = dirty.first() else { return Ok(None) };
-        let ratio = size_of_all(dirty) as f64 / size_of_all(settled.segments()).max(1) as f64;
+        let ratio = size_of_all(dirty) as f64 / size_of_all(eligible.segments()).max(1) as f64;
         if ratio < config.min_cleanable_dirty_ratio
             && !self.is_overdue(oldest, now_ms, config.max_compaction_lag_ms)?
         {
             return Ok(None);
         }
-        let aborted = self.aborted(&settled.all)?;
+        let aborted = self.aborted(&eligible.all)?;
         Ok(Some(Scope {
             snapshots: self.snapshots()?,
             dirty_from,
             aborted,
             decompressed_size_max: config.decompressed_size_max,
-            generation: settled.generation,
+            generation: eligible.generation,
         }))
     }
 
