@@ -68,6 +68,7 @@ def test_a_deep_token(tmp_path):
         f"listeners=SASL_PLAINTEXT://{address}",
         "sasl.enabled.mechanisms=OAUTHBEARER",
         f"sasl.oauthbearer.jwks.endpoint.url={keys.as_uri()}",
+        "sasl.oauthbearer.expected.issuer=i",
         "sasl.oauthbearer.expected.audience=a",
     ]
     header = base64.urlsafe_b64encode(deep_json().encode()).decode().rstrip("=")

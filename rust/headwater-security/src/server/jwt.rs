@@ -51,13 +51,33 @@ enum Source {
     Endpoint(Box<Endpoint>),
 }
 
-/// The requirements for the claims of a token.
+/// The requirements for the claims of a token. An issuer or audience of `None` is not verified.
 #[derive(Default)]
 pub(crate) struct Expected {
     issuer: Option<String>,
-    audiences: Vec<String>,
+    audiences: Option<Vec<String>>,
     user_claim: String,
     skew_ms: i64,
+}
+
+/// Returns the setting for `claim`, which is `issuer` or `audience`; `None` if the operator has opted out.
+///
+/// A provider may sign the tokens of all its tenants and services with the same keys. So a signature does not show that
+/// a token is meant for this cluster.
+fn read_expected(listener: &ListenerSettings, claim: &str) -> Result<Option<String>, SettingsError> {
+    let [key, opt_out] =
+        ["expected", "allow.unverified"].map(|kind| format!("sasl.oauthbearer.{kind}.{claim}"));
+    let get = |key| listener.get_for("oauthbearer", key).map(|given| given.value);
+    if let Some(value) = get(&key).filter(|value| !value.is_empty()) {
+        return Ok(Some(value));
+    }
+    if get(&opt_out).is_some_and(|value| value == "true") {
+        tracing::warn!("OAUTHBEARER accepts tokens with any {claim}; set `{key}`");
+        return Ok(None);
+    }
+    Err(SettingsError(format!("OAUTHBEARER requires `{key}`").with_hint(&format!(
+        "set it to the {claim} of your tokens, or accept any {claim} with `{opt_out}=true`, which is insecure"
+    ))))
 }
 
 impl Validator {
@@ -93,12 +113,9 @@ impl Validator {
             }
         };
         let expected = Expected {
-            issuer: text("expected.issuer"),
-            audiences: text("expected.audience")
-                .iter()
-                .flat_map(|list| list.split(','))
-                .map(str::to_owned)
-                .collect(),
+            issuer: read_expected(listener, "issuer")?,
+            audiences: read_expected(listener, "audience")?
+                .map(|list| list.split(',').map(str::to_owned).collect()),
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".into()),
             skew_ms: number("clock.skew.seconds").saturating_mul(1000),
         };
@@ -253,10 +270,8 @@ impl<'a> Jwt<'a> {
         }
         let audience = &claims["aud"];
         let mut audiences = audience.as_array().map_or(std::slice::from_ref(audience), Vec::as_slice).iter();
-        // A token for another service must not work here, even if no audience is configured (RFC 7519, section 4.1.3).
-        let is_for_anyone = audience.is_null() && expected.audiences.is_empty();
-        if !is_for_anyone
-            && !audiences.any(|audience| expected.audiences.iter().any(|own| *audience == **own))
+        if let Some(accepted) = &expected.audiences
+            && !audiences.any(|audience| accepted.iter().any(|own| *audience == **own))
         {
             return Err("the audience of the token is not in `sasl.oauthbearer.expected.audience`".into());
         }
@@ -321,11 +336,46 @@ mod tests {
         format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(pair(id).sign(signed.as_bytes())))
     }
 
+    fn read(env: &Env, settings: &str) -> Result<Validator, SettingsError> {
+        let pairs = settings.split(' ').filter_map(|pair| pair.split_once('='));
+        let values = pairs
+            .chain([("jwks.endpoint.url", "file:///keys")])
+            .map(|(key, value)| (format!("sasl.oauthbearer.{key}"), value.to_owned()));
+        Validator::read(env, &ListenerSettings::new("a", SecurityProtocol::SaslSsl, values.collect()))
+    }
+
+    #[test]
+    fn issuer_and_audience_are_required_unless_the_operator_opts_out() {
+        sim::run(1, |env| async move {
+            let keys = json!({"keys": [key(1)]}).to_string();
+            crashsafe::write_file(env.disk(), Path::new("/keys"), keys.as_bytes()).unwrap();
+            for (settings, missing) in [
+                ("expected.audience=a", "issuer"),
+                ("expected.audience=a expected.issuer=", "issuer"),
+                ("allow.unverified.audience=true allow.unverified.issuer=false", "issuer"),
+                ("expected.issuer=i", "audience"),
+                ("allow.unverified.issuer=true expected.audience=", "audience"),
+            ] {
+                let error = read(&env, settings).err().unwrap().to_string();
+                assert!(error.contains(&format!("expected.{missing}`")), "{settings}: {error}");
+            }
+            let claims = json!({"sub": "alice", "iss": "x", "aud": "x", "exp": env.wall_ms() / 1000 + 1000});
+            let foreign = token(1, &json!({"alg": "EdDSA"}), &claims);
+            // As in Kafka, an expected value is verified despite the opt-out.
+            for (more, is_valid) in [("", true), ("expected.issuer=i", false), ("expected.audience=a", false)]
+            {
+                let settings = format!("allow.unverified.issuer=true allow.unverified.audience=true {more}");
+                let outcome = read(&env, &settings).unwrap().validate(&env, &foreign).await.unwrap();
+                assert_eq!(outcome.is_ok(), is_valid, "{more}");
+            }
+        });
+    }
+
     #[test]
     fn every_claim_is_checked() {
         let expected = Expected {
             issuer: Some("i".into()),
-            audiences: vec!["a".into()],
+            audiences: Some(vec!["a".into()]),
             user_claim: "sub".into(),
             skew_ms: 10_000,
         };
@@ -338,6 +388,7 @@ mod tests {
             ("exp", Value::Null, "`exp`"),
             ("nbf", json!(111), "not valid yet"),
             ("iss", json!("other"), "issuer"),
+            ("iss", Value::Null, "issuer"),
             ("aud", json!("b"), "audience"),
             ("aud", Value::Null, "audience"),
             ("sub", json!(""), "`sub`"),
@@ -365,11 +416,9 @@ mod tests {
                 .unwrap();
             };
             write(&[key(1)]);
-            let values = [("jwks.endpoint.url", "file:///keys"), ("jwks.endpoint.refresh.ms", "60000")];
-            let values = values.map(|(key, value)| (format!("sasl.oauthbearer.{key}"), value.to_owned()));
-            let settings = ListenerSettings::new("a", SecurityProtocol::SaslSsl, values.into());
-            let validator = Validator::read(&env, &settings).unwrap();
-            let claims = json!({"sub": "alice", "exp": env.wall_ms() / 1000 + 1000});
+            let validator =
+                read(&env, "expected.issuer=i expected.audience=a jwks.endpoint.refresh.ms=60000").unwrap();
+            let claims = json!({"sub": "alice", "iss": "i", "aud": "a", "exp": env.wall_ms() / 1000 + 1000});
             for (keys, pause, id, expected) in [
                 (vec![1], 0, 1, true),
                 (vec![1, 2], 0, 2, true),
