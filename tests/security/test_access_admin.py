@@ -158,8 +158,17 @@ def test_the_life_of_a_user(server: Secured, admin: headwater.Admin, topic: str,
     until(lambda: admin.describe_client_quotas({"user": name}))
     server.run(f"produce {topic} -F", file, stdin="second\n")
 
-    # The file exists, so nothing changes.
-    server.run(f"user password {name} --client-file", file, code=1)
+    server.run(f"user password {name} --client-file", file)
+    until(lambda: server.accepts(config_file=file) and not server.accepts(**server.login(name, password)))
+    # A rejected password and a file with other settings or permissions change nothing.
+    text = file.read_text()
+    server.run(f"user password {name} --iterations 1 --client-file", file, code=1)
+    assert [path.read_text() for path in tmp_path.glob("alice.*")] == [text]
+    for content, mode in [(text + "client.id=mine\n", 0o600), (text, 0o640)]:
+        file.write_text(content)
+        file.chmod(mode)
+        assert b"hint: move it away" in server.run(f"user password {name} --client-file", file, code=1).stderr
+        assert file.read_text() == content
     assert server.accepts(config_file=file)
     new, other_file = ' "quoted" \\ ä', tmp_path / "other.properties"
     options = "--password-stdin --mechanism scram-sha-512 --iterations 8192 --client-file"

@@ -4,7 +4,7 @@
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use crate::{Disk, crashsafe};
@@ -25,6 +25,13 @@ pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Best effort: the first error is the one to report.
     written.inspect_err(|_| drop(fs::remove_file(path)))?;
     Disk::REAL.sync_dir(crashsafe::parent(path))
+}
+
+/// Returns whether `path` is a file as [`create_file`] makes it: not a link, and only for the user of this process.
+pub fn is_private_file(path: &Path) -> io::Result<bool> {
+    let metadata = fs::symlink_metadata(path)?;
+    let is_own = metadata.uid() == rustix::process::geteuid().as_raw();
+    Ok(metadata.is_file() && is_own && metadata.mode() & 0o777 == 0o600)
 }
 
 /// Atomically and durably creates or replaces a file.

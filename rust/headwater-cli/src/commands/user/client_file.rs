@@ -2,14 +2,16 @@
 //!
 //! It has the caller's servers and the settings with which the caller checks them, but nothing that proves who the
 //! caller is. These settings are on a list, so a new one is left out by default.
+//!
+//! An existing file is replaced only if nothing but the old password is lost, and only after the cluster has the new one.
 
 use std::fmt::Write as _;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use headwater_client::admin::ScramMechanism;
-use headwater_env::Disk;
 use headwater_env::real::private;
+use headwater_env::{Disk, crashsafe};
 
 use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
@@ -29,6 +31,8 @@ const COPIED: [&str; 10] = [
 ];
 /// Prefixes of the settings with the caller's key or password.
 const PRIVATE: [&str; 4] = ["ssl.key", "ssl.password", "sasl.password", "sasl.plain.password"];
+/// The size of the largest file that is replaced.
+const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// How the user logs in.
 pub(super) struct Login<'a> {
@@ -41,31 +45,65 @@ pub(super) struct Login<'a> {
 /// A new file that only its owner can read. It is removed again unless it is kept.
 pub(super) struct ClientFile<'a> {
     path: &'a Path,
+    /// Where the content is until it is kept: at `path`, or beside an existing file.
+    written: PathBuf,
     warnings: Vec<String>,
     is_kept: bool,
 }
 
 impl<'a> ClientFile<'a> {
     pub(super) fn create(path: &'a Path, client: &ClientFlags, login: &Login) -> Result<Self, Failure> {
-        let failed = |error: io::Error| Failure::io(format!("cannot create `{}`", path.display()), &error);
         let (text, warnings) = render(client.bootstrap(), &client.admin_settings(), login);
-        private::create_file(path, text.as_bytes()).map_err(failed)?;
-        Ok(Self { path, warnings, is_kept: false })
+        let written =
+            if is_replaceable(path, &text) { path.with_added_extension("new") } else { path.to_owned() };
+        private::create_file(&written, text.as_bytes()).map_err(|error| {
+            let name = written.display();
+            if error.kind() != io::ErrorKind::AlreadyExists {
+                return Failure::io(format!("cannot create `{name}`"), &error);
+            }
+            let why = if written == path {
+                "with other settings or permissions"
+            } else {
+                "perhaps from an interrupted command"
+            };
+            Failure::new(format!("`{name}` already exists, {why}"))
+                .hint("move it away, or choose another `--client-file`; the user is unchanged")
+        })?;
+        Ok(Self { path, written, warnings, is_kept: false })
     }
 
-    pub(super) fn keep(mut self) {
+    pub(super) fn keep(mut self) -> Result<(), Failure> {
         self.is_kept = true;
+        if self.written != self.path {
+            crashsafe::rename(&Disk::REAL, &self.written, self.path).map_err(|error| {
+                Failure::io(format!("cannot replace `{}`", self.path.display()), &error)
+                    .hint(format!("the new password is in `{}`", self.written.display()))
+            })?;
+        }
         print_to_stderr(&format!("wrote `{}`", self.path.display()));
         self.warnings.iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
+        Ok(())
     }
 }
 
 impl Drop for ClientFile<'_> {
     fn drop(&mut self) {
         if !self.is_kept {
-            drop(Disk::REAL.remove_file(self.path));
+            drop(Disk::REAL.remove_file(&self.written));
         }
     }
+}
+
+fn is_replaceable(path: &Path, new: &str) -> bool {
+    private::is_private_file(path).unwrap_or(false)
+        && crashsafe::read_file(&Disk::REAL, path, FILE_BYTES_MAX)
+            .is_ok_and(|old| without_password(&String::from_utf8_lossy(&old)) == without_password(new))
+}
+
+/// Returns the lines that [`render`] has written, without the password and its mechanism.
+fn without_password(text: &str) -> Vec<&str> {
+    let lines = text.lines().filter(|line| !line.starts_with("sasl.mechanism="));
+    lines.map(|line| line.split_once("\" password=\"").map_or(line, |(user, _)| user)).collect()
 }
 
 /// Returns the content of the file, and warnings about it. Later `settings` override earlier ones.
@@ -175,6 +213,16 @@ ssl.truststore.type=PEM
 ssl.truststore.certificates=one\ntwo
 "#;
         assert_eq!(file(&settings, "ä\"\\"), (expected.to_owned(), Vec::new()));
+    }
+
+    #[test]
+    fn only_the_password_and_its_mechanism_may_differ() {
+        let (old, _) = file(&[("sasl.mechanism", "SCRAM-SHA-256")], "\" password=\"\n");
+        let (new, _) = file(&[], "new");
+        assert_eq!(without_password(&old), without_password(&new));
+        for other in [old.replace("alice", "admin"), old.replace("a:1", "b:1"), format!("{old}acks=1\n")] {
+            assert_ne!(without_password(&other), without_password(&new));
+        }
     }
 
     #[test]

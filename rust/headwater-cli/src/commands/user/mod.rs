@@ -82,7 +82,7 @@ struct SetPassword {
     user: String,
     #[command(flatten)]
     source: PasswordSource,
-    /// Write a new `client.properties` file for the user, with your settings for reaching the cluster and the password,
+    /// Write or update the user's `client.properties` file, with your settings for reaching the cluster and the password,
     /// instead of printing that
     #[arg(long, value_name = "FILE")]
     client_file: Option<PathBuf>,
@@ -150,7 +150,7 @@ impl SetPassword {
         admin.alter_scram_credentials(user, &changes).await?;
         print_to_stderr(&format!("{event} `{user}`"));
         if let Some(file) = file {
-            file.keep();
+            file.keep()?;
         }
         let password = is_random.then_some(password.as_str());
         if self.json {
