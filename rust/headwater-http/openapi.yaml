@@ -7,6 +7,7 @@ info:
     Writes, reads and administers a Headwater or Apache Kafka cluster. Every call uses the permissions of its caller.
     Timestamps are milliseconds since 1970. A value that is unknown is `null`, and `warnings` says why.
     A server with `--read-only` rejects every change with the status 403 and the code `READ_ONLY`.
+    With the header `Headwater-Path-Escape: ~`, a path has `~` in place of `%`, so that no proxy decodes the names in it.
 servers: [{url: .}]
 security: [{}, {password: []}, {oauth: []}, {token: []}, {link: []}]
 tags: [{name: Records}, {name: Topics}, {name: Groups}, {name: Cluster}, {name: Access}, {name: Sessions}, {name: REST Proxy v2}, {name: Schema registry}, {name: Monitoring}]

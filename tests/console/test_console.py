@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from urllib.parse import quote
+from posixpath import normpath
+from urllib.parse import quote, unquote, urlsplit
 
 import headwater
 import pyarrow.parquet
@@ -403,8 +404,21 @@ def test_a_reset_commits_the_previewed_offsets(console, broker, admin, topic):
     console.shows("billing")
     expect(console.control(group, "link")).to_have_count(0)
 
-    console.go("groups/..")
-    console.shows("cannot be part of a URL")
+
+def test_names_survive_a_proxy_that_decodes_paths(console, admin, topic):
+    def forward(route):
+        """Changes the path as nginx does when it removes a prefix."""
+        url = urlsplit(route.request.url)
+        route.continue_(url=url._replace(path=quote(normpath(unquote(url.path)))).geturl())
+
+    console.page.route("**/api/v1/**", forward)
+    for group in ["a/b", "a~2Fb", "..", f"../topics/{topic}"]:
+        admin.alter_group_offsets(group, {(topic, 0): 0})
+        console.go(f"groups/{quote(group, safe='')}")
+        expect(console.figure("Lag in records")).to_have_text("0")
+        console.submit(f"Delete group {group}", {}, "Delete")
+        assert not admin.list_group_offsets(group)
+    assert topic in admin.list_topics()
 
 
 @pytest.mark.slow

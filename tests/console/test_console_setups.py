@@ -253,9 +253,11 @@ def test_behind_the_proxy_of_jupyter(chromium, jupyter, host, monkeypatch):
         console.submit("Produce record", {"Value": "through the proxy"}, "Send")
         expect(console.rows).to_contain_text(["through the proxy"])
         assert "through the proxy" in console.download({"Format": "JSON Lines"}).read_text()
-        # The proxy would turn this into a call for the group `a`.
-        console.go("groups/a%3Fb")
-        console.shows("cannot be part of a URL")
+        # The proxy decodes these characters in a path.
+        with headwater.Admin(broker) as admin:
+            admin.alter_group_offsets("a/b?c#d", {("orders", 0): 0})
+        console.go("groups/a%2Fb%3Fc%23d")
+        expect(console.figure("Lag in records")).to_have_text("1")
 
 
 @pytest.mark.slow

@@ -295,6 +295,10 @@ def test_reading_committing_and_resetting_as_a_group(rest: Rest, address: str) -
     offsets = {"offsets": [{"topic": topic, "partition": 0, "offset": 1, "metadata": "note"}]}
     rest.call("POST", f"{path}/offsets", offsets)
     assert rest.get(f"{path}/offsets") == offsets
+    escaped = path.replace("%", "~")
+    assert rest.call("GET", f"{escaped}/offsets", headers={"Headwater-Path-Escape": "~"}) == offsets
+    rest.fails(404, "GET", escaped)
+    assert "must be `~`" in rest.send("GET", escaped, headers={"Headwater-Path-Escape": "!"}).text
 
     with headwater.Consumer(address, topic, group="a/b ?") as consumer:
         assert consumer.poll(timeout=60)[0].value == b"b"

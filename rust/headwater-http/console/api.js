@@ -24,16 +24,19 @@ export class ApiError extends Error {
   }
 }
 
-/** Joins the segments of an API path. Rejects names that would change on the way and address something else. */
+/**
+ * Joins the segments of an API path, with `~` as the escape character. With `%`, a name could address something else:
+ * proxies decode `%2F`, and browsers resolve `%2E%2E`.
+ */
 export function path(...segments) {
-  // Browsers resolve `.` and `..` even if they are escaped, and jupyter-server-proxy unescapes `/`, `?` and `#`.
-  const unsafe = /\/proxy\/[^/]*\d\/$/.test(location.pathname) ? /^\.{0,2}$|[/?#]/ : /^\.{0,2}$/;
-  const name = segments.find((segment) => unsafe.test(segment));
-  if (name === undefined) return segments.map(encodeURIComponent).join("/");
-  throw new ApiError({
-    message: `the name \`${name}\` cannot be part of a URL at this address`,
-    hint: "use the `headwater` command or `headwater.Admin`",
-  });
+  if (segments.includes("")) {
+    throw new ApiError({
+      message: "an empty name cannot be part of a URL",
+      hint: "use the `headwater` command or `headwater.Admin`",
+    });
+  }
+  const encode = (name) => encodeURIComponent(name).replaceAll("~", "%7E").replace(/^\.(?=\.?$)/, "%2E");
+  return segments.map(encode).join("/").replaceAll("%", "~");
 }
 
 /** Sends a request and returns the successful response. */
@@ -45,6 +48,7 @@ export async function request(method, url, { body, headers, signal } = {}) {
     body: JSON.stringify(body),
     headers: {
       "X-Requested-With": "headwater",
+      "Headwater-Path-Escape": "~",
       ...(body && { "Content-Type": "application/json" }),
       ...(token.get() && { "Headwater-Token": token.get() }),
       ...headers,

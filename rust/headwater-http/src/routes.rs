@@ -1,5 +1,6 @@
 //! The table of all paths, and what happens before and after each handler.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
@@ -29,6 +30,9 @@ const DEFAULT_HEADERS: [(HeaderName, &str); 5] = [
     (header::REFERRER_POLICY, "same-origin"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
 ];
+
+/// With the value `~`, the path has that character in place of `%`, so that no proxy decodes the names in it.
+const PATH_ESCAPE_HEADER: &str = "headwater-path-escape";
 
 static ROUTES: LazyLock<TowerToHyperService<Router>> = LazyLock::new(|| TowerToHyperService::new(routes()));
 
@@ -191,11 +195,17 @@ fn only_reads(request: &Request<Incoming>) -> bool {
     }
 }
 
-/// Removes the prefix and, as REST Proxy does, a slash at the end. Moves the parameter `token` into its header.
+/// Removes the prefix and, as REST Proxy does, a slash at the end. Moves the parameter `token` into its header, and
+/// applies [`PATH_ESCAPE_HEADER`].
 fn normalize(request: &mut Request<Incoming>, prefix: &str) -> Result<()> {
     let uri = request.uri().clone();
     let path = uri.path().strip_prefix(prefix).filter(|rest| rest.starts_with('/')).unwrap_or(uri.path());
     let path = path.strip_suffix('/').filter(|path| !path.is_empty()).unwrap_or(path);
+    let path = match request.headers().get(PATH_ESCAPE_HEADER) {
+        None => Cow::from(path),
+        Some(escape) if escape == "~" => path.replace('~', "%").into(),
+        Some(_) => return Err(Error::invalid("the header `Headwater-Path-Escape` must be `~`")),
+    };
     let parameters = || uri.query().unwrap_or_default().split('&');
     let token = parameters().find_map(|parameter| parameter.strip_prefix("token="));
     if let Some(token) = token {
