@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import psutil
 import pytest
 from cryptography import x509
 from support.certificates import ADDRESS, AUTHORITY, CLIENT_ONLY, issue, join
@@ -36,6 +37,9 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("certificates")
     for name in ("ca", "next"):
         issue(folder, name, AUTHORITY, by=name)
+    issue(folder, "node", ADDRESS)
+    for suffix in ("pem", "crt"):
+        join(folder, f"same-subject.{suffix}", f"node.{suffix}")
     for name in ("node", "renewed", "unprivileged"):
         issue(folder, name, ADDRESS)
     issue(folder, "elsewhere", ELSEWHERE)
@@ -60,6 +64,7 @@ def served(address: str) -> str:
 class Node(Server):
     def __init__(self, folder: Path, files: Path, address: str, nodes: list[str], protocol: str = "SSL") -> None:
         self.folder, self.files, self.clients = folder, files, f"127.0.0.1:{free_port()}"
+        self.node_port = int(address.rpartition(":")[2])
         folder.mkdir()
         self.install(key="node", trust="ca")
         super().__init__(
@@ -92,6 +97,11 @@ class Node(Server):
     def until_rejected(self, reason: str) -> None:
         until(lambda: reason in self.problems(), self.log_text)
         assert 'headwater_certificate_rejected{listener="NODES"} 1' in self.rest.send("GET", "/metrics").text
+
+    def connections_to(self, other: Node) -> set[int]:
+        """Returns the local ports of the open connections to another node."""
+        connections = psutil.Process(self.process.pid).net_connections()
+        return {one.laddr.port for one in connections if one.raddr and one.raddr.port == other.node_port}
 
     def uses(self, name: str) -> bool:
         return served(self.clients) == served(self.http_url) == (self.files / f"{name}.crt").read_text()
@@ -148,10 +158,33 @@ def test_the_authority_changes_only_when_the_other_nodes_are_ready(tmp_path: Pat
         until(lambda: first.uses("stranger"), first.log_text)
         first.install(trust="next")
         first.until_rejected("with the new files")
+        distrusted = first.connections_to(second)
         second.install(key="stranger", trust="next")
         until(lambda: second.uses("stranger") and not first.problems(), first.log_text)
+        until(lambda: not distrusted & first.connections_to(second), first.log_text)
         second.stop()
         second.start()
+        until(lambda: first.rest.get("cluster")["verdict"] == "healthy", first.log_text)
+
+
+def test_connections_between_nodes_continue_unless_the_principal_changes(tmp_path: Path, files: Path) -> None:
+    with running(tmp_path, files, 2) as [first, second]:
+
+        def connections() -> set[int]:
+            return first.connections_to(second) | second.connections_to(first)
+
+        def renew(key: str) -> None:
+            first.install(key=key)
+            second.install(key=key)
+            until(lambda: first.uses(key) and second.uses(key), first.log_text)
+
+        before = connections()
+        renew("same-subject")
+        # The second reload starts after the first one has checked the connections.
+        renew("node")
+        assert before & connections()
+        renew("renewed")
+        until(lambda: not before & connections(), first.log_text)
         until(lambda: first.rest.get("cluster")["verdict"] == "healthy", first.log_text)
 
 

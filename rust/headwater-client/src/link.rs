@@ -8,11 +8,11 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-use headwater_env::Env;
+use headwater_env::{Env, net};
 use headwater_macros::boxed;
 use headwater_protocol::Request;
 use headwater_record::Recycler;
-use headwater_security::ClientSecurity;
+use headwater_security::{Chain, ClientSecurity};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::ClientConfig;
@@ -20,27 +20,36 @@ use crate::error::ClientError;
 use crate::net::{Connection, Connector};
 
 /// An open connection to one broker. Dropping it closes the connection.
-pub struct Link(Connection);
+pub struct Link {
+    connection: Connection,
+    server_chain: Option<Chain>,
+}
 
 impl Link {
-    /// Connects to `host`:`port`, secured by `security` instead of the settings in `config`. Cancelling `closed` closes
+    /// Secures a socket to `host`:`port` with `security` instead of the settings in `config`. Cancelling `closed` closes
     /// the connection; large responses use the buffers of `recycler`.
     ///
     /// # Errors
-    /// Returns the error of the operating system, which distinguishes a refused connection from a timeout, or why TLS
-    /// or the login has failed.
+    /// Returns why TLS or the login has failed.
     #[boxed]
-    pub async fn connect(
+    pub async fn open(
         env: &Env,
         (config, security): (&ClientConfig, ClientSecurity),
+        socket: net::Connection,
         (host, port): (&str, u16),
         recycler: Recycler,
         closed: &CancellationToken,
     ) -> io::Result<Link> {
-        let socket = env.connect(host, port).await?;
         let (env, config, closed) = (env.clone(), config.clone(), closed.clone());
         let connector = Connector { env, config, security, memory: None, recycler, closed };
-        connector.open_link(socket, host, port).await.map(Link).map_err(io::Error::other)
+        let (connection, server_chain) =
+            connector.open_link(socket, host, port).await.map_err(io::Error::other)?;
+        Ok(Link { connection, server_chain })
+    }
+
+    /// Returns the certificates that the broker has presented; `None` without TLS.
+    pub fn server_chain(&self) -> Option<&Chain> {
+        self.server_chain.as_ref()
     }
 
     /// Queues a request immediately, so requests are sent in call order. The returned future waits for the response. A
@@ -54,11 +63,12 @@ impl Link {
         version: i16,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<R::Response, ClientError>> + Send + 'static, ClientError> {
-        self.0.submit(request, version, timeout)
+        self.connection.submit(request, version, timeout)
     }
 
-    /// Returns whether requests can still be sent.
+    /// Returns whether requests can still be sent. First closes the connection if an abandoned request has timed out.
     pub fn is_open(&self) -> bool {
-        self.0.is_open()
+        self.connection.close_if_overdue();
+        self.connection.is_open()
     }
 }

@@ -98,16 +98,18 @@ impl Watch {
         if !self.listener.is_between_nodes {
             return self.tls.reload(between_nodes.tls.as_deref(), None).await;
         }
-        let own = self.clone();
+        let (own, old) = (self.clone(), self.tls.current());
         let check: &NodeCheck = &move |set| own.clone().try_with_nodes(set).boxed();
         if !self.tls.reload(None, Some(check)).await {
             return false;
         }
         let set = self.tls.current();
-        between_nodes.set_credentials(self.entrance.tasks.env().blocking(move || set.load_client()).await);
+        let load = move || (set.load_client(), set.has_principal_of(&old), set);
+        let (credentials, is_same_principal, set) = self.entrance.tasks.env().blocking(load).await;
+        between_nodes.set_credentials(credentials);
         if let Some(server) = self.entrance.server() {
-            // Open connections have the old certificate, and may lead to a node that is no longer trusted.
-            server.cluster.peers.reconnect();
+            // Open connections keep the previous principal, whose permissions the operator may remove next.
+            server.cluster.peers.retain(|chain| is_same_principal && set.check_trusts(chain).is_ok()).await;
         }
         true
     }

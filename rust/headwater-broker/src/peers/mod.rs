@@ -8,8 +8,13 @@
 //!
 //! Responses on a connection arrive in order, so each purpose has its own connection: a long poll does not delay other
 //! requests. An unreachable node is logged once and retried with exponential backoff.
+//!
+//! Callers give up early, but connections and handshakes outlast them. A new connection costs far more than a request,
+//! so overloaded nodes that started again after each late answer would do nothing but handshakes.
 
 mod messages;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,10 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use headwater_client::{ClientConfig, Link};
 use headwater_controller::{Answer, Endpoint, Lane, Peer, Transport, TransportError};
 use headwater_env::Env;
-use headwater_env::net::first_success;
+use headwater_env::net::{self, first_success};
 use headwater_env::sync::Mutex;
 use headwater_env::time::Backoff;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
@@ -36,8 +42,12 @@ use crate::security::BetweenNodes;
 
 /// The only version of `Peer` requests.
 const PEER_VERSION: i16 = 0;
-/// The timeout for connecting. A machine that is down does not answer at all.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for opening a socket. The kernel accepts it even for a busy process; a machine that is down does not.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a call waits for a connection. The attempt continues without it.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a connection waits for a response before it closes, unless the call has a longer timeout.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long an attempt may take before the next endpoint of the node is tried as well.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 /// The pauses between attempts to connect.
@@ -140,9 +150,15 @@ impl Peers {
     ) -> Result<R::Response, TransportError> {
         let node_id = peer.node_id;
         let unreachable = |reason: String| TransportError::Unreachable { node_id, reason };
-        let link = self.link(peer, purpose).await?;
-        let answer = link.call(request, version, timeout).map_err(|error| unreachable(error.to_string()))?;
-        answer.await.map_err(|error| unreachable(error.to_string()))
+        let link = tokio::time::timeout(CONNECT_WAIT_MAX, self.link(peer, purpose)).await;
+        let link = link.map_err(|_| unreachable(format!("no connection within {CONNECT_WAIT_MAX:?}")))??;
+        let answer = link
+            .call(request, version, timeout.max(SILENCE_MAX))
+            .map_err(|error| unreachable(error.to_string()))?;
+        match tokio::time::timeout(timeout, answer).await {
+            Ok(answer) => answer.map_err(|error| unreachable(error.to_string())),
+            Err(_) => Err(unreachable(format!("no response within {timeout:?}"))),
+        }
     }
 
     /// Sends one of Headwater's own messages and waits for the response.
@@ -166,16 +182,17 @@ impl Peers {
         timeout: Duration,
     ) -> io::Result<Bytes> {
         let exchange = async {
-            let link = self.open(address).await?;
+            let socket = self.0.env.connect(address.0, address.1).await?;
+            let link = self.open(socket, address).await?;
             self.exchange(&link, message, timeout).await
         };
         tokio::time::timeout(timeout, exchange).await?
     }
 
-    async fn open(&self, address: (&str, u16)) -> io::Result<Link> {
+    async fn open(&self, socket: net::Connection, address: (&str, u16)) -> io::Result<Link> {
         let shared = &self.0;
         let config = (&shared.config, shared.security.credentials()?);
-        Link::connect(&shared.env, config, address, shared.recycler.clone(), &shared.stop).await
+        Link::open(&shared.env, config, socket, address, shared.recycler.clone(), &shared.stop).await
     }
 
     async fn exchange(&self, link: &Link, message: (Kind, Bytes), timeout: Duration) -> io::Result<Bytes> {
@@ -210,18 +227,25 @@ impl Peers {
     ) -> Result<(), String> {
         let (node_id, current) = (peer.node_id, self.anonymous(self.security()));
         let Ok(link) = current.connect(peer).await else { return Ok(()) };
-        // A node of an earlier version closes the connection instead.
-        let answer = current.exchange(&link, (Kind::Certificate, encode(&chain.0)), CONNECT_TIMEOUT).await;
-        if let Some(Err(why)) = answer.ok().and_then(|answer| decode::<Result<(), String>>(&answer)) {
+        let answer = current.exchange(&link, (Kind::Certificate, encode(&chain.0)), SILENCE_MAX).await;
+        let answer =
+            answer.map_err(|error| format!("node {node_id} has not checked the new files: {error}"))?;
+        if let Some(Err(why)) = decode::<Result<(), String>>(&answer) {
             return Err(format!("node {node_id} would not trust this node: {why}"));
         }
         let outcome = self.anonymous(security).connect(peer).await;
         outcome.map(drop).map_err(|error| format!("with the new files, {error}"))
     }
 
-    /// Makes all further calls use new connections. Running calls finish on the old ones.
-    pub(crate) fn reconnect(&self) {
-        self.0.slots.lock().clear();
+    /// Closes the TLS connections for which `keeps` rejects the other node's certificates, including those that are
+    /// being opened. Running calls finish first.
+    pub(crate) async fn retain(&self, keeps: impl Fn(&Chain) -> bool) {
+        let slots: Vec<_> = self.0.slots.lock().values().cloned().collect();
+        let keeps = &keeps;
+        let checks = slots.into_iter().map(|slot| async move {
+            slot.lock().await.link.take_if(|(link, _)| !link.server_chain().is_none_or(keeps));
+        });
+        join_all(checks).await;
     }
 
     /// Returns why the last attempt to connect has failed, for each node where it did.
@@ -299,9 +323,10 @@ impl Peers {
         node_id: i32,
         Endpoint { host, port, .. }: &Endpoint,
     ) -> Result<Link, TransportError> {
-        let unreachable = |reason: String| TransportError::Unreachable { node_id, reason };
         let connecting = async {
-            let link = self.open((host, *port)).await?;
+            let socket = within(SOCKET_TIMEOUT, "connection", self.0.env.connect(host, *port)).await?;
+            let link =
+                within(self.0.security.login_timeout, "handshake", self.open(socket, (host, *port))).await?;
             match self.node_at(&link).await? {
                 Some(found) if found == node_id => Ok(link),
                 Some(found) => Err(io::Error::other(format!(
@@ -310,14 +335,13 @@ impl Peers {
                 None => Err(io::Error::other("the node there does not belong to a cluster yet")),
             }
         };
-        match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Ok(link)) => Ok(link),
-            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                Err(TransportError::ConnectionRefused { node_id, reason: format!("{host}:{port}: {error}") })
+        connecting.await.map_err(|error| {
+            let reason = format!("{host}:{port}: {error}");
+            match error.kind() {
+                io::ErrorKind::ConnectionRefused => TransportError::ConnectionRefused { node_id, reason },
+                _ => TransportError::Unreachable { node_id, reason },
             }
-            Ok(Err(error)) => Err(unreachable(format!("{host}:{port}: {error}"))),
-            Err(_) => Err(unreachable(format!("{host}:{port}: no connection within {CONNECT_TIMEOUT:?}"))),
-        }
+        })
     }
 
     /// Asks for the id of the node at the other end of a connection.
@@ -325,7 +349,7 @@ impl Peers {
         let Sender { cluster_id, node_id, incarnation } = self.0.sender;
         let (cluster_id, node_id) = (Some(cluster_id), Some(node_id));
         let hello = Hello { incarnation, cluster_id, node_id, addresses: Vec::new() };
-        let answer = self.exchange(link, (Kind::Hello, encode(&hello)), CONNECT_TIMEOUT).await?;
+        let answer = self.exchange(link, (Kind::Hello, encode(&hello)), SILENCE_MAX).await?;
         Ok(decode::<Hello>(&answer).and_then(|other| other.node_id))
     }
 
@@ -345,6 +369,16 @@ impl Transport for Peers {
             peers.send_to_peer(&peer, Purpose::Controller(lane), (Kind::Controller, message), timeout).await
         })
     }
+}
+
+/// Limits the time of one step of connecting. The error says that there was no `result`.
+async fn within<T>(
+    limit: Duration,
+    result: &str,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no {result} within {limit:?}"));
+    tokio::time::timeout(limit, step).await.map_err(late)?
 }
 
 /// Returns the response for a sender that may not act as a node.

@@ -45,6 +45,8 @@ pub(crate) struct BetweenNodes {
     pub(crate) listener: String,
     /// The certificates of this node at that listener.
     pub(crate) tls: Option<Arc<Certificates>>,
+    /// How long TLS and the login may take.
+    pub(crate) login_timeout: Duration,
     /// A node that is alone needs no credentials, so an error only matters when it connects.
     credentials: ArcSwap<Result<ClientSecurity, SettingsError>>,
 }
@@ -109,6 +111,7 @@ impl Security {
             between_nodes: Arc::new(BetweenNodes {
                 listener: between_nodes,
                 tls: node_tls,
+                login_timeout: config.duration("headwater.login.timeout.ms"),
                 credentials: ArcSwap::from_pointee(credentials),
             }),
             authorizer: Authorizer::new(config)?,
@@ -133,7 +136,12 @@ impl BetweenNodes {
 
     /// Returns a copy with other credentials, to try them.
     pub(crate) fn with_credentials(&self, credentials: Result<ClientSecurity, SettingsError>) -> Self {
-        Self { listener: self.listener.clone(), tls: None, credentials: ArcSwap::from_pointee(credentials) }
+        Self {
+            listener: self.listener.clone(),
+            tls: None,
+            login_timeout: self.login_timeout,
+            credentials: ArcSwap::from_pointee(credentials),
+        }
     }
 
     /// Returns the current credentials of this node.

@@ -353,7 +353,7 @@ impl Connection {
 
     /// Closes the connection if its oldest request has timed out. Normally the caller of that request does this, but it
     /// may have stopped waiting.
-    pub(super) fn close_if_overdue(&self) {
+    pub(crate) fn close_if_overdue(&self) {
         if self.shared.has_waited(|oldest| oldest.timeout) {
             self.close("an earlier request timed out");
         }

@@ -13,7 +13,7 @@ use headwater_env::net::{self, MemoryConnection, MemoryNetwork};
 use headwater_error::{Explain, Explanation};
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_record::Recycler;
-use headwater_security::{ClientSecurity, Tls};
+use headwater_security::{Chain, ClientSecurity, Tls};
 use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
@@ -84,21 +84,23 @@ impl Connector {
         Ok(Opened { connection, status, may_be_local: same_machine && self.config.security.is_plaintext() })
     }
 
-    /// Secures a connection to another node of the same cluster, without a version handshake.
+    /// Secures a connection to another node of the same cluster, without a version handshake. Also returns its
+    /// certificates.
     pub(crate) async fn open_link(
         &self,
         socket: net::Connection,
         host: &str,
         port: u16,
-    ) -> Result<Connection, ClientError> {
+    ) -> Result<(Connection, Option<Chain>), ClientError> {
         let address = Address::Tcp { host: host.to_owned(), port };
-        let mut connection = self.start(&address, self.secure(socket, &address, (host, port)).await?);
+        let (streams, chain) = self.secure(socket, &address, (host, port)).await?;
+        let mut connection = self.start(&address, streams);
         if let Some(sasl) = &self.security.sasl {
             let session =
                 Box::pin(Session::between_nodes(&connection, sasl, self.config.request_timeout())).await?;
             connection.keep_alive(session);
         }
-        Ok(connection)
+        Ok((connection, chain))
     }
 
     pub(super) fn start(&self, address: &Address, streams: FrameStreams) -> Connection {
@@ -121,20 +123,21 @@ impl Connector {
             (Address::Tcp { host, port }, _) => {
                 let connection = self.env.connect(host, *port).await.map_err(unreachable)?;
                 let same_machine = is_on_this_machine(&connection);
-                Ok((self.secure(connection, address, (host, *port)).await?, same_machine))
+                let (streams, _) = self.secure(connection, address, (host, *port)).await?;
+                Ok((streams, same_machine))
             }
         }
     }
 
-    /// Performs the TLS handshake, if one is configured.
+    /// Performs the TLS handshake, if one is configured. Also returns the certificates of the server.
     async fn secure(
         &self,
         socket: net::Connection,
         address: &Address,
         to: (&str, u16),
-    ) -> Result<FrameStreams, ClientError> {
+    ) -> Result<(FrameStreams, Option<Chain>), ClientError> {
         match (&self.security.tls, socket) {
-            (None, socket) => Ok(self.unencrypted(socket)),
+            (None, socket) => Ok((self.unencrypted(socket), None)),
             (Some(tls), net::Connection::Tcp(stream)) => {
                 Box::pin(self.encrypted(tls, stream, address, to)).await
             }
@@ -161,10 +164,13 @@ impl Connector {
         stream: net::TcpStream,
         address: &Address,
         (host, port): (&str, u16),
-    ) -> Result<FrameStreams, ClientError> {
+    ) -> Result<(FrameStreams, Option<Chain>), ClientError> {
         let error = match tls.connect(host, stream).await {
             Ok(stream) => {
-                return Ok(over_tls(stream, self.config.headwater_receive_bytes_max, self.recycler.clone()));
+                let chain = Chain::of_server(&stream);
+                let streams =
+                    over_tls(stream, self.config.headwater_receive_bytes_max, self.recycler.clone());
+                return Ok((streams, chain));
             }
             Err(error) => error,
         };

@@ -28,7 +28,7 @@ use x509_parser::parse_x509_certificate;
 
 use super::{Stores, tls};
 use crate::settings::{Given, Unread};
-use crate::{ClientSecurity, ListenerSettings, ServerTls, ServerTlsStream, SettingsError, Tls};
+use crate::{ClientSecurity, ListenerSettings, ServerTls, ServerTlsStream, SettingsError, Tls, TlsStream};
 
 /// Asks the other nodes whether they would work with a set, and returns why not.
 pub type NodeCheck =
@@ -200,6 +200,15 @@ impl CertificateSet {
         self.client.as_ref().map_err(Explain::explain)?.parts().trust.check_chain(&chain.der(), self.now())
     }
 
+    /// Returns whether a node is the same principal with both sets. Blocks for some milliseconds.
+    pub fn has_principal_of(&self, other: &Self) -> bool {
+        let subject = |set: &Self| {
+            let (chain, _) = set.handshake(None).ok()?;
+            Some(parse_x509_certificate(chain.0.first()?).ok()?.1.subject().to_string())
+        };
+        self.settings.protocol.has_sasl() || subject(self) == subject(other)
+    }
+
     fn check_replaces(&self, old: &Self, host: Option<&str>) -> Result<(), Explanation> {
         let expiry = self.server.expiry();
         if expiry.valid_ms.end < self.env.wall_ms() && expiry != old.server.expiry() {
@@ -303,6 +312,11 @@ fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
 impl Chain {
     /// Returns the chain of a connection's client, if it has sent one.
     pub fn of_client(stream: &ServerTlsStream) -> Option<Self> {
+        stream.get_ref().1.peer_certificates().map(Self::of)
+    }
+
+    /// Returns the chain of a connection's server.
+    pub fn of_server(stream: &TlsStream) -> Option<Self> {
         stream.get_ref().1.peer_certificates().map(Self::of)
     }
 
