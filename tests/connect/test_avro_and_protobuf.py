@@ -81,14 +81,17 @@ def test_a_topic_that_moves_from_json_to_avro(pipeline, broker, pg):
 
 
 def test_fields_keep_names_that_a_scan_changes(pipeline, broker, pg):
+    def table_of(row):
+        return pa.table({f"{name}_" if name.startswith("__") else name: [value] for name, value in row.items()})
+
     first = {"n": 0, "__key": 1, "offset": 2}
     second = {"key": 3, "__value_error": 4, "__value_raw": 5, "N": 6} | first
     with headwater.Producer(broker) as producer:
-        producer.send_arrow(pipeline.name, pa.Table.from_pylist([first]), value_format="avro")
+        producer.send_arrow(pipeline.name, table_of(first), value_format="avro")
         producer.flush()
         with pipeline.start(SqlSink(url=pg.url, topic=pipeline.name, table="t", value_format="avro")) as runner:
             runner.catch_up()
-            producer.send_arrow(pipeline.name, pa.Table.from_pylist([second]), value_format="avro")
+            producer.send_arrow(pipeline.name, table_of(second), value_format="avro")
             producer.flush()
             runner.catch_up()
     assert pg("select json_strip_nulls(to_json(t)) from t") == [(first,), (second,)]

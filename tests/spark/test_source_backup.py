@@ -68,7 +68,7 @@ def test_a_gap_is_data_loss(own: headwater.Broker, tmp_path: Path, capsys: pytes
     with pytest.raises(SourceError, match=r"(?s)t-0: offset 1 was deleted.*failOnDataLoss"):
         numbers_of(load(tmp_path / "backup"))
     assert numbers_of(load(tmp_path / "backup", failOnDataLoss="false")) == [0, 1, 3, 4, 5]
-    assert "some data may have been lost: t-0: offsets 1 to 1" in capsys.readouterr().err
+    assert "some data may have been lost: t-0: offset 1 was deleted" in capsys.readouterr().err
 
 
 def test_a_backup_is_only_for_batch_reads() -> None:

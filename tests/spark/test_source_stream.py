@@ -134,7 +134,10 @@ def test_new_partitions_are_read_from_their_beginning(
         for number in range(8):
             producer.produce(topic, f"{number}", partition=3 + number % 2)
     assert [progress["numInputRows"] for progress in stream.run()] == [8]
-    assert stream.offsets(stream.committed()[-1]) == {topic: {"0": 10, "1": 10, "2": 10, "3": 4, "4": 4}}
+    assert stream.offsets(stream.committed()[-1]) == {
+        "(start)": {topic: {"0": 10, "1": 10, "2": 10, "3": 0, "4": 0}},
+        topic: {"0": 10, "1": 10, "2": 10, "3": 4, "4": 4},
+    }
 
 
 def test_new_topics_of_a_pattern_are_read_from_their_beginning(
