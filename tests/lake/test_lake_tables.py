@@ -98,6 +98,14 @@ def test_late_records_join_their_day(local: Lake) -> None:
         assert sorted(local.polars().filter(condition).collect()["n"]) == [0, 3, 7]
 
 
+def test_the_day_of_a_nested_field(directory: Lake) -> None:
+    directory.send([{"order": {"at": "2026-03-02"}}])
+    with pytest.raises(MisuseError, match=r"name `__fields` and `order\.at` in `columns`"):
+        directory.export(partition_by="order.at")
+    directory.export(partition_by="order.at", columns=["__fields", "order.at"])
+    assert directory.column("order_at_day") == [date(2026, 3, 2)]
+
+
 def test_the_day_of_a_field(local: Lake) -> None:
     local.export(partition_by="paid at")
     texts = ["2026-03-01T23:30:00-02:00", "1969-12-31 23:59:59", None, "../soon", "2026-03-02"]

@@ -31,10 +31,14 @@ def check_partitioning(state: State, *, is_new: bool) -> None:
         return
     if name not in names:
         hint = f"choose a column with times from {', '.join(names)}"
-        if not state.options.get("value_format"):
+        if tuple(name.split(".")) in state.fields.types():
+            hint = f"make this nested field a column: name `__fields` and `{name}` in `columns`"
+        elif not state.options.get("value_format"):
             hint += ", or set `value_format` to make the fields of the values columns"
         raise MisuseError(
-            f"cannot partition by the unknown column `{name}`", hint=hint, arguments={"value_format": None}
+            f"cannot partition by the unknown column `{name}`",
+            hint=hint,
+            arguments={"value_format": None, "columns": None},
         )
     if state.has_schemas and not is_new:
         # A new version must not stop the export. Values that are no longer times get no day, with a warning.
