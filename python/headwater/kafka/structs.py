@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from enum import Enum, IntEnum
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, final
 
 from headwater import _types
 from headwater._types import TopicPartition as TopicPartition
@@ -59,6 +59,7 @@ class _Membership(NamedTuple):
     state: str = MemberState.UNJOINED
 
 
+@final
 class ConsumerGroupMetadata(_Membership):
     """A consumer's membership in its group; `generation_id` is -1 if it is unknown."""
 
