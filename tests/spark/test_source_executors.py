@@ -37,7 +37,7 @@ def test_the_driver_shows_losses_but_no_secrets(bootstrap: str, topic: str, tmp_
     assert [
         line.partition("may have been lost: ")[2] for line in done.stderr.splitlines() if "WARN headwater" in line
     ] == [
-        f"{topic}-1 now begins at offset 7, the records from offset 5 were deleted before they were read",
+        f"{topic}-1: offsets 5 to 6 were deleted, the partition starts at 7",
         f"option startingOffsets: {topic}-1 has no offset 3, it holds 7 to 10",
     ]
     events = "".join(file.read_text() for file in (tmp_path / "events").rglob("events_*"))
