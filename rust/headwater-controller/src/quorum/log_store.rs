@@ -56,7 +56,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        self.wal.write_durably(Frame::Vote(*vote)).await
+        self.wal.election_pause().after(self.wal.write_durably(Frame::Vote(*vote))).await
     }
 
     /// Not synced separately. If a power cut loses it, the next leader determines the committed index again before it

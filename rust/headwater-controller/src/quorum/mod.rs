@@ -35,6 +35,7 @@ mod snapshot;
 mod state_machine;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 mod types;
 mod vote_guard;
 mod wal;
@@ -63,6 +64,7 @@ use snapshot::SnapshotStore;
 pub(crate) use snapshot::decode_twice;
 pub(crate) use state_machine::Published;
 use state_machine::StateMachine;
+use timeouts::{ELECTION_MAX_MS, ELECTION_MIN_MS, HEARTBEAT_MS};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -92,13 +94,6 @@ const TAIL_ENTRIES_MAX: u64 = 1_000;
 const LOCK_FILE: &str = ".lock";
 /// How often a leader with a full disk tries to hand over.
 const FULL_DISK_HANDOVER_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The heartbeat interval, and the election timeouts. A member votes for no other candidate until `ELECTION_MAX_MS`
-/// after the leader's last heartbeat, so a new leader is elected 1.5 to 2 seconds after the old one failed. With
-/// shorter times, a busy two-core machine has unnecessary elections.
-const HEARTBEAT_MS: u64 = 250;
-const ELECTION_MIN_MS: u64 = 500;
-const ELECTION_MAX_MS: u64 = 1000;
 
 type MetadataRaft = Raft<TypeConfig, StateMachine>;
 
@@ -178,7 +173,8 @@ impl Quorum {
         wal.start(stop.clone());
         let published = Arc::new(Published::new(MetadataImage::empty(identity.cluster_id)));
         let machine = StateMachine::new(snapshots.clone(), published.clone());
-        let network = Network { transport: options.transport.clone(), published: published.clone() };
+        let (transport, election_pause) = (options.transport.clone(), wal.election_pause().clone());
+        let network = Network { transport, published: published.clone(), election_pause };
         let raft = match start(&identity, &wal, machine, network, options.guards_vote).await {
             Ok(raft) => raft,
             Err(reason) => {

@@ -19,14 +19,13 @@ use super::message::{
 };
 use super::snapshot::SnapshotBytes;
 use super::state_machine::Published;
+use super::timeouts::{ElectionPause, WRITE_TIMEOUT};
 use super::types::{CommittedLeaderId, RaftVote, TypeConfig, Voter};
 use crate::records::RecordError;
 use crate::transport::{Lane, Peer, Transport, TransportError};
 
 /// Size of a snapshot chunk in one message.
 const PIECE_SIZE: usize = 1 << 20;
-/// How long a member may take to write entries or a snapshot chunk to its disk.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a member whose disk is full gets another request.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 
@@ -35,6 +34,7 @@ const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 pub(super) struct Network {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) published: Arc<Published>,
+    pub(super) election_pause: ElectionPause,
 }
 
 /// The connection to one member.
@@ -106,9 +106,9 @@ impl RaftNetworkV2<TypeConfig> for Member {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let answer = self.call(&Request::Vote(request), option.hard_ttl()).await?;
+        let answer = self.call(&Request::Vote(request), WRITE_TIMEOUT).await?;
         Ok(decode_vote_response(&answer).map_err(|error| Self::malformed(&error))?)
     }
 
@@ -117,6 +117,9 @@ impl RaftNetworkV2<TypeConfig> for Member {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if !self.network.election_pause.is_over() {
+            return Err(Unreachable::from_string("the last election may still succeed").into());
+        }
         let answer = self.call(&Request::PreVote(request), option.hard_ttl()).await?;
         Ok(decode_vote_response(&answer).map_err(|error| Self::malformed(&error))?)
     }

@@ -12,6 +12,8 @@ use openraft_rt_tokio::TokioRuntime;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
+use super::timeouts::{ELECTION_MIN_MS, WRITE_TIMEOUT};
+
 /// The tokio runtime, with tasks and random numbers that a simulation can control.
 #[derive(Debug)]
 pub(crate) struct QuorumRuntime(TokioRuntime);
@@ -49,7 +51,10 @@ impl AsyncRuntime for QuorumRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        // openraft waits for a vote as long as the shortest election timeout, and has no setting for this. A member must
+        // sync its vote before it answers, so one with a slow disk could never vote.
+        let is_for_vote = duration == Duration::from_millis(ELECTION_MIN_MS);
+        TokioRuntime::timeout(if is_for_vote { WRITE_TIMEOUT } else { duration }, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::frame::{Frame, Framed, decode_frame, encode_frame};
 use super::scan::{Content, create_segment, read_log};
+use super::timeouts::ElectionPause;
 use super::types::{RaftEntry, RaftLogId, RaftVote, TypeConfig};
 use crate::error::OpenError;
 use crate::records::Encoder;
@@ -83,6 +84,7 @@ struct Shared {
     directory: PathBuf,
     state: Mutex<State>,
     dirty: Notify,
+    election_pause: ElectionPause,
 }
 
 /// Statistics of a log.
@@ -118,7 +120,13 @@ pub(super) fn open(env: &Env, directory: PathBuf, lock: DirLock) -> Result<Wal, 
         syncs: 0,
         lock: Some(lock),
     };
-    let shared = Shared { env: env.clone(), directory, state: Mutex::new(state), dirty: Notify::new() };
+    let shared = Shared {
+        env: env.clone(),
+        directory,
+        state: Mutex::new(state),
+        dirty: Notify::new(),
+        election_pause: ElectionPause::new(env),
+    };
     Ok(Wal { shared: Arc::new(shared) })
 }
 
@@ -130,6 +138,11 @@ impl Wal {
             wal.flush_until(stop).await;
             wal.close().await;
         });
+    }
+
+    /// Returns the pause that follows each vote in this log.
+    pub(super) fn election_pause(&self) -> &ElectionPause {
+        &self.shared.election_pause
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
