@@ -80,8 +80,7 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'headwater_disk_free_bytes{job="headwater"}', values: 11x29 9x30}
-      - {series: 'headwater_disk_size_bytes{job="headwater"}', values: 100x60}
+      - {series: 'headwater_node_condition{job="headwater", condition="disk_almost_full"}', values: 0x29 1x30}
     promql_expr_test:
       - *quiet
       - eval_time: 50m
@@ -90,13 +89,30 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'headwater_flush_duration_seconds_sum{job="headwater"}', values: 0+2x29 61+3x30}
-      - {series: 'headwater_flush_duration_seconds_count{job="headwater"}', values: 0+10x60}
+      - {series: 'headwater_node_condition{job="headwater", condition="disk_slow"}', values: 0x29 1x30}
     promql_expr_test:
       - *quiet
       - eval_time: 50m
         expr: *firing
-        exp_samples: [{labels: '{alertname="HeadwaterSlowFlushes"}', value: 1}]
+        exp_samples: [{labels: '{alertname="HeadwaterSlowDisk"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_node_condition{job="headwater", condition="clock_wrong"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterWrongClock"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_node_condition{job="headwater", condition="memory_almost_full"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterMemoryAlmostFull"}', value: 1}]
 
   - interval: 1m
     input_series:

@@ -132,27 +132,51 @@ groups:
 
       - alert: HeadwaterDiskAlmostFull
         expr: |
-          headwater_disk_free_bytes / headwater_disk_size_bytes < 0.1
+          max without (condition) (headwater_node_condition{condition=~"disk_(almost_)?full"}) > 0
           or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterDiskAlmostFull", alertstate="firing"})
             and on (job) job:metrics:missing
-            unless on (job, instance) headwater_disk_free_bytes
+            unless on (job, instance) up == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Less than 10 % of the disk of {{ $labels.instance }} is free"
+          summary: "The disk of {{ $labels.instance }} is full or almost full"
           description: "Free some space, lower the retention of large topics, or move replicas."
 
-      - alert: HeadwaterSlowFlushes
+      - alert: HeadwaterSlowDisk
         expr: |
-          rate(headwater_flush_duration_seconds_sum[5m]) / rate(headwater_flush_duration_seconds_count[5m]) > 0.25
-          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterSlowFlushes", alertstate="firing"})
+          max without (condition) (headwater_node_condition{condition="disk_slow"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterSlowDisk", alertstate="firing"})
             and on (job) job:metrics:missing
             unless on (job, instance) up == 1
-        for: 10m
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Flushes on {{ $labels.instance }} take more than 250 ms on average"
-          description: "Producers wait for them. Check whether the disk is overloaded or failing."
+          summary: "The disk of {{ $labels.instance }} is slow"
+          description: "Check whether it is overloaded or failing."
+
+      - alert: HeadwaterWrongClock
+        expr: |
+          max without (condition) (headwater_node_condition{condition="clock_wrong"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterWrongClock", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} has jumped, or differs from those of other nodes"
+          description: "Synchronize it with NTP. `headwater cluster status` shows the difference."
+
+      - alert: HeadwaterMemoryAlmostFull
+        expr: |
+          max without (condition) (headwater_node_condition{condition="memory_almost_full"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMemoryAlmostFull", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon reject new groups, producers and topics"
+          description: "Delete unused groups and topics, or raise `headwater.memory.bytes`."
 
       - alert: HeadwaterConsumerLag
         expr: |

@@ -990,7 +990,7 @@ paths:
         "200": {description: It does., content: {application/json: {schema: {type: object, required: [status], properties: {status: {const: ok}}}}}}
         default: {$ref: "#/components/responses/Error"}
   /health/ready:
-    get: {tags: [Monitoring], operationId: ready, summary: Check that the node serves clients, security: [], responses: *health}
+    get: {tags: [Monitoring], operationId: ready, summary: Check that the node serves clients and has caught up, security: [], responses: *health}
 
 components:
   securitySchemes:

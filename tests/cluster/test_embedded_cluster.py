@@ -102,6 +102,17 @@ def test_pause_and_resume(shared: headwater.Cluster) -> None:
     until_in_sync(shared, "paused", 2)
 
 
+def test_a_node_with_a_slow_disk_hands_over_and_returns() -> None:
+    with headwater.Cluster(3) as cluster:
+        create(cluster, "t", [0, 1, 2])
+        cluster.slow_disk(0, "2s")
+        until(lambda: 0 not in cluster.status("t").partition("t").isr, "the slow node is still in sync")
+        assert "disk_slow" in cluster.nodes[0].log_file.read_text()
+        write(cluster, "t", "second")
+        cluster.heal(0)
+        until_in_sync(cluster, "t", 2)
+
+
 def lose_a_record(cluster: headwater.Cluster, node: int) -> None:
     others = [other for other in range(3) if other != node]
     led, followed = f"led-by-{node}", f"followed-by-{node}"

@@ -95,7 +95,7 @@ def until_firing(address: str, *names: str, tolerated: tuple[str, ...] = ()) -> 
     def firing() -> set[str]:
         found = {alert["alertname"].removeprefix("Headwater") for alert in query(address, "ALERTS")}
         # These two depend on the machine.
-        return found - {"DiskAlmostFull", "SlowFlushes", *tolerated}
+        return found - {"DiskAlmostFull", "SlowDisk", *tolerated}
 
     until(lambda: firing() == set(names), f"the alerts are not {names}")
 
@@ -293,6 +293,7 @@ def test_a_node_without_a_quorum_is_live_but_not_ready(tmp_path: Path) -> None:
         for node in set(cluster.nodes) - {survivor}:
             node.kill()
         until(lambda: Scrape(survivor, timeout=0.5).total("headwater_quorum_has_leader") == 0, "a leader remains")
+        until(lambda: get(survivor, "/health/ready")[0] != 200, "the node stays ready")
         status, reason = get(survivor, "/health/ready")
         assert (status, get(survivor, "/health/live")[0]) == (503, 200)
         assert "quorum" in reason

@@ -17,7 +17,7 @@ from headwater import _html
 from headwater._cluster.nodes import Nodes
 from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, read_status
 from headwater._console import ConsoleLink
-from headwater._durations import Duration, real_clock, seconds
+from headwater._durations import Duration, milliseconds, real_clock, seconds
 from headwater._secure import client_settings
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
 
@@ -40,6 +40,7 @@ class Cluster:
     | `kill` | `restart` | within about 2 seconds |
     | `pause` | `resume` | after `broker.session.timeout.ms`, 9 seconds by default |
     | `isolate` | `heal` | after `broker.session.timeout.ms` |
+    | `slow_disk` | `heal` | within about 10 seconds, as far as `min.insync.replicas` allows |
 
     Args:
         nodes: number of brokers. An existing cluster can grow but not shrink.
@@ -152,7 +153,7 @@ class Cluster:
         self._nodes.send("kill", [self._id(node)])
 
     def restart(self, node: int) -> None:
-        """Starts a node again with its data and its address, neither paused nor isolated.
+        """Starts a node again with its data and its address, and without its failures.
 
         A node that is not down shuts down cleanly first. Returns when the node serves clients; its replicas may still
         be catching up. If so many other nodes have failed that the metadata quorum may be lost, returns earlier, with
@@ -192,8 +193,18 @@ class Cluster:
             )
         self._nodes.send("isolate", [self._live_id(node, "isolate")])
 
+    def slow_disk(self, node: int, delay: Duration = 2) -> None:
+        """Makes each fsync of a node take `delay` longer, like a disk that is overloaded or about to fail.
+
+        Writes with `acks=all` are slow until the node has left the ISRs. It returns about 15 seconds after `heal`.
+
+        Raises:
+            MisuseError: the node is down, or `delay` is not a duration.
+        """
+        self._nodes.delay_syncs(self._live_id(node, "slow down"), milliseconds("delay", delay))
+
     def heal(self, node: int) -> None:
-        """Reconnects an isolated node to the others. Does nothing if the node is not isolated."""
+        """Undoes `isolate` and `slow_disk`. Does nothing if the node has neither failure."""
         self._nodes.send("heal", [self._id(node)])
 
     def _id(self, node: int) -> int:

@@ -136,6 +136,7 @@ class Nodes:
             {
                 "command": [*start, "--data", self._file(node), "--config", self._file(node, ".properties")],
                 "log_file": self._file(node, ".log"),
+                "delay_file": self._file(node, ".delay"),
                 "relay_port": ports.relay,
                 "listener_port": ports.listener,
             }
@@ -194,6 +195,10 @@ class Nodes:
             f"the processes of the cluster have ended, see {self.directory / 'supervisor.log'}",
             hint="create a new Cluster",
         )
+
+    def delay_syncs(self, node: int, milliseconds: int) -> None:
+        """Delays each fsync of a node, until the supervisor heals it."""
+        self._file(node, ".delay").write_text(str(milliseconds))
 
     def status(self) -> list[NodeStatus]:
         """Returns the state of each process."""

@@ -35,6 +35,7 @@ class Node:
 
     command: list[str]
     log_file: str
+    delay_file: str
     relay_port: int
     listener_port: int
     process: subprocess.Popen[bytes] | None = None
@@ -93,6 +94,7 @@ class Supervisor:
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,
+                env={**os.environ, "HEADWATER_SYNC_DELAY_FILE": node.delay_file},
                 preexec_fn=_die_with_parent,  # noqa: PLW1509 (this process has one thread)
             )
         assert node.process.stdout is not None
@@ -130,6 +132,7 @@ class Supervisor:
         node.is_isolated = True
 
     async def heal(self, node: Node) -> None:
+        Path(node.delay_file).unlink(missing_ok=True)
         if node.is_isolated:
             self._reconnect(node)
 

@@ -11,6 +11,7 @@
 //!   request/         the context, memory and reply of one request
 //!   reconcile/       creates and deletes replicas, and changes their roles, to match the metadata
 //!   replication/     fetches from leaders, maintains ISRs
+//!   health/          whether the disk, the clock and the memory of this node are fit
 //!   partition/       logs, high watermark, waiting requests    independent of requests
 //!   cluster/         the identity and session of this broker, the metadata, failures of other nodes
 //!   peers/           connections to the other nodes
@@ -36,6 +37,7 @@ pub mod config;
 mod coordinator;
 mod fetch_sessions;
 mod handlers;
+mod health;
 mod lifecycle;
 mod metrics;
 mod network;

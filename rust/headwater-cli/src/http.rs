@@ -4,7 +4,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use clap::Args;
@@ -313,7 +312,7 @@ impl Node for LocalNode {
         self.1.clone()
     }
 
-    fn not_ready_reason(&self) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
+    fn not_ready_reason(&self) -> Option<String> {
         self.0.not_ready_reason()
     }
 }

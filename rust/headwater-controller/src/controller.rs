@@ -367,19 +367,12 @@ impl Controller {
     /// Sends a broker's heartbeat to the leader. Must be called several times per session timeout, unless this node
     /// leads.
     ///
-    /// Returns the leader's wall-clock time when it answered, in milliseconds since the Unix epoch.
-    ///
     /// # Errors
     /// [`BrokerError::StaleEpoch`] or [`BrokerError::NotRegistered`] once another incarnation has registered or the
     /// broker was removed; [`BrokerError::Propose`] when no leader with a majority has answered, or when this node
     /// does not receive new metadata.
     #[boxed]
-    pub async fn keep_session(
-        &self,
-        node_id: i32,
-        epoch: i64,
-        timeout: Duration,
-    ) -> Result<i64, BrokerError> {
+    pub async fn keep_session(&self, node_id: i32, epoch: i64, timeout: Duration) -> Result<(), BrokerError> {
         let session = Session { node_id, epoch, metadata_index: self.image().index };
         let reply = match self.inner.quorum.leader() {
             QuorumLeader::Here { .. } => self.heard_from(session).await,
@@ -391,7 +384,7 @@ impl Controller {
             }
         };
         match reply {
-            SessionReply::Alive { wall_ms } => Ok(wall_ms),
+            SessionReply::Alive => Ok(()),
             // A broker that receives no metadata is cut off, even if its heartbeats arrive.
             SessionReply::NotLeader | SessionReply::Outdated => Err(ProposeError::NoQuorum.into()),
             SessionReply::Replaced => match self.image().brokers.get(node_id) {
@@ -421,7 +414,7 @@ impl Controller {
                 // majority is back.
                 let leader = (self.inner.env.now(), image.index);
                 match self.inner.liveness.extend_session(session.node_id, session.metadata_index, leader) {
-                    true => SessionReply::Alive { wall_ms: self.inner.env.wall_ms() },
+                    true => SessionReply::Alive,
                     false => SessionReply::Outdated,
                 }
             }

@@ -85,10 +85,7 @@ pub(crate) struct Session {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SessionReply {
     /// The session continues.
-    Alive {
-        /// The leader's wall-clock time, in milliseconds since the Unix epoch.
-        wall_ms: i64,
-    },
+    Alive,
     /// The session is not extended, because the broker's metadata is outdated.
     Outdated,
     /// Another incarnation has registered, or the broker was removed.

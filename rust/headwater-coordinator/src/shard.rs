@@ -257,6 +257,9 @@ pub trait Shard: Send + Sized + 'static {
     /// same amount, so that no session expires because of the jump.
     fn clock_moved(&mut self, by_ms: i64);
 
+    /// The times from now on may be up to `error_ms` ahead of the true time, so stored state expires that much later.
+    fn set_clock_error(&mut self, error_ms: i64);
+
     /// The records of the decision that carried `then` are committed, or have failed.
     fn resume(&mut self, now_ms: i64, then: Self::Then, outcome: Result<(), Rejection>) -> Decision<Self>;
 

@@ -1,11 +1,12 @@
-//! Checks the free space of each data directory (KIP-827).
+//! Checks the free space of each data directory (KIP-827). Nodes of Headwater judge their free space themselves, and
+//! report it with their other problems.
 
 use futures_util::future::join_all;
 use headwater_client::admin::{ClusterHealth, LogDirDescription};
 use headwater_client::{Admin, ClientError};
 
 use crate::Severity::{Error, Warning};
-use crate::{Findings, serving};
+use crate::{Findings, is_headwater, serving};
 
 /// A disk is almost full with less than this share left, and less than [`AMPLE_BYTES`].
 const LOW_PERCENT: i64 = 5;
@@ -42,7 +43,7 @@ fn check_node(
             let feature = "reporting the size of its disks".to_owned();
             return Err(ClientError::Unsupported { node: format!("node {node}"), feature, hint: None });
         };
-        if usable < (total / 100 * LOW_PERCENT).clamp(FULL_BYTES, AMPLE_BYTES) {
+        if !is_headwater(health) && usable < (total / 100 * LOW_PERCENT).clamp(FULL_BYTES, AMPLE_BYTES) {
             let place = format!("the data directory {path} of node {node}");
             let (severity, state) =
                 if usable < FULL_BYTES { (Error, "full") } else { (Warning, "almost full") };

@@ -11,6 +11,7 @@ use std::{io, panic, thread};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 
+use crate::clock::SharedEstimate;
 use crate::disk::Disk;
 use crate::real::RealEnv;
 use crate::task::TaskHandle;
@@ -24,7 +25,7 @@ pub(crate) type Outcome = thread::Result<Box<dyn Any + Send>>;
 
 /// The environment: clock, disk, network, tasks and randomness. Cheap to clone; clones refer to the same environment.
 #[derive(Debug, Clone)]
-pub struct Env(pub(crate) EnvKind);
+pub struct Env(pub(crate) EnvKind, pub(crate) SharedEstimate);
 
 #[derive(Debug, Clone)]
 pub(crate) enum EnvKind {
@@ -37,12 +38,12 @@ impl Env {
     /// Returns the real environment on the current tokio runtime. If there is none, it uses the runtime of the first
     /// `spawn` or `blocking` call. The disk works without a runtime.
     pub fn real() -> Self {
-        Self(EnvKind::Real(Arc::new(RealEnv::new(Handle::try_current().ok()))))
+        Self(EnvKind::Real(Arc::new(RealEnv::new(Handle::try_current().ok()))), None)
     }
 
     /// Returns the real environment on the given runtime.
     pub fn real_on(runtime: Handle) -> Self {
-        Self(EnvKind::Real(Arc::new(RealEnv::new(Some(runtime)))))
+        Self(EnvKind::Real(Arc::new(RealEnv::new(Some(runtime)))), None)
     }
 
     /// Returns an environment whose connections to the host and port `from` go to the address `to`. Clients inside a
@@ -52,7 +53,9 @@ impl Env {
     /// In a simulation.
     pub fn with_redirect(&self, from: (String, u16), to: SocketAddr) -> Self {
         match &self.0 {
-            EnvKind::Real(real) => Self(EnvKind::Real(Arc::new(real.with_redirect(from, to)))),
+            EnvKind::Real(real) => {
+                Self(EnvKind::Real(Arc::new(real.with_redirect(from, to))), self.1.clone())
+            }
             #[cfg(feature = "sim")]
             EnvKind::Simulated(_) => panic!("a simulated machine cannot redirect connections"),
         }
@@ -61,11 +64,6 @@ impl Env {
     /// Returns the disk. All of its calls are synchronous; use [`Env::blocking`] for those that may take long.
     pub fn disk(&self) -> &Disk {
         dispatch!(EnvKind, self.disk())
-    }
-
-    /// Returns the wall-clock time in milliseconds since the Unix epoch. It may jump backwards.
-    pub fn wall_ms(&self) -> i64 {
-        dispatch!(EnvKind, self.wall_ms())
     }
 
     /// Returns the monotonic time, for durations and deadlines. It is virtual in simulations.

@@ -19,6 +19,7 @@
 //! Deliberately absent: anything about logs, messages or brokers.
 
 pub mod ambient;
+mod clock;
 #[cfg(feature = "sim")]
 pub mod conformance;
 pub mod crashsafe;
@@ -34,6 +35,7 @@ pub mod sync;
 mod task;
 pub mod time;
 
+pub use clock::{CLOCK_TOLERANCE_MS, ClockEstimate, TimeRange};
 pub use disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,
     OpenMode, is_full, is_out_of_descriptors,

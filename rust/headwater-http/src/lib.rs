@@ -37,7 +37,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::TcpListener;
@@ -112,8 +111,8 @@ pub trait Node: Send + Sync {
     fn password_version(&self, user: &str) -> Option<u64>;
     /// Returns the certificates of the listener that the server shares. The node reloads them.
     fn certificates(&self) -> Option<Arc<Certificates>>;
-    /// Returns why it does not serve clients, if it does not.
-    fn not_ready_reason(&self) -> BoxFuture<'static, Option<String>>;
+    /// Returns why it does not serve clients, or has not caught up yet.
+    fn not_ready_reason(&self) -> Option<String>;
 }
 
 /// Why a server cannot start.

@@ -13,7 +13,6 @@ use headwater_env::Env;
 use headwater_log::LogDir;
 
 use crate::cluster::Cluster;
-use crate::cluster::clock_check::ClockCheck;
 use crate::cluster::isolation::SessionExpiry;
 use crate::config::BrokerConfig;
 use crate::tasks::{BrokerFailure, Tasks};
@@ -36,7 +35,6 @@ impl Heartbeats {
         let interval = self.config.duration("broker.heartbeat.interval.ms").min(session_timeout / 4);
         let mut failed = self.log_dir.watch_failure();
         let mut images = cluster.controller.watch();
-        let mut clock = ClockCheck::default();
         loop {
             let image = images.borrow_and_update().clone();
             // A node that was removed must hand over its vote and its leadership of the quorum before it stops.
@@ -65,25 +63,20 @@ impl Heartbeats {
             if *failed.borrow_and_update() {
                 self.set_state(BrokerState::Fenced).await;
             } else {
-                let (sent_at, sent_ms) = (self.env.now(), self.env.wall_ms());
+                let sent_at = self.env.now();
                 let answer = cluster.controller.keep_session(cluster.node_id, epoch, interval).await;
-                if let Ok(leader_ms) = answer {
-                    if let Some(leader) =
-                        cluster.controller.leader().filter(|leader| *leader != cluster.node_id)
-                    {
-                        clock.compare(leader, leader_ms, &(sent_ms..=self.env.wall_ms()));
-                    }
+                if answer.is_ok() {
                     self.session_expiry.renew(sent_at).await;
                 }
                 match answer {
-                    Ok(_) if !cluster.controller.image().brokers.is_unfenced(cluster.node_id) => {
+                    Ok(()) if !cluster.controller.image().brokers.is_unfenced(cluster.node_id) => {
                         self.set_state(BrokerState::Active).await;
                     }
                     Err(BrokerError::NotRegistered(_)) if leads_quorum => {}
                     Err(BrokerError::StaleEpoch { .. } | BrokerError::NotRegistered(_)) => {
                         return self.tasks.fail(BrokerFailure::Replaced(cluster.node_id));
                     }
-                    Ok(_) | Err(_) => {}
+                    Ok(()) | Err(_) => {}
                 }
             }
             tokio::select! { biased;

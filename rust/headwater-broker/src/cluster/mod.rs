@@ -1,7 +1,6 @@
 //! The cluster as this broker sees it: its own registration, the metadata, and the other nodes.
 
 pub(crate) mod addresses;
-pub(crate) mod clock_check;
 pub(crate) mod departures;
 pub(crate) mod failed_brokers;
 pub(crate) mod heartbeats;

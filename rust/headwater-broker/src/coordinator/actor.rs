@@ -269,6 +269,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
     fn read_clock(&mut self) {
         let reading = self.clock.read();
         self.now_ms = reading.now_ms;
+        self.shard.set_clock_error(reading.error_ms);
         if reading.jump_ms != 0 {
             tracing::info!(jump_ms = reading.jump_ms, "wall clock jumped, shifting deadlines");
             self.shard.clock_moved(reading.jump_ms);

@@ -4,7 +4,7 @@
 //! setting the clock, or waking a laptop from sleep, would expire every session. So each reading is compared with
 //! monotonic time, and a jump shifts the deadlines.
 
-use headwater_env::Env;
+use headwater_env::{Env, TimeRange};
 use tokio::time::Instant;
 
 /// Smaller differences are gradual clock corrections, not jumps.
@@ -21,23 +21,29 @@ pub(super) struct Clock {
 pub(super) struct Reading {
     /// Milliseconds since the Unix epoch.
     pub(super) now_ms: i64,
+    /// How far that may be ahead of the true time; usually 0.
+    pub(super) error_ms: i64,
     /// How far the clock jumped since the last reading, in milliseconds; usually 0.
     pub(super) jump_ms: i64,
 }
 
 impl Clock {
     pub(super) fn new(env: Env) -> Self {
-        let (seen_ms, seen_at) = (env.wall_ms(), env.now());
+        let (seen_ms, seen_at) = (env.time_range().latest_ms, env.now());
         Clock { env, seen_ms, seen_at }
     }
 
     pub(super) fn read(&mut self) -> Reading {
-        let (now_ms, now) = (self.env.wall_ms(), self.env.now());
+        let (TimeRange { earliest_ms, latest_ms: now_ms }, now) = (self.env.time_range(), self.env.now());
         let passed = now.saturating_duration_since(self.seen_at).as_millis();
         let expected_ms = self.seen_ms.saturating_add(i64::try_from(passed).unwrap_or(i64::MAX));
         let jump_ms = now_ms.saturating_sub(expected_ms);
         (self.seen_ms, self.seen_at) = (now_ms, now);
-        Reading { now_ms, jump_ms: if jump_ms.abs() > DRIFT_MS_MAX { jump_ms } else { 0 } }
+        Reading {
+            now_ms,
+            error_ms: now_ms.saturating_sub(earliest_ms),
+            jump_ms: if jump_ms.abs() > DRIFT_MS_MAX { jump_ms } else { 0 },
+        }
     }
 }
 

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use headwater_controller::{
     METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, MetadataImage,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -16,6 +15,7 @@ use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Str};
 
 use super::{HandlerResult, advertised, node_status};
 use crate::cluster::Cluster;
+use crate::health::Health;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, is_allowed};
@@ -48,7 +48,7 @@ pub(super) const KAFKA_FEATURES: [(&str, i16, i16); 3] = [
 
 /// The parts of the broker that ApiVersions uses.
 pub(crate) struct Parts<'a> {
-    pub(super) env: &'a Env,
+    pub(super) health: &'a Health,
     pub(super) cluster: &'a Cluster,
     pub(super) partitions: &'a LocalPartitions,
     pub(super) startup: &'a Startup,
@@ -58,13 +58,14 @@ pub(crate) struct Parts<'a> {
 
 /// Handles an ApiVersions request.
 pub(crate) async fn handle(call: Call, request: ApiVersionsRequest, parts: &Parts<'_>) -> HandlerResult {
-    let Parts { env, cluster, partitions, startup, metrics, local_name } = *parts;
+    let Parts { health, cluster, partitions, startup, metrics, local_name } = *parts;
     let (image, connection) = (cluster.controller.image(), &call.context.connection);
     let mut response = response(connection, &request, call.version(), Some(&image), Some(cluster.node_id));
     let is_ours = response.error_code == 0 && &*request.client_software_name == OWN_SOFTWARE_NAME;
     response.local_name = local_name.filter(|_| is_ours && connection.is_from_this_machine()).map(Str::from);
     if request.is_monitor && is_allowed(&call.context, Operation::Describe, Resource::Cluster) {
-        response.node_status = Some(node_status::describe(env, cluster, partitions, startup, metrics).await);
+        response.node_status =
+            Some(node_status::describe(health, cluster, partitions, startup, metrics).await);
     }
     call.reply(&response)
 }

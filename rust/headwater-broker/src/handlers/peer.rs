@@ -20,6 +20,7 @@ use crate::cluster::Cluster;
 use crate::cluster::addresses;
 use crate::config::BrokerConfig;
 use crate::coordinator::TransactionCoordinator;
+use crate::health::Health;
 use crate::partition::LocalPartitions;
 use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, denial, encode};
 use crate::replication::log_ends;
@@ -38,11 +39,12 @@ pub(crate) struct Parts<'a> {
     pub(super) partitions: &'a LocalPartitions,
     pub(super) transactions: &'a TransactionCoordinator,
     pub(super) shares: &'a Shares,
+    pub(super) health: &'a Health,
 }
 
 /// Handles a message from another node.
 pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) -> HandlerResult {
-    let &Parts { env, config, cluster, partitions, transactions, shares } = parts;
+    let &Parts { env, config, cluster, partitions, transactions, shares, health } = parts;
     if let Err(remedy) = call.context.connection.authorize_node(&call.context.access) {
         return call.reply(&denial(remedy));
     }
@@ -100,6 +102,7 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
                     .map_or(Ok(()), |tls| tls.current().check_trusts(&chain).map_err(String::from)),
             )
         }
+        Kind::Vitals => encode(&health.vitals()),
         Kind::Standing => encode(&cluster.controller.standing()),
         Kind::Rejoin => {
             let node = decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;

@@ -120,7 +120,7 @@ static ROWS: &[ApiRow] = rows! {
     SaslHandshake 0..=1 []
         => sasl_handshake();
     ApiVersions 0..=5 [Describe Cluster]
-        => api_versions { env, cluster, partitions, startup, metrics, local_name };
+        => api_versions { health, cluster, partitions, startup, metrics, local_name };
     CreateTopics 2..=7 [Create Topic, Create Cluster, DescribeConfigs Topic]
         => create_topics(config, controller, partitions, quotas, topic_ledger);
     DeleteTopics 1..=6 [Delete Topic, Delete Cluster]
@@ -215,7 +215,7 @@ static ROWS: &[ApiRow] = rows! {
         => delete_share_group_offsets(controller, groups);
     // Only used between the nodes of a cluster, so not advertised.
     Peer 0..=0 [ClusterAction Cluster]
-        => peer { env, config, cluster, partitions, transactions, shares };
+        => peer { env, config, cluster, partitions, transactions, shares, health };
     // Only advertised to Headwater's own clients, and only with an authorizer.
     SchemaRegistry 0..=0 [Read Topic, Write Topic, Delete Topic, AlterConfigs Topic]
         => schema_registry(cluster, registry);

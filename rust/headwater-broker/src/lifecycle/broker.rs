@@ -95,7 +95,8 @@ impl Broker {
         memory: Option<MemoryNetwork>,
     ) -> Result<BrokerHandle, StartError> {
         loop {
-            match Box::pin(Broker::start_once(env.clone(), config.clone(), memory.clone())).await {
+            match Box::pin(Broker::start_once(env.with_checked_clock(), config.clone(), memory.clone())).await
+            {
                 Err(StartError::Recovered(membership)) => {
                     recovery::replace_metadata(&env, config.data_dir(), membership).await?;
                 }
@@ -404,6 +405,7 @@ fn start_tasks(
         crate::reconcile::follow_mirrors(env.clone(), cluster.clone(), partitions.clone()),
     );
     replication::start(node.replication_context(), &node.replication);
+    tasks.spawn_until_stop("monitor-health", node.health.clone().monitor());
     tasks.spawn_until_stop("keep-session", node.heartbeats().run());
     tasks.spawn_until_stop(
         "watch-recovery",
@@ -582,7 +584,7 @@ impl BrokerHandle {
 
     /// Returns the lasting conditions on this node that an operator should know about, such as damaged records.
     pub fn problems(&self) -> Vec<String> {
-        self.inner.node.cluster.problems.messages()
+        self.inner.node.health.problems().into_iter().map(|problem| problem.message).collect()
     }
 
     /// Returns the metrics, with up-to-date fsync counters.

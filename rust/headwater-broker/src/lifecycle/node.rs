@@ -7,6 +7,7 @@
 //! * `Cluster` has the broker's id and epoch, the controller, and the connections to other nodes.
 //! * `LocalPartitions` has the data directory, looks up partitions, and knows how far they reflect the metadata.
 //! * `SessionExpiry` knows whether this broker is cut off, and `FailedBrokers` which others have probably failed.
+//! * `Health` knows what is wrong with this node, and which nodes are too slow.
 //! * `Security` has TLS and SASL of each listener, the node's own credentials, and the super users.
 //! * `Budgets` shares memory and processor time between users.
 //! * `QuotaUsage` counts how much of their quotas the clients of this node have used.
@@ -39,6 +40,7 @@ use crate::config::BrokerConfig;
 use crate::config::policy::TablePolicy;
 use crate::coordinator::{CoordinatorContext, GroupCoordinator, PendingMarkers, TransactionCoordinator};
 use crate::fetch_sessions::FetchSessions;
+use crate::health::Health;
 use crate::metrics::Metrics;
 use crate::network::Entrance;
 use crate::partition::LocalPartitions;
@@ -60,6 +62,7 @@ pub(crate) struct Node {
     pub(crate) startup: Arc<Startup>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) health: Arc<Health>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) roles: Arc<RoleChanges>,
     pub(crate) metrics: Metrics,
@@ -113,7 +116,10 @@ impl Node {
             metrics: entrance.metrics.clone(),
             controller,
         });
+        let health =
+            Health::new(env.clone(), cluster.clone(), partitions.clone(), entrance.budgets.state.clone());
         Ok(Node {
+            health: Arc::new(health),
             session_expiry: Arc::new(SessionExpiry::new(env.clone(), cluster.clone(), session_timeout)),
             failed_brokers: Arc::new(FailedBrokers::new(env.clone(), tasks.clone(), cluster.clone())),
             config: Arc::new(config),
@@ -153,6 +159,7 @@ impl Node {
         let shares = Shares::new(context, groups.clone(), topic_ledger.clone(), self.metrics.share.clone());
         Server {
             startup: self.startup.clone(),
+            health: self.health.clone(),
             env: self.env.clone(),
             tasks: self.tasks.clone(),
             config: self.config.clone(),
@@ -207,6 +214,7 @@ impl Node {
             cluster: self.cluster.clone(),
             partitions: self.partitions.clone(),
             failed_brokers: self.failed_brokers.clone(),
+            health: self.health.clone(),
             throttle: self.throttle("follower.replication.throttled.rate"),
         }
     }

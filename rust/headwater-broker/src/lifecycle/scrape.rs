@@ -4,8 +4,6 @@
 //! Only the leader reports the state of a partition, and only the leader of the metadata quorum that of the cluster, so
 //! sums over all nodes count everything once. Names that start with `kafka_` are those of Kafka's JMX metrics.
 
-use std::pin::Pin;
-
 use headwater_controller::{NO_LEADER, PartitionImage};
 use headwater_env::descriptors;
 use headwater_env::real::ProcessUsage;
@@ -14,6 +12,7 @@ use headwater_protocol::ApiKey;
 
 use super::broker::BrokerHandle;
 use super::node::Node;
+use crate::health::Condition;
 use crate::metrics::{Exposition, TopicMetrics, label};
 use crate::partition::{Partition, Slot};
 
@@ -28,24 +27,22 @@ impl BrokerHandle {
         self.node().budgets.metrics() + &out.finish(&self.metrics().encode())
     }
 
-    /// Returns why clients should not be sent to this node, or `None` if it is ready. Takes at most half a second.
-    pub fn not_ready_reason(&self) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
-        let broker = self.clone();
-        Box::pin(async move {
-            let Node { cluster, partitions, session_expiry, .. } = broker.node();
-            let reason = if broker.is_stopping() {
-                "the node is stopping"
-            } else if partitions.log_dir.failure().is_some() {
-                "the data directory is offline"
-            } else if session_expiry.is_isolated() || cluster.confirmed_leader().await.is_none() {
-                "the node cannot reach a majority of the metadata quorum"
-            } else if !cluster.controller.image().brokers.is_active(cluster.node_id) {
-                "the node is fenced"
-            } else {
-                return None;
-            };
-            Some(reason.to_owned())
-        })
+    /// Returns why this node is not ready. It is ready if it serves clients and its replicas have caught up, so that a
+    /// rolling restart can continue with the next node.
+    pub fn not_ready_reason(&self) -> Option<String> {
+        let Node { cluster, partitions, session_expiry, health, .. } = self.node();
+        let reason = if self.is_stopping() {
+            "the node is stopping"
+        } else if partitions.log_dir.failure().is_some() {
+            "the data directory is offline"
+        } else if session_expiry.is_isolated() {
+            "the node cannot reach a majority of the metadata quorum"
+        } else if !cluster.controller.image().brokers.is_active(cluster.node_id) {
+            "the node is fenced"
+        } else {
+            return health.catching_up().map(|problem| problem.message);
+        };
+        Some(reason.to_owned())
     }
 }
 
@@ -216,10 +213,15 @@ fn latencies(node: &Node, out: &mut Exposition) {
 }
 
 fn resources(node: &Node, out: &mut Exposition) {
-    if let Ok(space) = node.env.disk().space(node.partitions.log_dir.path()) {
+    if let Some(space) = node.health.read_space() {
         out.single("headwater_disk_size_bytes", "Size of the data directory's disk", space.total);
         out.single("headwater_disk_free_bytes", "Free space for the data directory", space.usable);
     }
+    let problems = node.health.problems();
+    let conditions = Condition::ALL.map(|(condition, name)| {
+        (label("condition", name), u8::from(problems.iter().any(|problem| problem.condition == condition)))
+    });
+    out.family("headwater_node_condition", "1 while the node has a problem of this kind", conditions);
     let expiries = node.listeners.iter().filter_map(|listener| {
         Some((
             label("listener", &listener.name),

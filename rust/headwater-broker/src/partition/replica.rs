@@ -19,6 +19,8 @@
 //! * A follower leaves the ISR if it has lagged for longer than `replica.lag.time.max.ms`, or cannot write.
 //! * A leader leaves the ISR, too, if its disk is full or has flushed nothing for `replica.lag.time.max.ms`, and if
 //!   enough followers remain. One of them then leads.
+//! * A replica on a node that is demoted for its slow disk is only in the ISR while `min.insync.replicas` needs it. This
+//!   does not apply to topics that do not wait for the disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,6 +93,8 @@ pub(crate) enum Event {
     DiskFull,
     /// A follower fetches from this position.
     Fetched(FollowerReport, FollowerPosition),
+    /// These nodes are demoted, and no others.
+    Demoted(Vec<i32>),
     /// The metadata has changed.
     MembersChanged(Members),
     /// The topic's durability was changed.
@@ -131,6 +135,8 @@ pub(crate) struct ReplicaState {
     /// The start offset of the leader's epoch.
     epoch_start: i64,
     members: Members,
+    /// The nodes whose disks are much slower than those of the others.
+    demoted: Vec<i32>,
     /// The proposed ISR that the controller has not answered yet.
     pending_isr: Option<IsrProposal>,
     followers: BTreeMap<i32, Follower>,
@@ -178,6 +184,7 @@ impl ReplicaState {
                 partition_epoch: 0,
                 image_index: 0,
             },
+            demoted: Vec::new(),
             pending_isr: None,
             followers: BTreeMap::new(),
         };
@@ -196,6 +203,7 @@ impl ReplicaState {
                 self.flushed = self.flushed.max(flushed);
             }
             Event::DiskFull => self.is_full = true,
+            Event::Demoted(nodes) => self.demoted = nodes,
             Event::Fetched(report, position) => self.update(report, position),
             Event::MembersChanged(members) => self.set_members(members, now),
             Event::DurabilityChanged(durability) => {
@@ -301,8 +309,14 @@ impl ReplicaState {
         let staying = next.len();
         next.extend(self.followers.iter().filter_map(joining));
         // Followers join first, because new members can change how many replicas are needed.
-        if !self.can_write(now) && next.len() == staying && staying > self.members.needed {
-            next.retain(|id| *id != self.node_id);
+        if next.len() == staying {
+            let resigning = (!self.can_write(now)).then_some(self.node_id);
+            for leaving in resigning.into_iter().chain(isr.iter().copied().filter(|id| self.is_demoted(*id)))
+            {
+                if next.len() > self.members.needed {
+                    next.retain(|id| *id != leaving);
+                }
+            }
         }
         let epoch = |id: &i32| self.followers.get(id).map_or(-1, |one| one.broker_epoch);
         (next != *isr).then(|| IsrProposal {
@@ -317,9 +331,15 @@ impl ReplicaState {
             && self.flush_awaited_since.is_none_or(|since| now.duration_since(since) <= self.lag_max)
     }
 
-    /// Returns whether the controller would accept a follower as a member of the ISR.
+    fn is_demoted(&self, id: i32) -> bool {
+        self.durability == Durability::Fsync && self.demoted.contains(&id)
+    }
+
+    /// Returns whether a follower is wanted in the ISR, and the controller would accept it.
     fn is_eligible(&self, id: i32, follower: &Follower) -> bool {
-        follower.can_write && follower.broker_epoch >= 0 && self.members.active.contains(&id)
+        let is_wanted =
+            !self.is_demoted(id) || self.members.isr.len() < self.members.needed + usize::from(self.is_full);
+        is_wanted && follower.can_write && follower.broker_epoch >= 0 && self.members.active.contains(&id)
     }
 
     fn can_join(&self, id: i32, follower: &Follower) -> bool {

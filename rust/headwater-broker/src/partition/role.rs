@@ -334,7 +334,8 @@ impl Partition {
     }
 
     /// Returns the ISR to propose to the controller, with the leader epoch. Returns `None` if it should not change.
-    pub(crate) fn propose_isr(&self) -> Option<(i32, IsrProposal)> {
+    pub(crate) fn propose_isr(&self, demoted: &[i32]) -> Option<(i32, IsrProposal)> {
+        self.apply(|_| Event::Demoted(demoted.to_vec()));
         // The high watermark no longer waits for followers outside the ISR that have stopped fetching.
         self.advance();
         let role = self.role.load();

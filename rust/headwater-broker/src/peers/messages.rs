@@ -2,6 +2,7 @@
 //! version byte, except for messages of the controller, which have their own format.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_record::Uuid;
@@ -35,10 +36,12 @@ pub(crate) enum Kind {
     Certificate,
     /// A `Message` about share groups, answered with an `Answer`.
     Share,
+    /// Answered with [`Vitals`].
+    Vitals,
 }
 
 impl Kind {
-    const ALL: [Kind; 11] = [
+    const ALL: [Kind; 12] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -50,6 +53,7 @@ impl Kind {
         Kind::Records,
         Kind::Certificate,
         Kind::Share,
+        Kind::Vitals,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -65,6 +69,7 @@ impl Kind {
             Kind::LogEnds => 6,
             Kind::Certificate => 18,
             Kind::Share => 19,
+            Kind::Vitals => 20,
         }
     }
 
@@ -84,6 +89,17 @@ pub(crate) struct Hello {
     pub(crate) node_id: Option<i32>,
     /// The addresses at which it searches for a cluster, sorted.
     pub(crate) addresses: Vec<String>,
+}
+
+/// What a node has measured about itself, so that the others can compare themselves with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Vitals {
+    /// The clock of its machine, in milliseconds since the Unix epoch.
+    pub(crate) wall_ms: i64,
+    /// Its longest recent flush; `None` right after its start.
+    pub(crate) flush_time: Option<Duration>,
+    /// Whether it should leave its partitions to others, because its disk is slow.
+    pub(crate) is_demoted: bool,
 }
 
 /// Sent by the leader of partitions to a transaction coordinator, to check that a producer may write to them.

@@ -33,7 +33,9 @@ use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
 use headwater_security::Chain;
-pub(crate) use messages::{Hello, Kind, RecordsRequest, RecordsResponse, TransactionCheck, decode, encode};
+pub(crate) use messages::{
+    Hello, Kind, RecordsRequest, RecordsResponse, TransactionCheck, Vitals, decode, encode,
+};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -74,6 +76,8 @@ pub(crate) enum Purpose {
     ShareState,
     /// Dead letters of share groups. They wait for other partitions than the state does.
     DeadLetters,
+    /// The comparison of disks and clocks.
+    Health,
 }
 
 /// The sender of a message, included in every message.

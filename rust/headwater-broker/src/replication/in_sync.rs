@@ -1,4 +1,5 @@
-//! Proposes ISR changes to the controller: adds followers that have caught up, removes those that lag.
+//! Proposes ISR changes to the controller: adds followers that have caught up, removes those that lag or are
+//! demoted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,8 @@ struct Proposal {
 pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: Arc<PendingPartitions>) {
     let lag_max = context.config.replica_lag_max();
     let mut applied = context.partitions.watch_applied();
+    let mut demotions = context.health.watch_demoted();
+    let all = || context.partitions.table().topics().flat_map(|topic| topic.online()).cloned().collect();
     // Keep the deadline across iterations, or frequent events would postpone the check forever.
     let mut check_lag_at = context.env.now() + lag_max / 2;
     loop {
@@ -32,16 +35,18 @@ pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: A
             () = context.tasks.stop.cancelled() => return,
             () = tokio::time::sleep_until(check_lag_at), if has_others => {
                 check_lag_at = context.env.now() + lag_max / 2;
-                context.partitions.table().topics().flat_map(|topic| topic.online()).cloned().collect()
+                all()
             }
+            Ok(()) = demotions.changed() => all(),
             marked = caught_up.take() => {
                 let table = context.partitions.table();
                 marked.iter().filter_map(|(id, index)| table.replica(*id, *index).cloned()).collect()
             }
             changed = applied.changed() => if changed.is_err() { return } else { continue },
         };
+        let demoted = demotions.borrow().clone();
         let propose = |partition: Arc<Partition>| {
-            let (epoch, change) = partition.propose_isr()?;
+            let (epoch, change) = partition.propose_isr(&demoted)?;
             Some(Proposal { partition, epoch, change })
         };
         let proposals: Vec<Proposal> = candidates.into_iter().filter_map(propose).collect();

@@ -19,6 +19,7 @@ use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::coordinator::{GroupCoordinator, PendingMarkers, TransactionCoordinator};
 use crate::fetch_sessions::FetchSessions;
+use crate::health::Health;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::replication::Throttle;
@@ -37,6 +38,7 @@ pub(crate) struct Server {
     pub(crate) startup: Arc<Startup>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) health: Arc<Health>,
     pub(crate) partitions: Arc<LocalPartitions>,
     pub(crate) session_expiry: Arc<SessionExpiry>,
     pub(crate) failed_brokers: Arc<FailedBrokers>,

@@ -18,6 +18,7 @@ use super::{Plan, damage, millis_below, one_in, pick, runner};
 
 /// Longer than the cluster waits before it replaces a voter.
 const LONG_OUTAGE: Duration = Duration::from_secs(320);
+const MONTH_MS: i64 = 30 * 24 * 60 * 60 * 1000;
 
 /// Defines `Fault` and `ALL` from one list, so that every fault can be chosen.
 macro_rules! faults {
@@ -63,6 +64,11 @@ faults! {
     FlippedBit,
     RemovedSegment,
     DamagedTransactionIndexes,
+    /// Every flush is slow, for long enough that the node is demoted.
+    SteadilySlowDisk,
+    SlowLink,
+    /// The clock of one node is wrong by more than the retention time.
+    WrongClock,
 }
 
 use Fault::*;
@@ -134,6 +140,7 @@ impl Faults {
         let ends_without_power = self.remaining == 0 && self.env.random_below(2) == 0;
         let fault = if ends_without_power { PowerCutOfAll } else { pick(&self.env, &self.kinds) };
         let loses_data = match fault {
+            WrongClock if self.injected.iter().any(|one| one.fault == WrongClock) => return ClockJump,
             PowerCutOfAll if !self.flushes => return KillAll,
             PowerCut | PowerCutWhileWriting | FailedSync => !self.flushes,
             LostDisk | LostLog | RestoredBackup | FlippedBit | RemovedSegment => true,
@@ -145,6 +152,9 @@ impl Faults {
     /// Returns how long a fault lasts.
     fn choose_duration(&mut self, fault: Fault) -> Duration {
         let duration = millis_below(&self.env, pick(&self.env, &[500, 5000, 20_000]));
+        if fault == SteadilySlowDisk {
+            return duration + Duration::from_secs(6);
+        }
         let is_outage =
             matches!(fault, Kill | KillAll | Stop | Pause | PowerCut | PowerCutOfAll | Isolation | HungDisk);
         if !is_outage || !self.owes_long_outage || !one_in(&self.env, self.remaining / 2 + 1) {
@@ -190,6 +200,9 @@ impl Faults {
             BrokenConnections => env.network().break_connections(ip, peers[0]),
             ClockJump => node.env.set_wall_skew_ms(env.random_below(1_200_000).cast_signed() - 600_000),
             SlowDisk => node.env.set_blocking_delay_max(pick(env, &[100, 1500])),
+            SteadilySlowDisk => node.env.set_disk_delay(Duration::from_millis(pick(env, &[300, 2000]))),
+            SlowLink => env.network().set_delay(ip, millis_below(env, 400)),
+            WrongClock => node.env.set_wall_skew_ms(MONTH_MS),
             HungDisk => node.env.set_disk_hangs(true),
             FullDisk => {
                 let space = node.env.disk().space(Path::new("/")).unwrap();
@@ -228,6 +241,9 @@ async fn repair(injected: &Injected, node: &mut Node) {
         Pause => node.env.resume(),
         PowerCutWhileWriting => node.env.disk().crash_at_op(0),
         SlowDisk => node.env.set_blocking_delay_max(DISK_DELAY_MS_MAX),
+        SteadilySlowDisk => node.env.set_disk_delay(Duration::ZERO),
+        SlowLink => node.env.network().set_delay(node.env.ip(), Duration::ZERO),
+        WrongClock => node.env.set_wall_skew_ms(0),
         HungDisk => node.env.set_disk_hangs(false),
         FullDisk => node.env.disk().remove_capacity_limit(),
         // A data directory stays offline until the broker is restarted.

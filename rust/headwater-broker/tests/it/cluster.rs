@@ -19,6 +19,7 @@ mod security;
 mod settings;
 mod silent_brokers;
 mod starting;
+mod unfit_nodes;
 mod voters;
 
 use std::collections::BTreeMap;

@@ -35,7 +35,7 @@ fn find_group(group: &str) -> FindCoordinatorRequest {
 }
 
 impl Cluster {
-    async fn client(&self, index: usize) -> Client {
+    pub(crate) async fn client(&self, index: usize) -> Client {
         Client::memory(self.broker(index)).await
     }
 
@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     /// Returns a group that is coordinated by the broker `target`.
-    async fn group_at(&self, target: usize) -> String {
+    pub(crate) async fn group_at(&self, target: usize) -> String {
         for number in 0..ATTEMPTS_MAX {
             let group = format!("group-{number}");
             if self.coordinator(target, &find_group(&group)).await == target {
@@ -67,7 +67,7 @@ impl Cluster {
     }
 }
 
-async fn commit(client: &mut Client, group: &str, offset: i64) -> ErrorCode {
+pub(crate) async fn commit(client: &mut Client, group: &str, offset: i64) -> ErrorCode {
     let partition = OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
     let topic =
         OffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition], ..Default::default() };
@@ -80,7 +80,7 @@ async fn commit(client: &mut Client, group: &str, offset: i64) -> ErrorCode {
     ErrorCode::from_wire(client.call(&request, 8).await.topics[0].partitions[0].error_code)
 }
 
-async fn committed(client: &mut Client, group: &str) -> Result<i64, ErrorCode> {
+pub(crate) async fn committed(client: &mut Client, group: &str) -> Result<i64, ErrorCode> {
     let topic = OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] };
     let request = OffsetFetchRequest {
         group_id: group.into(),

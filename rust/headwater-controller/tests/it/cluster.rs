@@ -151,7 +151,7 @@ async fn live(controller: Controller, registration: BrokerRegistration) {
             let _ = controller.set_broker_state(node_id, epoch, BrokerState::Active).await;
         }
         match controller.keep_session(node_id, epoch, Duration::from_secs(1)).await {
-            Ok(_) | Err(BrokerError::Propose(_)) => {}
+            Ok(()) | Err(BrokerError::Propose(_)) => {}
             Err(error) => panic!("node {node_id} was replaced: {error}"),
         }
         sleep(Duration::from_secs(2)).await;

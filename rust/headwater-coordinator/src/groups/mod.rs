@@ -128,6 +128,8 @@ pub struct GroupShard {
     unsent: Vec<(ReplyToken, GroupReply)>,
     /// The time of the latest event, for the timers that a replay starts.
     now_ms: i64,
+    /// See [`Shard::set_clock_error`].
+    clock_error_ms: i64,
     is_loaded: bool,
     /// The last group that the search for expired offsets has handled.
     expiry_after: Option<Name>,
@@ -145,6 +147,7 @@ impl GroupShard {
             share: ShareGroups::default(),
             unsent: Vec::new(),
             now_ms: 0,
+            clock_error_ms: 0,
             is_loaded: false,
             expiry_after: None,
         }
@@ -199,7 +202,8 @@ impl GroupShard {
     }
 
     fn expire_offsets(&mut self, now_ms: i64) -> Decision<Self> {
-        let (decision, next) = self.expire(now_ms, self.expiry_after.as_ref());
+        let (decision, next) =
+            self.expire(now_ms.saturating_sub(self.clock_error_ms), self.expiry_after.as_ref());
         let delay = if next.is_some() { 1 } else { self.config.offsets_retention_check_interval_ms };
         self.expiry_after = next;
         self.timers.schedule(Timer::Expiry, now_ms.saturating_add(delay));
@@ -361,6 +365,10 @@ impl Shard for GroupShard {
             Timer::Expiry | Timer::Unsent => {}
         }
         step.out
+    }
+
+    fn set_clock_error(&mut self, error_ms: i64) {
+        self.clock_error_ms = error_ms;
     }
 
     fn clock_moved(&mut self, by_ms: i64) {

@@ -99,6 +99,8 @@ pub struct TransactionShard {
     timers: TimerQueue<Timer>,
     /// The time of the last call.
     now_ms: i64,
+    /// See [`Shard::set_clock_error`].
+    clock_error_ms: i64,
 }
 
 impl TransactionShard {
@@ -112,6 +114,7 @@ impl TransactionShard {
             waiting: BTreeMap::new(),
             timers: TimerQueue::default(),
             now_ms: 0,
+            clock_error_ms: 0,
         }
     }
 
@@ -265,9 +268,10 @@ impl TransactionShard {
     }
 
     fn expire(&mut self, now_ms: i64) -> Decision<Self> {
+        let earliest_ms = now_ms.saturating_sub(self.clock_error_ms);
         let expired = self.durable.iter().filter(|(_, transaction)| {
             !transaction.state.is_open()
-                && now_ms.saturating_sub(transaction.updated_ms) >= self.config.expiration_ms
+                && earliest_ms.saturating_sub(transaction.updated_ms) >= self.config.expiration_ms
         });
         let tombstones = expired.take(EXPIRED_AT_ONCE).filter_map(|(id, _)| records::tombstone(id).ok());
         let records: Vec<_> = tombstones.collect();
@@ -376,6 +380,10 @@ impl Shard for TransactionShard {
         }
     }
 
+    fn set_clock_error(&mut self, error_ms: i64) {
+        self.clock_error_ms = error_ms;
+    }
+
     fn clock_moved(&mut self, by_ms: i64) {
         self.timers.shift(by_ms);
         for waiting in self.waiting.values_mut().flatten() {
@@ -417,6 +425,15 @@ impl Shard for TransactionShard {
 
     fn loaded(&mut self, now_ms: i64) -> Decision<Self> {
         self.timers.schedule(Timer::Expiry, now_ms.saturating_add(self.config.expiration_interval_ms));
+        // A coordinator whose clock was ahead has stored starts in the future.
+        for (id, transaction) in self.durable.iter() {
+            if transaction.state == TransactionState::Ongoing && transaction.started_ms > now_ms {
+                self.timers.schedule(
+                    Timer::Timeout(id.clone()),
+                    now_ms.saturating_add(transaction.timeout_ms.into()),
+                );
+            }
+        }
         let ending =
             |(id, transaction): (&Name, &Transaction)| transaction.ending(id, self.durable.revision(id));
         let effects = self.durable.iter().filter_map(ending).collect();

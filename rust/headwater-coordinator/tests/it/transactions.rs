@@ -442,6 +442,18 @@ fn a_transaction_does_not_time_out_while_the_machine_sleeps() {
 }
 
 #[test]
+fn a_transaction_that_began_under_a_wrong_clock_times_out() {
+    let mut driver = Driver::new();
+    driver.now += 3_600_000;
+    let producer = driver.init(None).expect("a producer");
+    driver.add(producer, &[0], V1).expect("added");
+    driver.now -= 3_600_000;
+    driver.restart();
+    driver.advance(60_000);
+    assert_eq!(driver.state(), TransactionState::PrepareAbort);
+}
+
+#[test]
 fn a_partition_is_verified_once_the_record_that_adds_it_is_committed() {
     let mut driver = Driver::new();
     let producer = driver.init(None).expect("a producer");

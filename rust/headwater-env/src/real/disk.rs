@@ -9,7 +9,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use super::lock;
 use crate::disk::{
@@ -24,6 +26,16 @@ pub(crate) struct RealDisk;
 /// An open file.
 #[derive(Debug)]
 pub(crate) struct RealFile(File);
+
+/// Waits for as many milliseconds as the file in `HEADWATER_SYNC_DELAY_FILE` says, if there is one. This is how
+/// `headwater.Cluster` slows down the disk of a node without root privileges.
+fn delay_sync() {
+    static FILE: LazyLock<Option<PathBuf>> =
+        LazyLock::new(|| std::env::var_os("HEADWATER_SYNC_DELAY_FILE").map(PathBuf::from));
+    if let Some(millis) = FILE.as_ref().and_then(|path| fs::read_to_string(path).ok()?.trim().parse().ok()) {
+        std::thread::sleep(Duration::from_millis(millis));
+    }
+}
 
 impl RealDisk {
     pub(crate) fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
@@ -95,7 +107,10 @@ impl RealDisk {
 
     pub(crate) fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
         let directory = File::open(path)?;
-        Ok(Box::new(move || directory.sync_all()))
+        Ok(Box::new(move || {
+            delay_sync();
+            directory.sync_all()
+        }))
     }
 
     pub(crate) fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
@@ -149,11 +164,13 @@ impl RealFile {
 
     #[cfg(not(target_os = "macos"))]
     pub(crate) fn sync(&self) -> io::Result<()> {
+        delay_sync();
         self.0.sync_data()
     }
 
     #[cfg(target_os = "macos")]
     pub(crate) fn sync(&self) -> io::Result<()> {
+        delay_sync();
         Ok(rustix::fs::fcntl_fullfsync(&self.0)?)
     }
 

@@ -67,6 +67,10 @@ impl RealEnv {
         }
     }
 
+    pub(crate) fn uptime_ms(&self) -> i64 {
+        system::uptime_ms()
+    }
+
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         name: &'static str,

@@ -33,6 +33,15 @@ impl ProcessUsage {
     }
 }
 
+/// Returns the time since the boot, including the time that the machine has slept.
+pub(super) fn uptime_ms() -> i64 {
+    #[cfg(target_os = "linux")]
+    let time = clock_gettime(ClockId::Boottime);
+    #[cfg(not(target_os = "linux"))]
+    let time = clock_gettime(ClockId::Monotonic);
+    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+}
+
 #[cfg(not(target_os = "macos"))]
 fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;

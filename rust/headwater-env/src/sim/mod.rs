@@ -86,6 +86,7 @@ pub(crate) struct Machine {
     is_on: OnceLock<()>,
     skew_ms: AtomicI64,
     blocking_delay_ms_max: AtomicU64,
+    disk_delay: Mutex<Duration>,
     /// Whether blocking work waits. Shared with the earlier processes of the machine.
     disk_hangs: watch::Sender<bool>,
     disk: SimDisk,
@@ -225,7 +226,8 @@ impl SimEnv {
 
     /// Returns whether the process is paused, or its blocking work is held or takes longer than `usual`.
     pub fn is_stalled(&self, usual: Duration) -> bool {
-        let delay_max = Duration::from_millis(self.machine.blocking_delay_ms_max.load(Ordering::Relaxed));
+        let delay_max = Duration::from_millis(self.machine.blocking_delay_ms_max.load(Ordering::Relaxed))
+            + *self.machine.disk_delay.lock();
         self.machine.process.is_paused() || *self.machine.disk_hangs.borrow() || delay_max > usual
     }
 
@@ -259,6 +261,11 @@ impl SimEnv {
         self.machine.blocking_delay_ms_max.store(millis, Ordering::Relaxed);
     }
 
+    /// Adds a fixed delay to each call of [`Env::blocking`], like a disk that is always slow.
+    pub fn set_disk_delay(&self, delay: Duration) {
+        *self.machine.disk_delay.lock() = delay;
+    }
+
     /// While `hangs` is true, no work of [`Env::blocking`] starts, like on a disk that does not respond. This outlasts
     /// the end of the process and a power failure.
     pub fn set_disk_hangs(&self, hangs: bool) {
@@ -274,7 +281,7 @@ impl SimEnv {
     }
 
     fn of(machine: Arc<Machine>) -> Self {
-        Self { env: Env(EnvKind::Simulated(machine.clone())), machine }
+        Self { env: Env(EnvKind::Simulated(machine.clone()), None), machine }
     }
 
     /// Returns this machine with a new process.
@@ -288,6 +295,7 @@ impl SimEnv {
         Machine {
             skew_ms: self.machine.skew_ms.load(Ordering::Relaxed).into(),
             blocking_delay_ms_max: self.machine.blocking_delay_ms_max.load(Ordering::Relaxed).into(),
+            disk_delay: Mutex::new(*self.machine.disk_delay.lock()),
             ..Machine::new(self.machine.scenario.clone(), ip, boot_id, disk, self.random_u64())
         }
     }
@@ -318,6 +326,7 @@ impl Machine {
             is_on: OnceLock::new(),
             skew_ms: AtomicI64::new(0),
             blocking_delay_ms_max: AtomicU64::new(0),
+            disk_delay: Mutex::default(),
             disk_hangs: watch::Sender::new(false),
             disk,
             process: Process::default(),
@@ -342,9 +351,12 @@ impl Machine {
         &self.disk
     }
 
+    pub(crate) fn uptime_ms(&self) -> i64 {
+        i64::try_from(self.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
     pub(crate) fn wall_ms(&self) -> i64 {
-        let elapsed_ms = i64::try_from(self.elapsed().as_millis()).unwrap_or(i64::MAX);
-        (EPOCH_MS + self.skew_ms.load(Ordering::Relaxed)).saturating_add(elapsed_ms)
+        (EPOCH_MS + self.skew_ms.load(Ordering::Relaxed)).saturating_add(self.uptime_ms())
     }
 
     pub(crate) fn spawn<T: Send + 'static>(
@@ -363,11 +375,11 @@ impl Machine {
     pub(crate) fn blocking(self: &Arc<Self>, work: Work) -> TaskHandle<Outcome> {
         let (before, after) = (self.scenario.schedule.delay(), self.scenario.schedule.delay());
         let delay_ms_max = self.blocking_delay_ms_max.load(Ordering::Relaxed);
-        let delay = (delay_ms_max > 0)
-            .then(|| Duration::from_millis(self.random.lock().random_range(0..delay_ms_max)));
+        let random_ms = if delay_ms_max > 0 { self.random.lock().random_range(0..delay_ms_max) } else { 0 };
+        let delay = *self.disk_delay.lock() + Duration::from_millis(random_ms);
         let mut disk_hangs = self.disk_hangs.subscribe();
         let task = async move {
-            if let Some(delay) = delay {
+            if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
             if *disk_hangs.borrow() {

@@ -56,6 +56,8 @@ pub(super) struct State {
     hosts: BTreeMap<IpAddr, Host>,
     /// Directions (from, to) in which nothing is transferred.
     cut: BTreeSet<(IpAddr, IpAddr)>,
+    /// The additional latency of the machines with a slow link.
+    delays: BTreeMap<IpAddr, Duration>,
     connections: BTreeMap<u64, Wire>,
     next_connection: u64,
     packets: u64,
@@ -98,6 +100,7 @@ impl SimNetwork {
             random: SmallRng::seed_from_u64(seed),
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
+            delays: BTreeMap::new(),
             connections: BTreeMap::new(),
             next_connection: 0,
             packets: 0,
@@ -120,6 +123,17 @@ impl SimNetwork {
     /// New connections between the two machines time out in both directions.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.state().cut.insert((from, to));
+    }
+
+    /// Delays all data to and from a machine, in addition to the usual latency.
+    pub fn set_delay(&self, machine: IpAddr, delay: Duration) {
+        self.state().delays.insert(machine, delay);
+    }
+
+    /// Returns the additional latency between two machines.
+    pub(super) fn delay(&self, one: IpAddr, other: IpAddr) -> Duration {
+        let state = self.state();
+        [one, other].iter().filter_map(|machine| state.delays.get(machine)).sum()
     }
 
     /// Cuts the link in both directions.

@@ -174,7 +174,7 @@ async fn carry(
                     }
                     bytes_in_flight += frame_size(frame);
                 }
-                let arrival = now() + network.latency();
+                let arrival = now() + network.latency() + network.delay(from, to);
                 let arrival = in_flight.back().map_or(arrival, |(last, _)| arrival.max(*last));
                 in_flight.push_back((arrival, frame));
             }

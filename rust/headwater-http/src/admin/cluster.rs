@@ -30,11 +30,11 @@ pub(crate) async fn live() -> Json<Value> {
 /// A server without a node is always ready, because its console is most useful when the cluster is not.
 pub(crate) async fn ready(Extension(peer): Extension<Arc<Peer>>) -> Answer {
     let Some(node) = &peer.app.callers()?.backend.node else { return Ok(live().await) };
-    match node.not_ready_reason().await {
+    match node.not_ready_reason() {
         None => Ok(live().await),
         Some(reason) if peer.app.config.login == Login::Anonymous => Err(Error::not_ready(reason)),
         // Hide the reason: it can name paths and other nodes, and this call needs no login.
-        Some(_) => Err(Error::not_ready("the node does not serve clients")),
+        Some(_) => Err(Error::not_ready("the node is not ready")),
     }
 }
 

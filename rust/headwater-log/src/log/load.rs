@@ -387,7 +387,8 @@ fn load_state(
     let now_ms = context.env.wall_ms();
     let (snapshot_offset, active_base) = (loaded.snapshot_offset, loaded.active.base_offset());
     loaded.producers.set_now(now_ms);
-    loaded.producers.remove_expired_in_snapshot(now_ms, config.producer_id_expiration_ms, active_base);
+    let earliest_ms = context.env.time_range().earliest_ms;
+    loaded.producers.remove_expired_in_snapshot(earliest_ms, config.producer_id_expiration_ms, active_base);
     if let Err(error) =
         restore_recent_batches(context, &loaded.segments, snapshot_offset, &mut loaded.producers)
     {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use headwater_env::Env;
+use headwater_env::{Env, TimeRange};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, sleep_until};
 
@@ -102,7 +102,7 @@ async fn housekeeping(mut task: Housekeeping) {
                 checkpoint_at = env.now() + task.checkpoint_interval;
             }
             WakeReason::Retention => {
-                let now_ms = env.wall_ms();
+                let now_ms = env.time_range().earliest_ms;
                 env.blocking(move || shared.apply_retention(now_ms)).await;
                 retention_at = env.now() + task.retention_interval;
             }
@@ -127,8 +127,8 @@ async fn compaction(
             () = sleep_until(next_check) => {}
         }
         let Some(shared) = shared.upgrade() else { return };
-        let now_ms = env.wall_ms();
-        env.blocking(move || shared.compact(now_ms)).await;
+        let now = env.time_range();
+        env.blocking(move || shared.compact(now)).await;
         last_check = env.now();
     }
 }
@@ -188,10 +188,10 @@ impl Shared {
 }
 
 impl Shared {
-    pub(super) fn compact(&self, now_ms: i64) {
+    pub(super) fn compact(&self, now: TimeRange) {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         for log in logs {
-            match log.compact(now_ms, self.options.compaction_keys_max) {
+            match log.compact(now, self.options.compaction_keys_max) {
                 Ok(compacted) if compacted.segments + compacted.merged > 0 => tracing::info!(
                     partition = %log.identity().topic_partition(), compacted.segments, compacted.merged, compacted.bytes,
                     "log compacted"

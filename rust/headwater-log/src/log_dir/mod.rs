@@ -402,7 +402,7 @@ impl LogDir {
 
     /// Compacts every log that needs it. Blocking. Also runs periodically.
     pub fn compact(&self, now_ms: i64) {
-        self.0.compact(now_ms);
+        self.0.compact(now_ms.into());
     }
 
     /// Stops the tasks, closes every log, writes the clean-shutdown marker and releases the lock.

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use headwater_env::TimeRange;
 use headwater_record::{
     BatchHeader, BatchView, DecompressBuffer, Filtered, RecordView, filter_records, without_records,
 };
@@ -41,13 +42,13 @@ impl<'a> SegmentFilter<'a> {
         segments: &[Arc<Segment>],
         scope: &'a Scope,
         newest: &'a OffsetMap,
-        now_ms: i64,
+        now: TimeRange,
     ) -> Result<Self, StorageError> {
         Ok(SegmentFilter {
             scope,
             newest,
-            now_ms,
-            horizon_ms: now_ms.saturating_add(log.config().delete_retention_ms),
+            now_ms: now.earliest_ms,
+            horizon_ms: now.latest_ms.saturating_add(log.config().delete_retention_ms),
             replicated: log.replicated_offset(),
             forgotten: Cell::new(0),
             needed: NeededHeaders::new(log, segments)?,

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use filter::SegmentFilter;
+use headwater_env::TimeRange;
 use headwater_record::{BatchError, BatchHeader, BatchView, DecompressBuffer, FilterError};
 use keys::OffsetMap;
 
@@ -99,14 +100,14 @@ impl Log {
     ///
     /// # Errors
     /// [`StorageError`]. A log with known [damage](Log::damage) is not compacted.
-    pub fn compact(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
+    pub fn compact(&self, now: impl Into<TimeRange>, keys_max: usize) -> Result<Compacted, StorageError> {
         let _compaction_guard = self.0.compacting.lock();
         self.check_not_closing()?;
         if !self.config().cleanup_policy.compact || !self.damage().is_empty() {
             return Ok(Compacted::default());
         }
         let generation = self.0.generation();
-        let compacted = self.compact_locked(now_ms, keys_max);
+        let compacted = self.compact_locked(now.into(), keys_max);
         if let Err(error) = &compacted {
             // If the log was deleted meanwhile, its missing files are not an error.
             self.check_not_closing()?;
@@ -149,23 +150,25 @@ impl Log {
         }
     }
 
-    fn compact_locked(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
-        let mut compacted = self.filter_segments(now_ms, keys_max)?;
+    fn compact_locked(&self, now: TimeRange, keys_max: usize) -> Result<Compacted, StorageError> {
+        let mut compacted = self.filter_segments(now, keys_max)?;
         // Each round removes a segment. The limit ends the pass even if new ones keep arriving.
         for _ in 0..self.segment_count() {
-            if !self.merge_segments(now_ms, &mut compacted)? {
+            if !self.merge_segments(now.earliest_ms, &mut compacted)? {
                 break;
             }
         }
         Ok(compacted)
     }
 
-    fn filter_segments(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
-        let eligible = self.eligible(now_ms);
-        let Some(scope) = self.compactable(&eligible, now_ms)? else { return Ok(Compacted::default()) };
+    fn filter_segments(&self, now: TimeRange, keys_max: usize) -> Result<Compacted, StorageError> {
+        let eligible = self.eligible(now.earliest_ms);
+        let Some(scope) = self.compactable(&eligible, now.earliest_ms)? else {
+            return Ok(Compacted::default());
+        };
         let segments = eligible.into_segments();
         let newest = OffsetMap::read(self, &segments, &scope, keys_max)?;
-        let mut filter = SegmentFilter::new(self, &segments, &scope, &newest, now_ms)?;
+        let mut filter = SegmentFilter::new(self, &segments, &scope, &newest, now)?;
         let (mut compacted, mut persisted) = (Compacted::default(), 0);
         let is_known = |segment: &Arc<Segment>| segment.base_offset() < newest.mapped_to();
         for segment in segments.into_iter().take_while(is_known) {

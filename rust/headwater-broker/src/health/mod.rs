@@ -1,0 +1,199 @@
+//! The health of this node: one state, on which the cluster acts and which every monitor shows.
+//!
+//! ```text
+//!   flush times of all nodes ──▶ disk_speed ──▶ demoted nodes ──▶ leaders and ISRs (`partition/replica.rs`)
+//!   clocks of all nodes ───────▶ clock ───────▶ `Env::time_range` ──▶ what may expire
+//!   both, space, budgets, replicas ──▶ conditions ──▶ status, doctor, console, metrics, readiness, the log
+//! ```
+//!
+//! Nodes ask each other directly, and store nothing. So this also works without a metadata quorum, and on a node whose
+//! disk hangs. Nodes may briefly disagree about who is demoted. That is safe, because it only changes which ISRs the
+//! leaders propose to the controller.
+
+mod clock;
+mod conditions;
+mod disk_speed;
+mod monitor;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clock::ClockFault;
+pub(crate) use conditions::{Condition, Problem};
+use disk_speed::DiskSpeed;
+use headwater_controller::NO_LEADER;
+use headwater_env::sync::Mutex;
+use headwater_env::{DiskSpace, Env};
+use tokio::sync::watch;
+
+use crate::budgets::Budget;
+use crate::cluster::Cluster;
+use crate::partition::{LocalPartitions, Slot};
+use crate::peers::Vitals;
+
+/// How long [`Health::measure_space`] waits for the disk.
+const DISK_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long a write that lacked space is reported. Quotas and limits of the process do not show in the free space.
+const LACK_OF_SPACE_LASTS: Duration = Duration::from_secs(10);
+
+/// The health of this node.
+pub(crate) struct Health {
+    env: Env,
+    cluster: Arc<Cluster>,
+    partitions: Arc<LocalPartitions>,
+    state_budget: Budget,
+    measured: Mutex<Measured>,
+    demoted: watch::Sender<Vec<i32>>,
+}
+
+#[derive(Default)]
+struct Measured {
+    speed: DiskSpeed,
+    space: Option<DiskSpace>,
+    clock: Option<ClockFault>,
+    /// Whether all replicas have been in sync since the node was last started, fenced or demoted.
+    has_caught_up: bool,
+}
+
+impl Health {
+    pub(crate) fn new(
+        env: Env,
+        cluster: Arc<Cluster>,
+        partitions: Arc<LocalPartitions>,
+        state_budget: Budget,
+    ) -> Self {
+        Self {
+            env,
+            cluster,
+            partitions,
+            state_budget,
+            measured: Mutex::default(),
+            demoted: watch::Sender::default(),
+        }
+    }
+
+    /// Returns what the other nodes compare themselves with.
+    pub(crate) fn vitals(&self) -> Vitals {
+        let speed = &self.measured.lock().speed;
+        Vitals {
+            wall_ms: self.env.machine_wall_ms(),
+            flush_time: speed.worst(),
+            is_demoted: speed.is_demoted,
+        }
+    }
+
+    /// Returns a channel with the nodes whose disks hold up the cluster. While there are any, it repeats them every
+    /// second, for the partitions that this node has begun to lead meanwhile.
+    pub(crate) fn watch_demoted(&self) -> watch::Receiver<Vec<i32>> {
+        self.demoted.subscribe()
+    }
+
+    /// Updates the free space, unless the disk does not answer promptly.
+    pub(crate) async fn measure_space(&self) {
+        let (disk, path) = (self.env.disk().clone(), self.partitions.log_dir.path().to_owned());
+        if let Ok(space) =
+            tokio::time::timeout(DISK_TIMEOUT, self.env.blocking(move || disk.space(&path))).await
+        {
+            self.measured.lock().space = space.ok();
+        }
+    }
+
+    /// Updates the free space, and returns it. Blocking.
+    pub(crate) fn read_space(&self) -> Option<DiskSpace> {
+        let space = self.env.disk().space(self.partitions.log_dir.path()).ok();
+        self.measured.lock().space = space;
+        space
+    }
+
+    /// Returns everything that is wrong with this node.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let mut problems = self.resource_problems();
+        let replicas = self.replica_problem().filter(|_| !rejects_writes(&problems));
+        let metadata = self.cluster.controller.defect().map(|defect| {
+            format!("this node can no longer apply metadata: {defect}; fix the cause, then restart the node")
+        });
+        let others = replicas.into_iter().chain(metadata).chain(self.cluster.problems.messages());
+        problems.extend(others.map(|message| Condition::Other.because(message)));
+        problems.extend(self.catching_up());
+        problems
+    }
+
+    /// Reports the replicas that have not been in sync since this node was last started, fenced or demoted.
+    ///
+    /// Replicas that fall behind later do not count. That can happen to all nodes of an overloaded cluster at once, and
+    /// a readiness probe would then take all of them out of service.
+    pub(crate) fn catching_up(&self) -> Option<Problem> {
+        let (image, node_id) = (self.cluster.controller.image(), self.cluster.node_id);
+        let is_active = image.brokers.is_active(node_id);
+        let mut measured = self.measured.lock();
+        measured.has_caught_up &= is_active && !measured.speed.is_demoted;
+        if measured.has_caught_up || !is_active {
+            return None;
+        }
+        let behind = image.topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| {
+            partition.leader != NO_LEADER
+                && partition.replicas.contains(&node_id)
+                && !partition.adding.contains(&node_id)
+                && !partition.isr.contains(&node_id)
+        });
+        let behind = behind.count();
+        // Until this process has registered, the metadata describes its predecessor.
+        measured.has_caught_up = behind == 0 && self.cluster.broker_epoch() >= 0;
+        conditions::catching_up(behind)
+    }
+
+    /// Returns the names of the partitions whose log cannot be opened.
+    pub(crate) fn offline_replicas(&self) -> Vec<String> {
+        let table = self.partitions.table();
+        let offline = table.topics().flat_map(|topic| {
+            let slots = topic.slots.iter().enumerate();
+            slots
+                .filter(|(_, slot)| matches!(slot, Slot::Offline))
+                .map(|(index, _)| format!("{}-{index}", topic.name))
+        });
+        offline.collect()
+    }
+
+    /// Returns the problems of the disk, the clock and the memory.
+    fn resource_problems(&self) -> Vec<Problem> {
+        let storage = self.storage_problem();
+        let memory = conditions::memory(self.state_budget.used(), self.state_budget.capacity());
+        let measured = self.measured.lock();
+        let (speed, clock) = (conditions::disk_speed(&measured.speed), measured.clock.map(conditions::clock));
+        [storage, speed, clock, memory].into_iter().flatten().collect()
+    }
+
+    fn storage_problem(&self) -> Option<Problem> {
+        let log_dir = &self.partitions.log_dir;
+        if let Some(failure) = log_dir.failure() {
+            let message = format!("{failure}; repair or replace the disk, then restart the node");
+            return Some(Condition::DiskFailed.because(message));
+        }
+        if let Some(error) = log_dir.lack_of_space_within(LACK_OF_SPACE_LASTS) {
+            let message = format!("the data directory is full: {error}; free some space, or raise the limit");
+            return Some(Condition::DiskFull.because(message));
+        }
+        let (table, space) = (self.partitions.table(), self.measured.lock().space?);
+        let stored = table.topics().flat_map(|topic| topic.online()).map(|replica| replica.log().size());
+        conditions::disk_space(log_dir.path(), space, stored.sum())
+    }
+
+    /// Describes the replicas that have no usable log, if there are any.
+    fn replica_problem(&self) -> Option<String> {
+        let offline = self.offline_replicas();
+        let Some((first, others)) = offline.split_first() else {
+            return self.partitions.table().creation_failure().map(|reason| reason.to_string());
+        };
+        let others = match others.len() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        let path = self.partitions.log_dir.path().display();
+        Some(format!("cannot open the log of {first}{others} in {path}; the log of the node has the reason"))
+    }
+}
+
+/// Returns whether a node with these problems rejects new records.
+pub(crate) fn rejects_writes(problems: &[Problem]) -> bool {
+    problems.iter().any(|problem| matches!(problem.condition, Condition::DiskFailed | Condition::DiskFull))
+}

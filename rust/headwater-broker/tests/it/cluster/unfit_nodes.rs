@@ -1,0 +1,224 @@
+//! Nodes that run, but have a slow disk, a slow link or a wrong clock, or are still catching up.
+
+use super::health::health;
+use super::*;
+use crate::coordinators::{commit, committed};
+
+const MONTH_MS: i64 = 30 * 24 * 60 * 60 * 1000;
+const SLOW: Duration = Duration::from_secs(2);
+const FREQUENT_EXPIRY: &[(&str, &str)] =
+    &[("log.retention.check.interval.ms", "100"), ("offsets.retention.check.interval.ms", "500")];
+
+async fn seconds(count: u64) {
+    sleep(Duration::from_secs(count)).await;
+}
+
+/// Returns a cluster in which each node leads one partition with one record.
+async fn loaded(env: &SimEnv, settings: &'static [(&str, &str)]) -> (Cluster, Arc<Producer>) {
+    let cluster = Cluster::with(env, 3, settings).await;
+    cluster.create_topic_with(3).await;
+    let producer = Arc::new(cluster.producer(&env.new_machine()));
+    write_all(env, &producer).await;
+    seconds(5).await;
+    (cluster, producer)
+}
+
+/// Writes a record to each partition, and returns how long that has taken.
+async fn write_all(env: &SimEnv, producer: &Producer) -> Duration {
+    let (started, topic) = (env.now(), producer.topic(TOPIC).unwrap());
+    let writes = (0..3).map(async |partition| {
+        let record = ProduceRecord { value: Some(b"a"), partition: Some(partition), ..Default::default() };
+        producer.send(&topic, &record).await.unwrap().wait().await.unwrap();
+    });
+    join_all(writes).await;
+    env.now() - started
+}
+
+async fn write_for(env: &SimEnv, producer: &Producer, seconds: u64) {
+    let end = env.now() + Duration::from_secs(seconds);
+    while env.now() < end {
+        write_all(env, producer).await;
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Returns a number that grows with each change of a leader or an ISR.
+fn changes(broker: &BrokerHandle) -> i32 {
+    broker.metadata().topics.by_name(TOPIC).unwrap().partitions.iter().map(|one| one.partition_epoch).sum()
+}
+
+fn reports(broker: &BrokerHandle, condition: &str) -> bool {
+    broker.scrape().contains(&format!("headwater_node_condition{{condition=\"{condition}\"}} 1"))
+}
+
+#[test]
+fn a_node_with_a_slow_disk_leaves_its_partitions_and_returns() {
+    // One of the three also leads the metadata quorum.
+    for slow in 0..3 {
+        sim::run(slow as u64, |env| async move {
+            let (cluster, producer) = loaded(&env, &[]).await;
+            let (started, other) = (env.now(), cluster.broker((slow + 1) % 3));
+            cluster.machines[slow].env.set_disk_delay(SLOW);
+            while write_all(&env, &producer).await > SLOW / 10 {
+                assert!(env.now() - started < Duration::from_secs(10), "writes are still slow");
+            }
+            let before = changes(other);
+            write_for(&env, &producer, 40).await;
+            assert_eq!(changes(other), before);
+            let headline = health(&env, &cluster.addresses).await.headline();
+            assert!(headline.starts_with("degraded") && headline.contains("much slower"), "{headline}");
+            assert!(reports(cluster.broker(slow), "disk_slow") && !reports(other, "disk_slow"));
+            assert!(cluster.broker(slow).not_ready_reason().is_some() && other.not_ready_reason().is_none());
+
+            cluster.machines[slow].env.set_disk_delay(Duration::ZERO);
+            wait_for_full_isrs(&cluster).await;
+            seconds(31).await;
+            assert!((0..3).any(|partition| cluster.leader(partition) == Some(slow)));
+            assert_eq!(health(&env, &cluster.addresses).await.reasons, [""; 0]);
+            cluster.stop_and_compare().await;
+        });
+    }
+}
+
+#[test]
+fn a_slow_node_returns_as_soon_as_it_is_needed() {
+    for failed in [0, 1] {
+        sim::run(1, |env| async move {
+            let (mut cluster, producer) = loaded(&env, &[]).await;
+            cluster.machines[2].env.set_disk_delay(SLOW);
+            write_for(&env, &producer, 15).await;
+            cluster.kill(failed).await;
+            let taken = timeout(Duration::from_secs(40), write_all(&env, &producer)).await;
+            assert!(taken.unwrap_or_else(|_| panic!("no write without node {failed}")) >= SLOW);
+        });
+    }
+}
+
+#[test]
+fn nothing_changes_if_that_would_not_help_or_leave_too_few_copies() {
+    for (settings, slow) in [(&[][..], 0..3), (&[], 1..3), (&[("min.insync.replicas", "3")], 0..1)] {
+        sim::run(1, |env| async move {
+            let (cluster, producer) = loaded(&env, settings).await;
+            let before = changes(cluster.broker(0));
+            slow.clone().for_each(|index| cluster.machines[index].env.set_disk_delay(SLOW));
+            write_for(&env, &producer, 60).await;
+            assert!(slow.clone().all(|index| reports(cluster.broker(index), "disk_slow")));
+            assert!((0..3).all(|index| cluster.broker(index).not_ready_reason().is_none()));
+            slow.for_each(|index| cluster.machines[index].env.set_disk_delay(Duration::ZERO));
+            write_for(&env, &producer, 5).await;
+            assert_eq!(changes(cluster.broker(0)), before);
+        });
+    }
+}
+
+#[test]
+fn a_cluster_of_slow_disks_elects_a_new_quorum_leader() {
+    for seed in 0..3 {
+        sim::run(seed, |env| async move {
+            let (mut cluster, producer) = loaded(&env, &[]).await;
+            cluster.machines.iter().for_each(|machine| machine.env.set_disk_delay(SLOW));
+            let leader = health(&env, &cluster.addresses).await.controller;
+            cluster
+                .kill((0..3).find(|index| Some(cluster.broker(*index).node_id()) == leader).unwrap())
+                .await;
+            timeout(Duration::from_secs(90), write_all(&env, &producer)).await.expect("a failover");
+        });
+    }
+}
+
+#[test]
+fn a_slow_link_is_neither_a_slow_disk_nor_a_wrong_clock() {
+    sim::run(1, |env| async move {
+        let (cluster, producer) = loaded(&env, &[]).await;
+        let before = changes(cluster.broker(0));
+        env.network().set_delay(cluster.machines[2].env.ip(), Duration::from_millis(200));
+        write_for(&env, &producer, 30).await;
+        assert!(write_all(&env, &producer).await >= Duration::from_millis(400));
+        assert_eq!((changes(cluster.broker(0)), cluster.broker(2).problems()), (before, vec![]));
+    });
+}
+
+fn log_starts(broker: &BrokerHandle) -> i64 {
+    let replicas =
+        broker.replicas().into_iter().filter(|one| &*one.log.identity().topic_partition().topic == TOPIC);
+    replicas.map(|one| one.log.log_start()).sum()
+}
+
+#[test]
+fn one_wrong_clock_expires_nothing() {
+    for (skew_ms, restarts) in [(MONTH_MS, false), (MONTH_MS, true), (-MONTH_MS, false)] {
+        sim::run(1, |env| async move {
+            let (mut cluster, producer) = loaded(&env, FREQUENT_EXPIRY).await;
+            let group = cluster.group_at(1).await;
+            assert_eq!(commit(&mut cluster.client(1).await, &group, 1).await, ErrorCode::None);
+            cluster.machines[1].env.set_wall_skew_ms(skew_ms);
+            if restarts {
+                cluster.kill(1).await;
+                cluster.start(&[1]).await;
+            }
+            seconds(40).await;
+            write_all(&env, &producer).await;
+            let mut client = cluster.client(1).await;
+            assert_eq!(committed(&mut client, &group).await, Ok(1));
+            assert_eq!(commit(&mut client, &group, 2).await, ErrorCode::None);
+            let reasons = health(&env, &cluster.addresses).await.reasons;
+            assert!(matches!(&reasons[..], [one] if one.contains("the clock is 30 days")), "{reasons:?}");
+
+            cluster.machines[1].env.set_wall_skew_ms(0);
+            seconds(3).await;
+            assert_eq!(committed(&mut client, &group).await, Ok(2));
+            assert!((0..3).all(|index| log_starts(cluster.broker(index)) == 0));
+            assert!(!reports(cluster.broker(1), "clock_wrong"));
+
+            // The same time on all nodes is believed.
+            cluster.machines.iter().for_each(|machine| machine.env.set_wall_skew_ms(MONTH_MS));
+            seconds(3).await;
+            assert_eq!((log_starts(cluster.broker(1)), committed(&mut client, &group).await), (6, Ok(-1)));
+        });
+    }
+}
+
+#[test]
+fn a_single_node_notices_a_jump_of_its_clock() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::with(&env, 1, FREQUENT_EXPIRY).await;
+        let mut client = cluster.client(0).await;
+        create_topic(&mut client, TOPIC, 1, &[]).await;
+        produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+        let group = cluster.group_at(0).await;
+        cluster.machines[0].env.set_wall_skew_ms(-MONTH_MS);
+        assert_eq!(commit(&mut client, &group, 1).await, ErrorCode::None);
+        cluster.machines[0].env.set_wall_skew_ms(MONTH_MS);
+        seconds(20).await;
+        assert_eq!((log_starts(cluster.broker(0)), committed(&mut client, &group).await), (0, Ok(1)));
+        assert!(cluster.broker(0).problems()[0].contains("jumped 30 days forward"));
+        cluster.kill(0).await;
+        cluster.start(&[0]).await;
+        seconds(1).await;
+        assert_eq!(log_starts(cluster.broker(0)), 1, "a restart accepts the new time");
+    });
+}
+
+#[test]
+fn a_node_is_ready_when_it_has_caught_up_and_stays_ready_when_another_fails() {
+    sim::run(1, |env| async move {
+        let (mut cluster, producer) = loaded(&env, &[]).await;
+        for index in 0..3 {
+            cluster.kill(index).await;
+            for _ in 0..150 {
+                assert!([1, 2].iter().all(|n| cluster.broker((index + n) % 3).not_ready_reason().is_none()));
+                sleep(Duration::from_millis(100)).await;
+            }
+            write_all(&env, &producer).await;
+            let held = Fault::new(Operation::Write, ErrorKind::StorageFull).on("/t-").lasting();
+            cluster.start(&[index]).await;
+            cluster.machines[index].env.disk().fail(held);
+            seconds(3).await;
+            assert!(cluster.broker(index).not_ready_reason().unwrap().contains("must catch up"));
+            cluster.machines[index].env.disk().clear_faults();
+            wait_for_full_isrs(&cluster).await;
+            seconds(1).await;
+            assert_eq!(cluster.broker(index).not_ready_reason(), None);
+        }
+    });
+}
