@@ -2,7 +2,7 @@
 
     python benches/abusive_user.py [--seconds 1] [ATTACK ...]
 
-Each attack gets a new node with the default budgets. The aims are less than 1 GB, and less than a second for a write.
+Each attack gets a new node with 256 MiB of memory. The aims are to stay within it, and less than a second for a write.
 """
 
 from __future__ import annotations

@@ -13,6 +13,7 @@ import requests
 from support import abuse
 from support.abuse import (
     ATTACKS,
+    MEMORY,
     MIB,
     REJECTED,
     Node,
@@ -22,6 +23,7 @@ from support.abuse import (
     normal_user,
     shared_node,
     until_rejected,
+    with_state,
 )
 from support.cluster import until
 from support.members import Member
@@ -29,7 +31,7 @@ from support.secured_server import produce_request
 from support.server import QUICK_GROUPS, Server, open_files_limit
 from support.wire import Connection, Message, batch, errors, values
 
-LITTLE_STATE = f"headwater.state.memory.bytes={2 * MIB}"
+LITTLE_STATE = with_state(2 * MIB)
 
 
 @pytest.mark.slow
@@ -39,7 +41,8 @@ def test_an_abusive_user_does_not_harm_another(tmp_path: Path, attack: Callable[
     with shared_node(tmp_path, run_with=["prlimit", f"--data={2 << 30}"]) as node:
         with normal_user(node):
             attack(node)
-        assert node.peak_bytes() < 10**9
+        print("SIZE", attack.__name__, node.peak_bytes() >> 20)
+        assert node.peak_bytes() < MEMORY
 
 
 def hundred_producers(number: int) -> Message:
@@ -68,7 +71,7 @@ def test_state_is_limited_for_each_user(tmp_path: Path, api: str) -> None:
     with shared_node(tmp_path, LITTLE_STATE) as node, normal_user(node):
         assert 0 < until_rejected(node, api, *GROWING[api]) < 100
         assert node.metric("budget_rejections_total", "state") > 0
-        until(lambda: "raise `headwater.state.memory.bytes`" in node.server.log_text(), "a log line")
+        until(lambda: "raise `headwater.memory.bytes`" in node.server.log_text(), "a log line")
         # A repeated batch of a known producer, and a new producer of another user.
         assert not errors(
             node.connect().call("Produce", 9, **produce_request("mine", batch(b"", 0 if api == "Produce" else -1, 0)))
@@ -101,7 +104,7 @@ def test_state_survives_a_restart_and_counts_until_it_is_deleted(tmp_path: Path)
 
     with shared_node(tmp_path, LITTLE_STATE) as node:
         count = until_rejected(node, "OffsetCommit", 8, offset)
-    with shared_node(tmp_path, f"headwater.state.memory.bytes={MIB}") as node:
+    with shared_node(tmp_path, with_state(5 * MIB // 4)) as node:
         mallory, groups = node.connect(), [offset(number)["group_id"] for number in range(count)]
         for group in groups:
             assert values(mallory.call("OffsetFetch", 7, group_id=group, topics=None), "metadata") == ["kept"]
@@ -128,13 +131,12 @@ def test_without_logins_each_address_is_a_user_and_sees_the_error(tmp_path: Path
 
 
 def test_one_user_cannot_occupy_the_connections_or_the_memory_of_either_port(tmp_path: Path) -> None:
-    little = f"headwater.request.memory.bytes={MIB}"
-    with shared_node(tmp_path, little, run_with=open_files_limit(800)) as node, normal_user(node):
+    with shared_node(tmp_path, run_with=open_files_limit(800)) as node, normal_user(node):
         abuse.idle_http_connections(node, 110)
         for _ in range(25):
             node.start_http("topics/mine/tail")
         node.wait_until_waiting("reads", "http_budget")
-        node.send_raw(20, struct.pack(">i", 100_000))
+        node.send_raw(20, struct.pack(">i", MIB))
         node.wait_until_waiting("requests")
         for _ in range(620):
             with suppress(ConnectionError):

@@ -238,7 +238,7 @@ def test_group_settings_count_against_the_budget():
         for number in range(50):
             admin.alter_group_config(f"{number:030000}", {"share.delivery.count.limit": 3})
 
-    with hw.Broker(config={"headwater.state.memory.bytes": 1 << 20}) as broker, hw.Admin(broker) as admin:
+    with hw.Broker(config={"headwater.memory.bytes": 64 << 20}) as broker, hw.Admin(broker) as admin:
         with pytest.raises(hw.BrokerError, match="POLICY_VIOLATION"):
             fill()
         admin.alter_group_config("0" * 30000, {"share.delivery.count.limit": None})

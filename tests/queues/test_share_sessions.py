@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from pathlib import Path
 
-from support.abuse import MIB, REJECTED, new_topic, normal_user, shared_node, until_rejected
+from support.abuse import MIB, REJECTED, new_topic, normal_user, shared_node, until_rejected, with_state
 from support.cluster import Cluster, until
 from support.members import ACCEPT, member_id
 from support.secured_server import fetch_request, produce_request
@@ -50,7 +50,7 @@ def test_a_user_without_budget_can_finish_its_records_but_add_nothing(tmp_path: 
     def other_member(number: int) -> Message:
         return {"group_id": "mine", "member_id": str(number), "subscribed_topic_names": ["mine"]}
 
-    little = f"headwater.state.memory.bytes={2 * MIB}"
+    little = with_state(2 * MIB)
     with shared_node(tmp_path, little, LONG_LOCKS, "headwater.flush=none") as node, normal_user(node):
         mallory = node.connect()
         topic_id = start_at_zero(mallory, "mine", "mine")

@@ -32,6 +32,13 @@ from support.wire import Connection, Message, batch, errors
 
 MIB = 1 << 20
 REJECTED = "POLICY_VIOLATION"
+# The memory of a node, unless a test sets another.
+MEMORY = 256 * MIB
+
+
+def with_state(size: int) -> str:
+    """Returns the setting with which the budget `state` has `size` bytes."""
+    return f"headwater.memory.bytes={64 * MIB + 2 * size}"
 
 
 class Node(SecuredServer):
@@ -60,9 +67,9 @@ class Node(SecuredServer):
         opened = socket.create_connection(("127.0.0.1", int(self.server.http_url.rpartition(":")[2])), 100)
         login = base64.b64encode(f"mallory:{PASSWORD}".encode()).decode()
         head = f"{'POST' if body else 'GET'} /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}"
-        opened.sendall(
-            f"{head}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
-        )
+        head += f"\r\nContent-Type: application/json\r\nContent-Length: {len(body)}"
+        with suppress(ConnectionError):  # The node closes connections if there are too many.
+            opened.sendall(f"{head}\r\n\r\n{body}".encode())
         return self.stack.enter_context(opened)
 
     def get(self, path: str, user: str | None = None) -> str:
@@ -88,6 +95,7 @@ def shared_node(data: Path, *config: str, run_with: Sequence[str] = ()) -> Itera
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": plain_jaas_config(["alice", "mallory"]),
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:admin",
+        "headwater.memory.bytes": MEMORY,
         **QUICK_GROUPS,
     }
     server = Server(data, *(f"{name}={value}" for name, value in settings.items()), *config, run_with=run_with)
@@ -172,6 +180,36 @@ def until_rejected(node: Node, api: str, version: int, request: Callable[[int], 
     raise AssertionError(f"{api} is never rejected")
 
 
+def consumer_member(number: int) -> Message:
+    ids = {"group_id": f"mine{number:032}", "member_id": f"{number:022}", "rebalance_timeout_ms": 1000}
+    return ids | {"subscribed_topic_names": ["mine"], "topic_partitions": []}
+
+
+# What ordinary programs create, with names as long as a UUID.
+SMALL_STATE: dict[str, tuple[str, int, Callable[[int], Message]]] = {
+    "groups": ("OffsetCommit", 8, lambda n: commit(f"mine{n:032}", "mine")),
+    "classic members": ("JoinGroup", 3, lambda n: join(f"mine{n:032}")),
+    "consumer members": ("ConsumerGroupHeartbeat", 1, consumer_member),
+    "transactional ids": (
+        "InitProducerId",
+        4,
+        lambda n: {"transactional_id": f"mine{n:032}", "transaction_timeout_ms": 1000},
+    ),
+    "producer ids": ("Produce", 9, lambda n: produce_request("mine", batch(b"", n, 0))),
+}
+
+
+def add_state(node: Node, kind: str, numbers: range) -> bool:
+    """Returns whether there was room for all."""
+    mallory, (api, version, request) = node.connect(), SMALL_STATE[kind]
+    for start in range(0, len(numbers), 100):
+        frames = [mallory.encode(api, version, **request(number)) for number in numbers[start : start + 100]]
+        mallory.socket.sendall(b"".join(struct.pack(">i", len(frame)) + frame for frame in frames))
+        if REJECTED in [error for _ in frames for error in errors(mallory.receive(api, version))]:
+            return False
+    return True
+
+
 def bomb(size: int) -> bytes:
     """Returns a zstd batch with the largest window, and one record of `size` zeros."""
     start, length = bytearray(b"\0\0\0\x02k"), bytearray()
@@ -193,18 +231,18 @@ def abandoned_members(node: Node) -> None:
 
 
 def searches_in_bombs(node: Node) -> None:
-    assert not errors(node.connect().call("Produce", 9, **produce_request("mine", bomb(250 * MIB))))
+    assert not errors(node.connect().call("Produce", 9, **produce_request("mine", bomb(15 * MIB))))
     node.flood(20, 1000, "ListOffsets", 6, **by_time("mine"))
-    node.wait_until_waiting("expansions")
+    node.wait_until_waiting("turns")
 
 
 def written_bombs(node: Node) -> None:
     node.flood(50, 10, "Produce", 9, **produce_request("mine", bomb(250 * MIB)))
-    node.wait_until_waiting("expansions")
+    node.wait_until_waiting("turns")
 
 
 def half_sent_requests(node: Node) -> None:
-    for size in [100 * MIB] * 6 + [10 * MIB] * 8:
+    for size in [100 * MIB] * 6 + [10 * MIB] * 30:
         node.send_raw(1, struct.pack(">i", size) + bytes(size - 1))
     node.wait_until_waiting("requests")
 
@@ -225,12 +263,12 @@ def parked_fetches(node: Node) -> None:
 
 def expensive_requests(node: Node) -> None:
     node.flood(200, 5, "Metadata", 9, topics=[{"name": str(number)} for number in range(5000)])
-    node.wait_until_waiting("threads")
+    node.wait_until_waiting("turns")
 
 
 def expensive_patterns(node: Node) -> None:
     node.flood(20, 100, "ListTransactions", 2, transactional_id_pattern=r"\w{1000}")
-    node.wait_until_waiting("expansions")
+    node.wait_until_waiting("turns")
 
 
 def transactional_ids(node: Node) -> None:
@@ -241,6 +279,17 @@ def transactional_ids(node: Node) -> None:
 
 def offsets(node: Node) -> None:
     until_rejected(node, "OffsetCommit", 8, lambda n: commit(f"mine{n:030000}", "mine", "m" * 4000))
+
+
+def small_groups(node: Node) -> None:
+    assert not add_state(node, "groups", range(100_000))
+
+
+def large_http_writes(node: Node) -> None:
+    body = '{"records": [' + ",".join(['{"value": "' + "v" * 60 + '"}'] * 25_000) + "]}"
+    with ThreadPoolExecutor(20) as pool:
+        list(pool.map(lambda _: node.start_http("topics/mine/records", body), range(100)))
+    until(lambda: node.metric("http_budget_rejections_total", "requests") > 0, "a rejection")
 
 
 def idle_http_connections(node: Node, count: int = 1100) -> None:
@@ -260,12 +309,13 @@ def stalled_http_reads(node: Node) -> None:
 
 
 def waiting_http_reads(node: Node) -> None:
-    for _ in range(24):
-        node.start_http("topics/mine/tail").recv(100)
+    for _ in range(25):
+        node.start_http("topics/mine/tail")
+    node.wait_until_waiting("reads", "http_budget")
     for _ in range(400):
         node.start_http("topics/mine/search", '{"group": "' + "g" * 2_000_000 + '"}')
         node.start_http("topics/mine/records.csv?columns=" + "," * 64_000)
-    assert node.metric("http_budget_rejections_total", "bodies") > 0
+    assert node.metric("http_budget_rejections_total", "requests") > 0
 
 
 # Each returns when the node has begun to limit it. Its connections stay open.
@@ -280,6 +330,8 @@ ATTACKS: list[Callable[[Node], None]] = [
     expensive_patterns,
     transactional_ids,
     offsets,
+    small_groups,
+    large_http_writes,
     idle_http_connections,
     stalled_http_reads,
     waiting_http_reads,

@@ -39,6 +39,9 @@ QUICK_GROUPS = {
     "transaction.state.log.num.partitions": 3,
 }
 
+# With this much, all limits have their documented size, whatever the machine has.
+FULL_MEMORY = f"headwater.memory.bytes={4 << 30}"
+
 _reservations = ExitStack()
 atexit.register(_reservations.close)
 
@@ -105,7 +108,7 @@ class Server:
             command += ["--listen", self.listen]
         if self.join:
             command += ["--join", self.join]
-        for entry in self.config:
+        for entry in [FULL_MEMORY, *self.config]:
             command += ["-c", entry]
         self.process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

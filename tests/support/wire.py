@@ -234,6 +234,9 @@ class Connection:
 
     def call(self, name: str, version: int, /, **request: Any) -> Message:
         self.write_frame(self.encode(name, version, **request))
+        return self.receive(name, version)
+
+    def receive(self, name: str, version: int) -> Message:
         codec = _Codec(version, version in APIS[name].flexible)
         header_size = 5 if codec.is_flexible and name != "ApiVersions" else 4
         source = io.BytesIO(self.read_frame()[header_size:])

@@ -26,10 +26,10 @@ use crate::{
     cast_batch,
 };
 
-/// A row group stays in memory until it is complete.
+/// A row group stays in memory until it is complete. A lower limit for decompressed batches also applies to it.
 const ROW_GROUP_BYTES_MAX: usize = 16 << 20;
-/// The same with the buffers of its columns, which can be far larger than the encoded rows.
-const ROW_GROUP_MEMORY_BYTES_MAX: usize = 48 << 20;
+/// With the buffers of its columns, which can be far larger than the encoded rows, it may take this many times as much.
+const ROW_GROUP_MEMORY_FACTOR: usize = 3;
 /// Each Parquet column, also a nested one, has its own dictionary and compressor.
 const PARQUET_COLUMNS_MAX: usize = 500;
 /// The footer stays in memory until the end, with an entry for each column of each row group.
@@ -106,7 +106,8 @@ pub struct Download {
     writer: Option<Writer>,
     /// The parts of the last batch that are not written yet, in reverse order.
     unwritten: Vec<RecordBatch>,
-    text_bytes_max: usize,
+    /// The limit of a piece of text, and of a row group.
+    bytes_max: usize,
     warnings: Vec<String>,
 }
 
@@ -147,14 +148,14 @@ impl Download {
                 table.inferred(&inferred, table.coverage())?
             }
         };
-        let text_bytes_max = plan.limits.decompressed;
+        let bytes_max = plan.limits.decompressed;
         let scan = Scan::new(plan, sources)?;
         let schema = scan.schema();
         let writer = match format {
             FileFormat::Arrow => Writer::Arrow(Box::new(StreamWriter::try_new(Vec::new(), &schema)?)),
             FileFormat::Parquet => {
                 let properties = encodings(&schema, ZstdLevel::default())
-                    .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX));
+                    .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX.min(bytes_max)));
                 if schema.flattened_fields().iter().filter(|field| !field.data_type().is_nested()).count()
                     > PARQUET_COLUMNS_MAX
                 {
@@ -170,7 +171,7 @@ impl Download {
             FileFormat::Csv(bytes) => Writer::Csv { bytes, needs_header: true },
             FileFormat::JsonLines(bytes) => Writer::JsonLines(bytes),
         };
-        Ok(Self { scan, writer: Some(writer), unwritten: Vec::new(), text_bytes_max, warnings })
+        Ok(Self { scan, writer: Some(writer), unwritten: Vec::new(), bytes_max, warnings })
     }
 
     /// Returns what the user must know about the pieces so far, as sentences. Each is returned once.
@@ -184,7 +185,7 @@ impl Download {
             self.unwritten.extend(self.scan.next_batch()?);
         }
         let Some(mut batch) = self.unwritten.pop() else { return Ok(None) };
-        while is_text && text_bytes(&StructArray::from(batch.clone())) > self.text_bytes_max {
+        while is_text && text_bytes(&StructArray::from(batch.clone())) > self.bytes_max {
             let half = batch.num_rows() / 2;
             if half == 0 {
                 let cell = |column: Column| {
@@ -213,17 +214,17 @@ impl Download {
                 Writer::Arrow(writer) => writer.into_inner()?,
                 Writer::Parquet(writer, ..) => writer.into_inner()?,
                 // CSV without rows still has a header.
-                mut text => text.write(&RecordBatch::new_empty(self.scan.schema()))?,
+                mut text => text.write(&RecordBatch::new_empty(self.scan.schema()), self.bytes_max)?,
             }));
         };
-        let piece = writer.write(&batch)?;
+        let piece = writer.write(&batch, self.bytes_max)?;
         self.writer = Some(writer);
         Ok(Some(piece))
     }
 }
 
 impl Writer {
-    fn write(&mut self, batch: &RecordBatch) -> Result<Vec<u8>, DownloadError> {
+    fn write(&mut self, batch: &RecordBatch, bytes_max: usize) -> Result<Vec<u8>, DownloadError> {
         let mut piece = Vec::new();
         match self {
             Self::Arrow(writer) => {
@@ -235,7 +236,7 @@ impl Writer {
                 let rows = columns.convert(batch, &mut Vec::new());
                 let rows = rows.map_err(|error| ArrowError::ExternalError(error.into()))?;
                 writer.write(&cast_batch(&rows, &stored.0)?)?;
-                if writer.memory_size() > ROW_GROUP_MEMORY_BYTES_MAX {
+                if writer.memory_size() > ROW_GROUP_MEMORY_FACTOR * ROW_GROUP_BYTES_MAX.min(bytes_max) {
                     writer.flush()?;
                 }
                 let groups = writer.flushed_row_groups();

@@ -15,6 +15,7 @@ use headwater_error::{Explain, Explanation};
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
 use headwater_macros::boxed;
 use headwater_registry::Registry;
+use headwater_security::memory::Memory;
 use headwater_security::{Certificates, ListenerSettings, SecurityProtocol};
 
 use crate::failure::Failure;
@@ -135,7 +136,9 @@ impl HttpOptions {
         let own = config.listeners();
         let advertised = own.iter().filter_map(|listener| config.advertised(&listener.name));
         let tls = listener.as_ref().map(|(_, settings)| settings.clone());
-        let server = self.start(env, login, tls, own.iter().chain(advertised).cloned().collect()).await?;
+        let server = self
+            .start(env, config.memory_in(env), login, tls, own.iter().chain(advertised).cloned().collect())
+            .await?;
         Ok(NodeServer { env: env.clone(), server, listener })
     }
 
@@ -164,7 +167,7 @@ impl HttpOptions {
             let values = [("ssl.keystore.location".to_owned(), file.to_string_lossy().into_owned())];
             ListenerSettings::new("HTTP", SecurityProtocol::Ssl, values.into())
         });
-        let server = self.start(env, login, tls, Vec::new()).await?;
+        let server = self.start(env, Memory(env.memory_limit()), login, tls, Vec::new()).await?;
         server.attach(Backend {
             env: env.clone(),
             bootstrap,
@@ -178,6 +181,7 @@ impl HttpOptions {
     async fn start(
         &self,
         env: &Env,
+        memory: Memory,
         login: Login,
         tls: Option<ListenerSettings>,
         mut addresses: Vec<Listener>,
@@ -203,7 +207,7 @@ impl HttpOptions {
         Ok(Server::start(
             env,
             socket,
-            Config { login, tls, hosts, allow_insecure: self.http_insecure, prefix, read_only },
+            Config { login, tls, hosts, allow_insecure: self.http_insecure, prefix, read_only, memory },
         )?)
     }
 }

@@ -124,7 +124,7 @@ pub enum Rejection {
     #[error("the producer was fenced by a newer one")]
     ProducerFenced,
     /// The request would add more state than its user may keep on this node: delete some, or raise the budget.
-    #[error("the user has used up its share of `headwater.state.memory.bytes`")]
+    #[error("the user has used up its share of the budget `state`; raise `headwater.memory.bytes`")]
     OverBudget,
 }
 

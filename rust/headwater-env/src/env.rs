@@ -128,6 +128,12 @@ impl Env {
         dispatch!(EnvKind, self.boot_id())
     }
 
+    /// Returns the memory of the machine in bytes, or the limit of the process's container if that is lower. A simulated
+    /// machine has 4 GiB.
+    pub fn memory_limit(&self) -> usize {
+        usize::try_from(dispatch!(EnvKind, self.memory_limit())).unwrap_or(usize::MAX)
+    }
+
     /// Fills `buffer` with random bytes. They are cryptographically secure, except in simulations, where they follow
     /// the seed.
     ///

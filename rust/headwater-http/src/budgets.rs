@@ -13,12 +13,14 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 pub(crate) use headwater_security::budget::Lease;
 use headwater_security::budget::{self, Budget, OverBudget, Share};
+use headwater_security::memory::{Memory, Part};
 use serde::Deserialize;
 
 use crate::callers::Credentials;
 use crate::error::{Error, Result};
 
-/// What one read of each kind reserves: the records that it has fetched, its schemas, and its output.
+/// What one read of each kind reserves: the records that it has fetched, its schemas, and its output. Like the limits
+/// of those, it is [less on a small node](Memory::limit).
 pub(crate) const PAGE_BYTES: usize = 32 << 20;
 pub(crate) const TAIL_BYTES: usize = 16 << 20;
 pub(crate) const DOWNLOAD_BYTES: usize = 112 << 20;
@@ -31,10 +33,8 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The budgets of one server.
 pub(crate) struct Budgets {
-    /// Bytes of request bodies. Parsing them takes several times as much.
-    pub(crate) bodies: Budget,
-    /// Records that are being written.
-    pub(crate) records: Budget,
+    /// Bytes of request bodies, and of the records that are being written. Nothing waits for it.
+    pub(crate) requests: Budget,
     /// Bytes of complete responses that are not sent yet.
     pub(crate) responses: Budget,
     /// Bytes of pages, tails and downloads.
@@ -49,29 +49,36 @@ pub(crate) struct Budgets {
     pub(crate) logins: Budget,
 }
 
-impl Default for Budgets {
-    fn default() -> Self {
-        let fewer = "try again later, with fewer requests at a time";
+impl Budgets {
+    pub(crate) fn new(memory: Memory) -> Self {
         Self {
-            bodies: Budget::new("bodies", 48 << 20, fewer),
-            records: Budget::new("records", 600_000, fewer),
-            responses: Budget::for_responses(64 << 20, "read the responses to earlier requests"),
-            reads: Budget::new("reads", 512 << 20, "close other tails and downloads, or try again later"),
-            decoders: Budget::new("decoders", 2, fewer),
-            calls: Budget::new("calls", 32, fewer),
-            scrapes: Budget::new("scrapes", 4, fewer),
-            logins: Budget::new("logins", 16, fewer),
+            requests: Budget::new(
+                "requests",
+                memory.of(Part::HttpRequests),
+                "try again later, with fewer requests at a time",
+            ),
+            responses: Budget::for_responses(
+                memory.of(Part::HttpResponses),
+                "read the responses to earlier requests",
+            ),
+            reads: Budget::new(
+                "reads",
+                memory.of(Part::HttpReads),
+                "close other tails and downloads, or try again later",
+            ),
+            decoders: Budget::for_turns(2),
+            calls: Budget::for_turns(32),
+            scrapes: Budget::for_turns(4),
+            logins: Budget::for_turns(16),
         }
     }
-}
 
-impl Budgets {
     /// Returns the metrics in the text format of Prometheus.
     pub(crate) fn metrics(&self) -> String {
-        let Self { bodies, records, responses, reads, decoders, calls, scrapes, logins } = self;
+        let Self { requests, responses, reads, decoders, calls, scrapes, logins } = self;
         budget::metrics(
             "headwater_http_budget",
-            &[bodies, records, responses, reads, decoders, calls, scrapes, logins],
+            &[requests, responses, reads, decoders, calls, scrapes, logins],
         )
     }
 }

@@ -19,6 +19,7 @@ use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
 use headwater_registry::{Cache, Registry};
 use headwater_security::budget::{Logins, user_at};
+use headwater_security::memory::Memory;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::budgets;
@@ -83,6 +84,7 @@ pub(crate) struct Callers {
     env: Env,
     login: Login,
     logins: Logins,
+    memory: Memory,
     schemas: Arc<Cache>,
     state: Mutex<State>,
 }
@@ -107,7 +109,15 @@ impl Callers {
     pub(crate) fn new(app: &App, backend: Backend) -> Arc<Self> {
         let (env, login, logins) =
             (app.env.clone(), app.config.login.clone(), Logins::new(app.budgets.logins.clone()));
-        Arc::new(Self { backend, env, login, logins, schemas: Arc::default(), state: Mutex::default() })
+        Arc::new(Self {
+            backend,
+            memory: app.config.memory,
+            env,
+            login,
+            logins,
+            schemas: Arc::default(),
+            state: Mutex::default(),
+        })
     }
 
     /// Returns the caller with these credentials, after a login if the last one is not recent.
@@ -205,7 +215,7 @@ impl Callers {
         client: ClientConfig,
     ) -> Result<(Caller, Option<ClientError>)> {
         let config = AdminConfig {
-            client: crate::records::limited(client),
+            client: crate::records::limited(client, self.memory),
             default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64,
         };
         // Use the known brokers only if the bootstrap servers fail. The health check reports every address that a

@@ -74,7 +74,7 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             tracing::warn!("rejected an HTTP connection, because too many files are open; raise `ulimit -n`");
             continue;
         }
-        make_room(&mut open);
+        make_room(&mut open, app.config.memory.limit(CONNECTIONS_MAX));
         let tls = match &mut certificate {
             Some(certificate) => Some(certificate.current(&app).await),
             None => None,
@@ -112,9 +112,9 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
 
 /// If there are too many connections, closes the oldest one of the user who has the most, if possible an idle one.
 /// Rejecting the new connection instead would let one user make health checks fail.
-fn make_room(open: &mut VecDeque<Weak<Peer>>) {
+fn make_room(open: &mut VecDeque<Weak<Peer>>, count_max: usize) {
     open.retain(|peer| peer.strong_count() > 0);
-    if open.len() < CONNECTIONS_MAX.min(descriptors::for_logins()) {
+    if open.len() < count_max.min(descriptors::for_logins()) {
         return;
     }
     // Connections without a login count as one user, because they can come from any number of addresses.
@@ -160,7 +160,7 @@ async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<Certificates
         http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_MAX)
-            .max_buf_size(BUFFER_BYTES_MAX)
+            .max_buf_size(peer.app.config.memory.limit(BUFFER_BYTES_MAX))
             .serve_connection(TokioIo::new(WriteTimeout { stream, stalled: None }), service)
     );
     let distrusted = OptionFuture::from(trusted.as_ref().map(|(tls, chain)| tls.distrusted(chain)));

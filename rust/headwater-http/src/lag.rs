@@ -49,7 +49,7 @@ pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnin
             let size = group_bytes(&group);
             bytes += size;
             by_size.insert((size, group.id.clone()), group);
-            while bytes > GROUPS_BYTES_MAX
+            while bytes > call.app.config.memory.limit(GROUPS_BYTES_MAX)
                 && let Some(((size, _), _)) = by_size.pop_last()
             {
                 bytes -= size;

@@ -43,6 +43,7 @@ use headwater_env::net::TcpListener;
 use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use headwater_registry::Registry;
+use headwater_security::memory::Memory;
 use headwater_security::{Audit, Certificates, ListenerSettings, SettingsError};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -70,6 +71,8 @@ pub struct Config {
     pub prefix: String,
     /// Whether calls that change the cluster or the registry are rejected.
     pub read_only: bool,
+    /// The memory of the process, which sizes the budgets and the limits of requests.
+    pub memory: Memory,
 }
 
 /// How callers identify themselves.
@@ -187,7 +190,8 @@ impl Server {
         }
         let url =
             format!("{}://{address}{}", if certificate.is_some() { "https" } else { "http" }, config.prefix);
-        let (callers, budgets, stop, tasks) = Default::default();
+        let (callers, stop, tasks) = Default::default();
+        let budgets = Budgets::new(config.memory);
         let app = Arc::new(App {
             env: env.clone(),
             config,

@@ -168,7 +168,7 @@ pub(crate) struct Call {
 impl Call {
     /// Reserves the memory of a page, a tail or a download.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<Lease> {
-        budgets::take(&self.app.budgets.reads, &self.user, bytes).await
+        budgets::take(&self.app.budgets.reads, &self.user, self.app.config.memory.limit(bytes)).await
     }
 
     /// Waits until the user has read enough of its earlier responses.

@@ -38,7 +38,7 @@ pub(crate) fn read_duration(name: &str, text: Option<String>, max: Duration) -> 
     }
 }
 
-/// A complete body. It counts against its user's budget for bodies until it is dropped.
+/// A complete body. It counts against its user's budget for requests until it is dropped.
 pub(crate) struct Body {
     bytes: Vec<u8>,
     /// The `Content-Type` without parameters, in lower case.
@@ -51,6 +51,7 @@ impl Body {
         let (parts, body) = request.into_parts();
         let peer = peer(&parts.extensions);
         let app = &peer.app;
+        let bytes_max = bytes_max.min(app.config.memory.limit(RECORDS_BODY_BYTES_MAX));
         let (mut chunks, deadline) = (body.into_data_stream(), app.env.now() + BODY_TIMEOUT);
         let (mut bytes, mut memory) = (Vec::new(), None::<Lease>);
         let too_slow = |_| {
@@ -66,8 +67,9 @@ impl Body {
             let size = bytes.len() + chunk.len();
             let mut counted = Ok(());
             if size > FREE_BYTES {
-                let lease = memory.get_or_insert_with(|| app.budgets.bodies.share(&peer.user()).charge(0));
-                counted = lease.grow(chunk.len());
+                let lease = memory.get_or_insert_with(|| app.budgets.requests.share(&peer.user()).charge(0));
+                // Parsing makes a copy.
+                counted = lease.grow(2 * chunk.len());
             }
             let error = match counted {
                 _ if size > bytes_max => {

@@ -131,6 +131,9 @@ pub enum AppendError {
         /// What is wrong.
         reason: &'static str,
     },
+    /// The log cannot remember a further producer: POLICY_VIOLATION.
+    #[error("the partition has too many producer ids; reuse producers, or lower `producer.id.expiration.ms`")]
+    TooManyProducers,
     /// More bytes in one append than a segment holds: RECORD_LIST_TOO_LARGE.
     #[error("{size} bytes do not fit into a segment of {segment_bytes} bytes")]
     TooLarge {

@@ -59,8 +59,8 @@ pub use error::{
 pub use headwater_record::AbortedTransaction;
 pub use log::{CheckedCopy, Compacted, CopyEnd, Log};
 pub use log_dir::{
-    COMPACTION_KEY_BYTES, FlushCounters, FoundLog, LIVENESS_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir,
-    LogDirOptions, OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, lock_to_keep,
+    FlushCounters, FoundLog, LIVENESS_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir, LogDirOptions,
+    OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, compaction_keys_in, lock_to_keep,
 };
 pub use rebuild::{CopiedBatches, Hole, LogFiles, SegmentRebuild};
 pub use slice_batches::SliceBatch;

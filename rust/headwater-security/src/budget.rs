@@ -9,7 +9,7 @@
 //! wait, the one who would hold least goes first, and equal ones take turns.
 //!
 //! What exists already, such as state from a log, is charged even if it does not fit. So that this locks no user out,
-//! each user may hold a small minimum until twice the budget is in use.
+//! each user may hold a small minimum until the budget is exceeded by half.
 //!
 //! Deliberately absent: taking a lease away. `docs/reference/budgets.md` lists the budgets of both ports.
 
@@ -124,6 +124,14 @@ impl Budget {
         Self::counting(share_max(capacity), "responses", capacity, remedy)
     }
 
+    /// Creates one queue of the budget `turns`, for work of which `capacity` pieces run at a time.
+    ///
+    /// Each kind of work has its own queue, because one kind can wait for another while it holds its turn. An operator
+    /// cannot size them, so they have one name.
+    pub fn for_turns(capacity: usize) -> Self {
+        Self::new("turns", capacity, "try again later, with fewer requests at a time")
+    }
+
     fn counting(counted_max: usize, name: &'static str, capacity: usize, remedy: &'static str) -> Self {
         let (used, waits, rejections, shortage, held_in_shortage, state) = Default::default();
         Self(Arc::new(Pool {
@@ -195,12 +203,14 @@ impl Logins {
 }
 
 /// Returns the metrics of budgets in the text format of Prometheus. They name no users, whose number has no limit.
+/// Neighbours with the same name are added up.
 pub fn metrics(prefix: &str, budgets: &[&Budget]) -> String {
     let mut text = String::new();
     let mut add = |name: &str, kind: &str, help: &str, value: fn(&Pool) -> usize| {
         text += &format!("# HELP {prefix}_{name} {help}.\n# TYPE {prefix}_{name} {kind}\n");
-        for Budget(pool) in budgets {
-            text += &format!("{prefix}_{name}{{budget=\"{}\"}} {}\n", pool.name, value(pool));
+        for same in budgets.chunk_by(|one, next| one.0.name == next.0.name) {
+            let sum: usize = same.iter().map(|budget| value(&budget.0)).sum();
+            text += &format!("{prefix}_{name}{{budget=\"{}\"}} {sum}\n", same[0].0.name);
         }
     };
     add("capacity", "gauge", "The size of a budget", |pool| pool.capacity);
@@ -257,7 +267,7 @@ impl Account {
         let is_first = held == amount && used <= capacity && amount <= share_max(capacity);
         is_first
             || is_fair(held, used, capacity)
-            || (held <= capacity / MINIMUM_DIVISOR && used / 2 <= capacity)
+            || (held <= capacity / MINIMUM_DIVISOR && used.saturating_sub(capacity) <= capacity / 2)
     }
 
     /// Requires the lock of the state.
@@ -300,6 +310,11 @@ impl Share {
     /// Returns what the user holds. Takes no lock.
     pub fn held(&self) -> usize {
         self.0.held.load(Relaxed)
+    }
+
+    /// Returns what the user can hold if it is alone.
+    pub fn held_max(&self) -> usize {
+        share_max(self.0.pool.capacity)
     }
 
     /// Returns whether the user may take `amount` more. Takes no lock.

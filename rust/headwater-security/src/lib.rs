@@ -25,6 +25,7 @@ mod files;
 pub mod fuzzing;
 pub mod http;
 mod keys;
+pub mod memory;
 mod sasl;
 mod server;
 mod settings;

@@ -66,7 +66,11 @@ impl Ledger {
         entry.recent += paid.amount();
         match entry.leases.iter_mut().find(|lease| lease.share().user() == paid.share().user()) {
             Some(lease) => lease.resize(lease.amount() + paid.amount()),
-            None => entry.leases.push(paid),
+            None => {
+                // Most entries have one user, and there can be millions.
+                entry.leases.reserve_exact(1);
+                entry.leases.push(paid);
+            }
         }
     }
 

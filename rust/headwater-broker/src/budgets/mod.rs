@@ -1,11 +1,11 @@
 //! The budgets of a node: all memory and processor time that clients cause is charged to their [`User`].
 //!
 //! ```text
-//!   connections ─► requests ─► responses ─► lookups, changes ─► compute, expansions       state
-//!   rejects        the frame   room to start   a turn           a blocking thread         rejects
+//!   connections ─► requests ─► responses ─► turns: lookups, changes, registry ─► compute, expansions       state
+//!   rejects        the frame   room to start       of a request                  of a blocking thread      rejects
 //! ```
 //!
-//! `registry` is a turn like `lookups`. The registry reads and writes its topic as another user.
+//! [`headwater_security::memory`] has their sizes. The registry reads and writes its topic as another user.
 //!
 //! A request waits for them only in this order, and never for `state`, so they cannot deadlock. A turn of `threads`
 //! lasts for one poll, which waits for nothing. Other nodes have their own budgets, and so have connections before their
@@ -29,6 +29,7 @@ use headwater_env::descriptors;
 use headwater_env::sync::Mutex;
 use headwater_security::budget;
 pub(crate) use headwater_security::budget::{Budget, Lease, OverBudget, Share};
+use headwater_security::memory::Part;
 pub(crate) use ledger::Ledger;
 use tokio::runtime::Handle;
 pub(crate) use topics::TopicLedger;
@@ -36,11 +37,8 @@ pub(crate) use turns::Turns;
 
 use crate::config::BrokerConfig;
 
-/// The connections of all users, unless `max.connections` is set to more.
-const CONNECTIONS: usize = 8192;
-const RESPONSES_BYTES_MIN: usize = 16 << 20;
-/// The memory for the requests of other nodes, unless clients have more.
-const NODE_REQUESTS_BYTES: usize = 512 << 20;
+/// The memory of an idle connection.
+const CONNECTION_BYTES: usize = 16 << 10;
 /// A connection pays for its responses in whole steps of this size, so that usual requests take no shared lock.
 const STEP_BYTES: usize = 16 << 10;
 /// How long a request waits for room for its response. Its connection is not read meanwhile, so without a limit the
@@ -91,40 +89,37 @@ pub(crate) struct User {
 impl Budgets {
     /// Creates the budgets of clients, for the current runtime.
     pub(crate) fn of_clients(config: &BrokerConfig) -> Self {
-        let requests = match usize::try_from(config.long("queued.max.request.bytes")) {
-            Ok(bytes @ 1..) => bytes,
-            _ => config.count("headwater.request.memory.bytes"),
-        };
+        let memory = config.memory;
+        let connections = memory.of(Part::Connections) / CONNECTION_BYTES;
         let connections = match config.int("max.connections") {
-            i32::MAX => CONNECTIONS,
-            _ => config.count("max.connections").max(CONNECTIONS),
+            i32::MAX => connections,
+            _ => config.count("max.connections").max(connections),
         };
         let connections =
             descriptors::limit().map_or(connections, |files| connections.min(files as usize / 2));
         // One user can occupy all processors, and there is still a turn for the next.
         let threads = (Handle::current().metrics().num_workers() * 4).div_ceil(3);
-        let (memory, later) =
-            ("read the responses, or raise `headwater.request.memory.bytes`", "try again later");
+        let remedy = "read the responses, or raise `headwater.memory.bytes`";
         Budgets {
             connections: Budget::new(
                 "connections",
                 connections,
                 "close connections, or raise `ulimit -n` and `max.connections`",
             ),
-            requests: Budget::new("requests", requests, memory),
-            responses: Budget::for_responses((requests / 2).max(RESPONSES_BYTES_MIN), memory),
+            requests: Budget::new("requests", memory.of(Part::Requests), remedy),
+            responses: Budget::for_responses(memory.of(Part::Responses), remedy),
             state: Budget::new(
                 "state",
-                config.count("headwater.state.memory.bytes"),
-                "delete unused groups and topics, or raise `headwater.state.memory.bytes`",
+                memory.state(),
+                "delete unused groups and topics, reuse producers, or raise `headwater.memory.bytes`",
             ),
             // Few, because the copy that each one makes is only charged as its response.
-            lookups: Budget::new("lookups", 4, later),
-            changes: Budget::new("changes", 16, later),
-            registry: Budget::new("registry", 3, later),
-            threads: Budget::new("threads", threads, later),
-            compute: Budget::new("compute", threads, later),
-            expansions: Budget::new("expansions", 2, later),
+            lookups: Budget::for_turns(4),
+            changes: Budget::for_turns(16),
+            registry: Budget::for_turns(3),
+            threads: Budget::for_turns(threads),
+            compute: Budget::for_turns(threads),
+            expansions: Budget::for_turns(2),
             users: Mutex::default(),
         }
     }
@@ -133,7 +128,7 @@ impl Budgets {
     pub(crate) fn of_nodes(config: &BrokerConfig) -> Self {
         let clients = Self::of_clients(config);
         Budgets {
-            requests: Budget::new("node_requests", clients.requests.capacity().max(NODE_REQUESTS_BYTES), ""),
+            requests: Budget::new("node_requests", 2 * clients.requests.capacity(), ""),
             responses: Budget::new("node_responses", usize::MAX, ""),
             ..clients
         }

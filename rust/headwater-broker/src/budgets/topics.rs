@@ -1,5 +1,7 @@
 //! Charges the memory of topics to the budget for state: their partitions, their configs and their producer ids.
 //! The configs of groups are also charged here, because they are in the same metadata.
+//!
+//! Deliberately absent: forgetting producers to make room. Their retries would be stored twice, so new ones are rejected.
 
 use headwater_controller::{ConfigResourceKind, MetadataImage, NewTopic, PARTITIONS_PER_REQUEST_MAX};
 use headwater_env::sync::Mutex;
@@ -17,23 +19,17 @@ const PARTITION_BYTES: usize = 512;
 const REPLICA_BYTES: usize = 4096;
 /// One producer id in one partition.
 const PRODUCER_BYTES: usize = 400;
-/// Programs that create many producers would use up their share long before `producer.id.expiration.ms`. So while half
-/// of the budget is used, the ids of a crowded topic expire after this time. Producers retry for 2 to 5 minutes.
-const CROWDED_EXPIRATION_MS: i64 = 15 * 60 * 1000;
-/// A topic is crowded if its producer ids take more than the budget divided by this.
-const CROWDED_DIVISOR: usize = 64;
 /// A mirror only needs the producers with open transactions. Its followers forget the others after this time.
 const COPIED_EXPIRATION_MS: i64 = 10_000;
 
 /// Who pays for the topics on this node.
 pub(crate) struct TopicLedger {
-    budget: Budget,
     ledger: Mutex<Ledger>,
 }
 
 impl TopicLedger {
     pub(crate) fn new(budget: &Budget) -> Self {
-        TopicLedger { budget: budget.clone(), ledger: Mutex::new(Ledger::new(budget)) }
+        TopicLedger { ledger: Mutex::new(Ledger::new(budget)) }
     }
 
     /// Pays for bytes that are about to be added to a topic.
@@ -91,7 +87,7 @@ impl TopicLedger {
 
     /// Corrects the charges to what the topics use.
     pub(crate) fn recount(&self, image: &MetadataImage, table: &PartitionTable, now_ms: i64) {
-        let (capacity, mut sizes) = (self.budget.capacity(), Vec::new());
+        let mut sizes = Vec::new();
         for topic in image.topics.iter() {
             let replicas = || table.topic_by_id(topic.id).into_iter().flat_map(|topic| topic.online());
             let mirror = image.mirrors.get(topic.id);
@@ -99,17 +95,6 @@ impl TopicLedger {
                 replicas().for_each(|one| _ = one.log().expire_producers(now_ms, COPIED_EXPIRATION_MS));
             }
             let producers: usize = replicas().map(|replica| replica.log().producer_count()).sum();
-            if producers * PRODUCER_BYTES > capacity / CROWDED_DIVISOR && self.budget.used() > capacity / 2 {
-                let expired: usize =
-                    replicas().map(|one| one.log().expire_producers(now_ms, CROWDED_EXPIRATION_MS)).sum();
-                if expired > 0 {
-                    tracing::warn!(
-                        topic = &*topic.name,
-                        expired,
-                        "idle producer ids expire early; reuse producers, or raise `headwater.state.memory.bytes`"
-                    );
-                }
-            }
             let configs = image.configs.of(ConfigResourceKind::Topic, &topic.name);
             let configs: usize = configs.iter().flat_map(|set| set.values()).map(String::len).sum();
             let partitions = topic.partitions.len() * PARTITION_BYTES

@@ -6,6 +6,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -31,16 +32,22 @@ pub(crate) struct Turns<'a> {
     env: &'a Env,
     user: &'a User,
     polled_at: Mutex<Instant>,
+    is_over: AtomicBool,
 }
 
 impl<'a> Turns<'a> {
     pub(crate) fn new(env: &'a Env, user: &'a User) -> Self {
-        Turns { env, user, polled_at: Mutex::new(env.now()) }
+        Turns { env, user, polled_at: Mutex::new(env.now()), is_over: AtomicBool::new(false) }
     }
 
     /// Returns whether the connection should let other tasks run.
     pub(crate) fn is_over(&self) -> bool {
-        self.elapsed() > SLICE
+        self.is_over.load(Relaxed)
+    }
+
+    /// Notes that a request has started. Only that can prolong a poll, so only this reads the clock.
+    pub(crate) fn note_request(&self) {
+        self.is_over.store(self.elapsed() > SLICE, Relaxed);
     }
 
     fn elapsed(&self) -> Duration {
@@ -58,6 +65,7 @@ impl<'a> Turns<'a> {
                 waiting = None;
             }
             *self.polled_at.lock() = self.env.now();
+            self.is_over.store(false, Relaxed);
             let progress = work.as_mut().poll(task);
             let elapsed = self.elapsed();
             if elapsed > SLOW_MIN && elapsed * connections.held() as u32 > ROUND_MAX {

@@ -45,7 +45,7 @@ impl BrokerConfig {
         if mirror.is_some_and(|mirror| mirror.generation != 0) {
             // Batches that were copied while compaction was off have an unchecked size. The factor leaves room for
             // valid ones, whose timestamps take more bytes once they have a delete horizon.
-            settings.log.decompressed_size_max = 2 * settings.rules.decompressed_size_max;
+            settings.log.decompressed_size_max = 2 * self.count("headwater.decompressed.bytes.max");
         }
         if mirror.is_some_and(|mirror| mirror.state.is_copy()) {
             // A mirror follows the log start of its source. Its own retention would delete old records on arrival.

@@ -5,6 +5,9 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use headwater_env::Env;
+use headwater_security::memory::Memory;
+
 use super::broker_key;
 use super::key::{ConfigError, elements};
 use super::layers::{Layers, Values};
@@ -20,6 +23,8 @@ pub struct BrokerConfig {
     advertised: Vec<Listener>,
     /// Listeners for controllers, which are not opened: nodes connect to the listeners for brokers.
     controllers: Vec<Listener>,
+    /// The result of [`memory_in`](Self::memory_in), once the broker starts.
+    pub(crate) memory: Memory,
 }
 
 impl fmt::Debug for BrokerConfig {
@@ -53,6 +58,7 @@ impl BrokerConfig {
             listeners: vec![Listener::plaintext("127.0.0.1", 0)],
             advertised: Vec::new(),
             controllers: Vec::new(),
+            memory: Memory::FULL,
         }
     }
 
@@ -141,6 +147,14 @@ impl BrokerConfig {
     /// Returns the values that were set, in canonical form.
     pub fn values(&self) -> &Values {
         &self.values
+    }
+
+    /// Returns `headwater.memory.bytes`, or else the memory that `env` has.
+    pub fn memory_in(&self, env: &Env) -> Memory {
+        match self.count("headwater.memory.bytes") {
+            0 => Memory(env.memory_limit()),
+            bytes => Memory(bytes),
+        }
     }
 
     /// Returns the id of the node.

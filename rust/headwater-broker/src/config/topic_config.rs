@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_log::{CleanupPolicy, LogConfig};
 use headwater_record::{Compression, ProduceRules, TimestampType};
+use headwater_security::memory::Part;
 
 use super::key::replica;
 use super::layers::{Layers, Values};
@@ -106,7 +107,9 @@ impl TopicSettings {
         };
         let rules = ProduceRules {
             batch_size_max: values.number("max.message.bytes"),
-            decompressed_size_max: broker.count("headwater.decompressed.bytes.max"),
+            decompressed_size_max: broker
+                .count("headwater.decompressed.bytes.max")
+                .min(broker.memory.of(Part::Decompression)),
             compacted: log.cleanup_policy.compact,
             timestamp_type,
             timestamp_before_ms_max: values.number("message.timestamp.before.max.ms"),

@@ -55,6 +55,8 @@ const REQUESTS_WAITING_MAX: usize = 65_536;
 
 /// How long after an event the state is measured for its budget.
 const RECOUNT_DELAY: Duration = Duration::from_secs(1);
+/// Measuring visits all groups or transactional ids, so it waits that long again for each this many of them.
+const RECOUNT_ITEMS: usize = 4_096;
 
 /// The user of a request.
 pub(super) struct Payer {
@@ -248,7 +250,8 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
         self.pending_appends.set(self.in_flight.len());
         let now = self.env.now();
         if self.recount_at.take_if(|at| *at <= now).is_none() || self.ledger.recount(self.shard.sizes()) {
-            self.recount_at.get_or_insert(now + RECOUNT_DELAY);
+            let delays = 1 + self.shard.live() / RECOUNT_ITEMS;
+            self.recount_at.get_or_insert(now + RECOUNT_DELAY * delays as u32);
         }
     }
 

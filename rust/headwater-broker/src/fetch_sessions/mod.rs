@@ -23,6 +23,7 @@ use headwater_protocol::messages::fetch::FetchRequest;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
 use headwater_security::budget::is_fair;
+use headwater_security::memory::{Memory, Part};
 use tokio::time::Instant;
 
 use crate::partition::PendingPartitions;
@@ -30,9 +31,9 @@ use crate::partition::PendingPartitions;
 /// A session that was unused for this long can be replaced by a new one.
 const STALE_AFTER_MS: i64 = 120_000;
 
-/// The limit on partitions across all sessions of consumers. Each uses about 300 bytes. Clients without a
-/// session still work, but send all their partitions with each request.
-const PARTITIONS_MAX: usize = 200_000;
+/// The memory of a partition in a session. Clients for whose session there is no room still work, but send all their
+/// partitions with each request.
+const PARTITION_BYTES: usize = 320;
 
 /// The maximum length of a topic name. Sessions do not store longer names, with which any client could fill the memory.
 const NAME_BYTES_MAX: usize = 249;
@@ -197,8 +198,9 @@ pub(crate) struct FetchSessions {
 
 impl FetchSessions {
     /// Creates a cache of at most `slots_max` sessions.
-    pub(crate) fn new(slots_max: usize) -> FetchSessions {
-        FetchSessions { slots_max, partitions_max: PARTITIONS_MAX, entries: Mutex::default() }
+    pub(crate) fn new(slots_max: usize, memory: Memory) -> FetchSessions {
+        let partitions_max = memory.of(Part::FetchSessions) / PARTITION_BYTES;
+        FetchSessions { slots_max, partitions_max, entries: Mutex::default() }
     }
 
     /// Returns the number of sessions.

@@ -44,7 +44,7 @@ fn run(
 
 #[test]
 fn only_changes_are_sent_and_epochs_must_be_consecutive() {
-    let sessions = FetchSessions::new(10);
+    let sessions = FetchSessions::new(10, Memory::FULL);
     let (id, sent) = run(&sessions, &request(0, 0, &[("a", 0), ("b", 0)]), IDLE, 0).unwrap();
     assert_eq!((id, sent.len()), (101, 2));
     let (same, sent) = run(&sessions, &request(id, 1, &[]), IDLE, 0).unwrap();
@@ -66,7 +66,7 @@ fn only_changes_are_sent_and_epochs_must_be_consecutive() {
 
 #[test]
 fn other_principals_can_neither_use_nor_close_a_session() {
-    let sessions = FetchSessions::new(10);
+    let sessions = FetchSessions::new(10, Memory::FULL);
     let (id, _) = run(&sessions, &request(0, 0, &[("a", 0)]), IDLE, 0).unwrap();
     let as_other = |epoch| sessions.begin(&request(id, epoch, &[]), false, ("User:eve", None), 0).err();
     assert_eq!((as_other(1), as_other(FINAL_EPOCH)), (Some(ErrorCode::FetchSessionIdNotFound), None));
@@ -75,7 +75,7 @@ fn other_principals_can_neither_use_nor_close_a_session() {
 
 #[test]
 fn a_name_that_no_topic_can_have_is_not_kept() {
-    let (sessions, long) = (FetchSessions::new(10), "x".repeat(250));
+    let (sessions, long) = (FetchSessions::new(10, Memory::FULL), "x".repeat(250));
     assert_eq!(run(&sessions, &request(0, 0, &[(&long, 0)]), IDLE, 0).unwrap().0, 0);
     let (id, _) = run(&sessions, &request(0, 0, &[(&long[1..], 0)]), IDLE, 0).unwrap();
     assert_eq!(
@@ -86,7 +86,7 @@ fn a_name_that_no_topic_can_have_is_not_kept() {
 
 #[test]
 fn partitions_can_be_added_and_removed_and_an_empty_session_is_closed() {
-    let sessions = FetchSessions::new(10);
+    let sessions = FetchSessions::new(10, Memory::FULL);
     let (id, _) = run(&sessions, &request(0, 0, &[("a", 0)]), IDLE, 0).unwrap();
     let (_, sent) = run(&sessions, &request(id, 1, &[("b", 1)]), IDLE, 0).unwrap();
     assert_eq!(sent, [("a-0".to_owned(), false), ("b-1".to_owned(), true)]);
@@ -104,7 +104,7 @@ fn partitions_can_be_added_and_removed_and_an_empty_session_is_closed() {
 
 #[test]
 fn partitions_with_records_move_to_the_end_of_the_queue() {
-    let sessions = FetchSessions::new(10);
+    let sessions = FetchSessions::new(10, Memory::FULL);
     let (id, _) = run(&sessions, &request(0, 0, &[("a", 0), ("b", 0), ("c", 0)]), IDLE, 0).unwrap();
     let (kind, requested) = sessions.begin(&request(id, 1, &[]), false, (OWNER, None), 0).unwrap();
     let answers: Vec<_> = (0..)
@@ -118,20 +118,20 @@ fn partitions_with_records_move_to_the_end_of_the_queue() {
 
 #[test]
 fn a_full_cache_only_evicts_unused_or_smaller_sessions() {
-    let sessions = FetchSessions::new(1);
+    let sessions = FetchSessions::new(1, Memory::FULL);
     let (first, _) = run(&sessions, &request(0, 0, &[("a", 0)]), IDLE, 0).unwrap();
     assert_ne!(first, 0);
     let big = request(0, 0, &[("a", 0), ("a", 1)]);
     assert_eq!(run(&sessions, &big, IDLE, 1000).unwrap().0, 0, "the cache is full");
     assert_ne!(run(&sessions, &big, IDLE, STALE_AFTER_MS + 1).unwrap().0, 0, "the old one was not used");
     assert_eq!(sessions.count(), 1);
-    let none = FetchSessions::new(0);
+    let none = FetchSessions::new(0, Memory::FULL);
     assert_eq!(run(&none, &big, IDLE, 0).unwrap().0, 0);
 }
 
 #[test]
 fn followers_replace_consumers_but_not_the_other_way_round() {
-    let sessions = FetchSessions::new(1);
+    let sessions = FetchSessions::new(1, Memory::FULL);
     let big = request(0, 0, &[("a", 0), ("a", 1)]);
     let create = |follower, now_ms| {
         let (kind, requested) = sessions.begin(&big, false, (OWNER, follower), now_ms).unwrap();
@@ -152,7 +152,7 @@ fn now() -> Instant {
 #[test]
 fn a_caught_up_partition_is_only_read_again_after_a_change() {
     const FOLLOWER: Option<i32> = Some(2);
-    let sessions = FetchSessions::new(10);
+    let sessions = FetchSessions::new(10, Memory::FULL);
     let indexes =
         |requested: &[PartitionFetch]| requested.iter().map(|one| one.partition).collect::<Vec<_>>();
     let finish = |kind, requested: Vec<PartitionFetch>| {
@@ -196,7 +196,7 @@ fn a_caught_up_partition_is_only_read_again_after_a_change() {
 
 #[test]
 fn closing_a_session_removes_it() {
-    let sessions = FetchSessions::new(10);
+    let sessions = FetchSessions::new(10, Memory::FULL);
     let (id, _) = run(&sessions, &request(0, 0, &[("a", 0)]), IDLE, 0).unwrap();
     assert_eq!(run(&sessions, &request(id, -1, &[]), IDLE, 0), Ok((0, vec![])));
     assert_eq!(sessions.count(), 0);
@@ -205,7 +205,7 @@ fn closing_a_session_removes_it() {
 #[test]
 fn the_partitions_of_all_sessions_are_limited() {
     // One user gets four of the six.
-    let sessions = FetchSessions { partitions_max: 6, ..FetchSessions::new(10) };
+    let sessions = FetchSessions { partitions_max: 6, ..FetchSessions::new(10, Memory::FULL) };
     let [one, two] = [&[("a", 0)][..], &[("a", 0), ("a", 1)]];
     let four = [("a", 0), ("a", 1), ("a", 2), ("a", 3)];
     let start = |partitions, now_ms| run(&sessions, &request(0, 0, partitions), IDLE, now_ms).unwrap().0;
@@ -223,7 +223,7 @@ fn the_partitions_of_all_sessions_are_limited() {
 
 #[test]
 fn one_user_cannot_occupy_all_sessions() {
-    let (sessions, full) = (FetchSessions::new(4), request(0, 0, &[("a", 0)]));
+    let (sessions, full) = (FetchSessions::new(4, Memory::FULL), request(0, 0, &[("a", 0)]));
     while run(&sessions, &full, IDLE, 0).unwrap().0 != 0 {}
     let (kind, requested) = sessions.begin(&full, false, ("User:bob", None), 0).unwrap();
     assert_eq!(sessions.finish(kind, &[(requested[0].clone(), IDLE)], 0, || 7).0, 7);

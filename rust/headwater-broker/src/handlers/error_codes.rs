@@ -56,6 +56,7 @@ fn append(error: &AppendError) -> ErrorCode {
         AppendError::Malformed(BatchError::UnsupportedMagic { .. }) => ErrorCode::UnsupportedForMessageFormat,
         AppendError::Malformed(_) => ErrorCode::CorruptMessage,
         AppendError::Invalid { .. } => ErrorCode::InvalidRecord,
+        AppendError::TooManyProducers => ErrorCode::PolicyViolation,
         AppendError::TooLarge { .. } => ErrorCode::RecordListTooLarge,
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,

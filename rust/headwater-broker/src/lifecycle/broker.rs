@@ -43,12 +43,13 @@ use headwater_controller::{
 };
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
-use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, OpenDirError, StorageError};
+use headwater_log::{Log, LogDir, LogDirOptions, OpenDirError, StorageError, compaction_keys_in};
 use headwater_macros::boxed;
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
 use headwater_registry::Service;
 use headwater_security::Certificates;
+use headwater_security::memory::Part;
 
 use crate::cluster::addresses::{self, Bound};
 use crate::config::{
@@ -107,9 +108,10 @@ impl Broker {
 
     async fn start_once(
         env: Env,
-        config: BrokerConfig,
+        mut config: BrokerConfig,
         memory: Option<MemoryNetwork>,
     ) -> Result<BrokerHandle, StartError> {
+        config.memory = config.memory_in(&env);
         let idle = without_effect(broker_keys(), config.values().keys().map(String::as_str));
         if !idle.is_empty() {
             tracing::info!(
@@ -201,7 +203,7 @@ async fn open_log_dir(env: &Env, identity: &NodeIdentity) -> Result<LogDir, Open
         compaction_check_interval: config
             .flag("log.cleaner.enable")
             .then(|| millis("log.cleaner.backoff.ms")),
-        compaction_keys_max: config.count("log.cleaner.dedupe.buffer.size") / COMPACTION_KEY_BYTES,
+        compaction_keys_max: compaction_keys_in(config.memory.of(Part::Compaction)),
         scrub_bytes_per_second: config.count("headwater.log.scrub.bytes.per.second") as u64,
         checkpoint_interval: millis("log.flush.offset.checkpoint.interval.ms"),
         parallel_opens_max: config.count("num.recovery.threads.per.data.dir").max(1)

@@ -181,6 +181,7 @@ impl Node {
             throttle: self.throttle("leader.replication.throttled.rate"),
             fetch_sessions: FetchSessions::new(
                 self.config.count("max.incremental.fetch.session.cache.slots"),
+                self.config.memory,
             ),
             quotas: self.quotas.clone(),
             limits: self.limits.clone(),

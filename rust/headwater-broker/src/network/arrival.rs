@@ -131,7 +131,7 @@ impl Arrival {
             return Ok(None);
         };
         let mut user = entrance.budgets.user(&context.user_name());
-        transport.set_limits(&entrance.limits.with_memory(user.requests.clone()));
+        transport.set_limits(&entrance.limits.of_client(user.requests.clone()));
         self.lease = match context.peer {
             // The broker's own process needs no descriptor.
             PeerAddress::Memory => Some(user.connections.charge(0)),
@@ -158,7 +158,7 @@ impl Arrival {
         let is_peer = first.as_ref().is_some_and(|first| dispatch::has_key(&first.bytes, ApiKey::Peer));
         if is_peer && context.may_act_as_node(&entrance.access()) {
             (self.client, self.lease, user) = (None, None, entrance.node_budgets.user("nodes"));
-            transport.set_limits(&entrance.limits.with_memory(user.requests.clone()));
+            transport.set_limits(&entrance.limits.of_node(user.requests.clone()));
         } else if self.lease.is_none() {
             return Err(user.connections.reject().into());
         } else if self.client.is_none() {

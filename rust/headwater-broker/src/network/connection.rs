@@ -126,12 +126,14 @@ fn start_received(
 ) -> Result<(), ConnectionError> {
     if let Some(frame) = first {
         requests.start(frame, task)?;
+        turns.note_request();
     }
     while requests.status().can_start
         && !turns.is_over()
         && let Some(frame) = transport.buffered()?
     {
         requests.start(frame, task)?;
+        turns.note_request();
     }
     Ok(())
 }

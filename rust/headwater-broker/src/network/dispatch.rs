@@ -22,13 +22,8 @@ use crate::request::reply::{HandlerError, Reply};
 use crate::security::session::Session;
 use crate::server::Server;
 
-/// The memory for the decoded lists of a request, enough for 100,000 topics or partitions. Handlers and responses need
-/// a multiple of this, even if the client may do nothing.
-const LISTS_BYTES_MAX: usize = 8 << 20;
-
-/// What a decoded request and its handler are assumed to keep for each byte of the frame, and at most.
+/// What a decoded request and its handler are assumed to keep for each byte of the frame.
 const KEPT_PER_BYTE: usize = 32;
-const KEPT_BYTES_MAX: usize = 4 * LISTS_BYTES_MAX;
 
 /// The reply to a request, or the error that closes the connection.
 pub(super) type Outcome = Result<Reply, ConnectionError>;
@@ -103,7 +98,7 @@ async fn handle(
     let (mut call, reader) = open(&server, connection.clone(), row.needs, frame, order)?;
     // The APIs for records count their partitions instead.
     if !matches!(api_key, ApiKey::AppendToMirrors | ApiKey::Produce | ApiKey::Fetch) {
-        call.keep((reader.remaining() * KEPT_PER_BYTE).min(KEPT_BYTES_MAX))?;
+        call.keep((reader.remaining() * KEPT_PER_BYTE).min(4 * server.limits.lists_bytes_max))?;
     }
     let started = server.env.now();
     let run = |call| (row.handle)(server.clone(), call, reader);
@@ -207,7 +202,7 @@ fn open(
     frame: Frame,
     order: Order,
 ) -> Result<(Call, Reader), HandlerError> {
-    let mut reader = Reader::new(frame.bytes).with_memory_limit(LISTS_BYTES_MAX);
+    let mut reader = Reader::new(frame.bytes).with_memory_limit(server.limits.lists_bytes_max);
     let header = RequestHeader::decode(&mut reader)?;
     server.metrics.count_request(header.api_key.name(), header.api_version);
     let context = RequestContext {

@@ -85,7 +85,7 @@ pub(super) struct Admission {
 impl Entrance {
     /// Creates the entrance of a node that begins to start.
     pub(crate) fn new(env: Env, config: &BrokerConfig, security: Security) -> Self {
-        let login_memory = Budget::new("logins", LOGIN_MEMORY_BYTES, "try again later");
+        let login_memory = Budget::new("requests", LOGIN_MEMORY_BYTES, "try again later");
         Entrance {
             began: env.now(),
             quotas: Arc::new(QuotaUsage::new(env.clone(), config)),

@@ -191,6 +191,11 @@ fn log_connection_error(metrics: &Metrics, peer: PeerAddress, error: &Connection
             metrics.connections_failed.inc();
             tracing::warn!(%peer, "closing a connection, because the client uses TLS and this listener does not");
         }
+        ConnectionError::Frame(FrameError::TooLarge { .. }) => {
+            metrics.connections_failed.inc();
+            let hint = "`socket.request.max.bytes` and `headwater.memory.bytes` limit the size of requests";
+            tracing::warn!(%peer, %error, hint, "connection closed");
+        }
         // It is in the audit log.
         ConnectionError::Handshake(_) => _ = metrics.connections_failed.inc(),
         ConnectionError::Panic(_) => {

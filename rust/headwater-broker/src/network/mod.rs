@@ -35,8 +35,7 @@ pub(crate) use disconnect::disconnect_clients;
 pub(crate) use entrance::Entrance;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 
-use crate::budgets::Lease;
-use crate::budgets::limits::Limits;
+use crate::budgets::limits::{Limits, Reservation};
 use crate::request::reply::Chunk;
 
 /// A received request, with the memory that is reserved for it.
@@ -44,7 +43,7 @@ pub(crate) struct Frame {
     /// Header and body.
     pub(crate) bytes: Bytes,
     /// Released when the request is answered, or earlier by its handler.
-    pub(crate) memory: Lease,
+    pub(crate) memory: Reservation,
 }
 
 /// An error that closes a connection.

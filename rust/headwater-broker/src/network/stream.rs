@@ -13,14 +13,13 @@ use tokio::time::Sleep;
 
 use super::frame::FrameBuffer;
 use super::{ConnectionError, Frame};
-use crate::budgets::Lease;
-use crate::budgets::limits::Limits;
+use crate::budgets::limits::{Limits, Reservation};
 use crate::metrics::Metrics;
 use crate::request::reply::FileRange;
 
 /// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
-/// How long a client may pause in the middle of a request.
+/// How long a client may pause in the middle of a request, after [`ARRIVAL_IN_SHORTAGE_MAX`].
 const PAUSE_IN_FRAME_MAX: Duration = Duration::from_secs(30);
 /// How long a request may take to arrive while others wait for memory. There is no such limit otherwise, so large
 /// requests can use slow links.
@@ -30,7 +29,7 @@ const ARRIVAL_IN_SHORTAGE_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Inbound {
     buffer: FrameBuffer,
     /// The memory that is reserved for the current frame.
-    admitted: Option<Lease>,
+    admitted: Option<Reservation>,
     /// Ends when the current frame has taken [`ARRIVAL_IN_SHORTAGE_MAX`]. `None` before the first wait for its bytes.
     arrival: Option<Pin<Box<Sleep>>>,
     limits: Limits,
@@ -86,16 +85,16 @@ impl Inbound {
         }
         let arrival =
             self.arrival.get_or_insert_with(|| Box::pin(tokio::time::sleep(ARRIVAL_IN_SHORTAGE_MAX)));
-        let late_in_shortage = async {
+        // A frame that arrives in time needs only this one timer, however many reads it takes.
+        let too_slow = async {
             if !arrival.is_elapsed() {
                 arrival.await;
             }
-            self.limits.memory.shortage().await;
+            _ = tokio::time::timeout(PAUSE_IN_FRAME_MAX, self.limits.memory.shortage()).await;
         };
         tokio::select! { biased;
             read = reading => read,
-            () = late_in_shortage => Err(io::ErrorKind::TimedOut.into()),
-            () = tokio::time::sleep(PAUSE_IN_FRAME_MAX) => Err(io::ErrorKind::TimedOut.into()),
+            () = too_slow => Err(io::ErrorKind::TimedOut.into()),
         }
     }
 
@@ -219,7 +218,8 @@ mod tests {
         let mut slow = pin!(slow);
         let waited = tokio::time::timeout(PAUSE_IN_FRAME_MAX * 10, &mut slow).await;
         assert!(waited.is_err(), "slow requests are fine while there is memory");
-        let (reserved, _) = tokio::join!(limits.reserve(LARGE), slow);
-        assert_eq!(reserved.amount(), LARGE);
+        let (_reserved, (_, _, others)) = tokio::join!(limits.reserve(LARGE), slow);
+        drop(others);
+        assert_eq!(limits.memory.held(), LARGE);
     }
 }

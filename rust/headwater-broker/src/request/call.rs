@@ -8,7 +8,8 @@ use std::time::Duration;
 use headwater_controller::BrokerImage;
 use headwater_protocol::Message;
 
-use crate::budgets::{Lease, OverBudget, User};
+use crate::budgets::limits::Reservation;
+use crate::budgets::{OverBudget, User};
 use crate::request::context::{Order, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
 
@@ -22,7 +23,7 @@ pub(crate) struct Call {
     /// Decides when the connection's next request may start.
     pub(crate) order: Order,
     /// The memory that is reserved for the request.
-    memory: Option<Lease>,
+    memory: Option<Reservation>,
     /// What the handler keeps besides, in bytes.
     kept: usize,
     /// How long the client must wait, because it has exceeded a quota.
@@ -37,7 +38,7 @@ impl Drop for Call {
 
 impl Call {
     /// Creates the state of one request.
-    pub(crate) fn new(context: RequestContext, order: Order, memory: Lease) -> Self {
+    pub(crate) fn new(context: RequestContext, order: Order, memory: Reservation) -> Self {
         Call { context, order, memory: Some(memory), kept: 0, throttle: Duration::ZERO }
     }
 

@@ -34,7 +34,7 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("headwater.connection.requests.max", &["16", "1024", "1024"]),
     ("headwater.coordinator.log.records.min", &["10", "50000"]),
     ("headwater.quorum.voters", &["3", "3", "5"]),
-    ("headwater.request.memory.bytes", &["4194304", "536870912"]),
+    ("headwater.memory.bytes", &["134217728", "4294967296"]),
     ("log.cleaner.backoff.ms", &["3000"]),
     ("log.flush.offset.checkpoint.interval.ms", &["2000", "60000"]),
     ("log.retention.check.interval.ms", &["3000"]),

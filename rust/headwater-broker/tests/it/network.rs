@@ -51,14 +51,11 @@ async fn connections_above_the_limit_are_closed_at_once() {
 
 #[tokio::test]
 async fn requests_above_the_limits_wait_and_are_answered() {
-    let server =
-        Server::with(&[("headwater.connection.requests.max", "2"), ("queued.max.request.bytes", "2000")])
-            .await;
+    let server = Server::with(&[("headwater.connection.requests.max", "2")]).await;
     for mut client in [server.tcp().await, server.memory().await] {
         if server.broker.topics().is_empty() {
             create_topic(&mut client, "t", 1, &[]).await;
         }
-        // Larger than the memory for all requests: each request takes all of it.
         let value = "v".repeat(10_000);
         for _ in 0..20 {
             client.send(&produce_request("t", 0, batch(&[&value]), -1), PRODUCE).await;
@@ -73,7 +70,7 @@ async fn requests_above_the_limits_wait_and_are_answered() {
 
 #[tokio::test]
 async fn long_polls_do_not_occupy_the_memory_for_requests() {
-    let server = Server::with(&[("queued.max.request.bytes", "20000")]).await;
+    let server = Server::with(&[("headwater.memory.bytes", "268435456")]).await;
     let mut client = server.tcp().await;
     create_topic(&mut client, "t", 1, &[]).await;
     let mut waiting = server.tcp().await;
@@ -82,10 +79,11 @@ async fn long_polls_do_not_occupy_the_memory_for_requests() {
         rack_id: Str::from("r".repeat(15_000)),
         ..fetch_request("t", 0, 0)
     };
-    for _ in 0..10 {
+    // Together they have 12 MB, nearly all of the user's share.
+    for _ in 0..800 {
         waiting.send(&request, FETCH).await;
     }
-    let value = "v".repeat(15_000);
+    let value = "v".repeat(1_000_000);
     let produced = produce_ok(&mut client, "t", 0, batch(&[&value]));
     tokio::time::timeout(TIMEOUT, produced).await.expect("waiting requests keep their memory");
 }

@@ -325,3 +325,20 @@ async fn without_flushing_there_are_no_fsyncs() {
     }
     assert_eq!(server.broker.metrics().fsyncs(), before);
 }
+
+#[test]
+fn a_full_budget_rejects_new_producers_and_still_recognizes_late_retries() {
+    sim::run(1, |env| async move {
+        let broker = start_simulated(&env, &[("headwater.memory.bytes", "67108864")]).await;
+        let mut client = Client::memory(&broker).await;
+        create_topic(&mut client, "t", 1, &[("headwater.flush", "none")]).await;
+        let mut last = ErrorCode::None;
+        for producer_id in 0..2_000 {
+            last = code_of(&produce(&mut client, "t", 0, sequenced(producer_id, 0, &["v"])).await);
+        }
+        assert_eq!(last, ErrorCode::PolicyViolation);
+        tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
+        let mut client = Client::memory(&broker).await;
+        assert_eq!(produce_ok(&mut client, "t", 0, sequenced(7, 0, &["v"])).await, 7);
+    });
+}

@@ -58,6 +58,7 @@ impl Server {
 
 pub(crate) async fn start_in(directory: &TempDir, configs: &[(&str, &str)]) -> BrokerHandle {
     let mut config = BrokerConfig::new(directory.path());
+    config.set("headwater.memory.bytes", "4294967296").unwrap();
     for (key, value) in configs {
         config.set(key, value).unwrap();
     }

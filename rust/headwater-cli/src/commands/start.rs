@@ -198,11 +198,12 @@ impl Server {
             }
             None => None,
         };
+        let memory_bytes = self.config.memory_in(&session.env).0;
         let started = Broker::start(session.env.clone(), self.config, None);
         let broker = session
             .unless_interrupted(async { started.await.map_err(|error| start_failure(&error, &data)) })
             .await?;
-        tracing::info!(node_id = broker.node_id(), data = %data.display(), cluster_id = %broker.cluster_id(), "started");
+        tracing::info!(node_id = broker.node_id(), data = %data.display(), cluster_id = %broker.cluster_id(), memory_bytes, "started");
         let http = http.map(|http| http.attach(&broker));
         if let Some(address) = broker.local_address() {
             let link = http.as_ref().map(|http| format!("console and REST API at {}\n", http.link()));

@@ -19,7 +19,7 @@ use crate::offsets::by_topic;
 /// The newest version that uses topic names instead of topic ids.
 const VERSION_MAX: i16 = 12;
 /// The maximum size of one leader's response, unless its first batch is larger.
-const RESPONSE_BYTES_MAX: i32 = 8 << 20;
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 impl Admin {
     /// Returns about `partition_bytes` of verified batches from each of these offsets.
@@ -49,7 +49,7 @@ impl Admin {
             (name, FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() })
         });
         let request = FetchRequest {
-            max_bytes: RESPONSE_BYTES_MAX,
+            max_bytes: RESPONSE_BYTES_MAX.min(self.client().config().headwater_receive_bytes_max / 2) as i32,
             isolation_level: isolation.wire(),
             topics: by_topic(entries, |topic, partitions| FetchTopic {
                 topic,

@@ -3,6 +3,7 @@
 mod disk;
 mod liveness_mark;
 mod lock;
+mod memory;
 pub mod private;
 mod system;
 
@@ -101,6 +102,10 @@ impl RealEnv {
     pub(crate) fn boot_id(&self) -> Option<String> {
         let text = system::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
         Some(text.trim_end().to_owned())
+    }
+
+    pub(crate) fn memory_limit(&self) -> u64 {
+        memory::limit()
     }
 
     pub(crate) fn fill_random(&self, buffer: &mut [u8]) {

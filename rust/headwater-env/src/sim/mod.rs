@@ -408,6 +408,10 @@ impl Machine {
         Ok(net::Connection::Memory(connection))
     }
 
+    pub(crate) fn memory_limit(&self) -> u64 {
+        4 << 30
+    }
+
     pub(crate) fn boot_id(&self) -> Option<String> {
         Some(self.boot_id.clone())
     }

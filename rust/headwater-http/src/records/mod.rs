@@ -21,6 +21,7 @@ use headwater_client::json::LocatedRecord;
 use headwater_client::{ClientConfig, ConsumerConfig, FetchedPartition, IsolationLevel};
 use headwater_error::{Explain, Explanation};
 use headwater_record::RecordView;
+use headwater_security::memory::Memory;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use text::Text;
@@ -49,6 +50,7 @@ enum SearchIn {
 
 /// Selects the records that contain a text and pass a filter.
 struct Search {
+    memory: Memory,
     text: Option<Text>,
     place: SearchIn,
     filter: Option<FieldFilter>,
@@ -63,6 +65,7 @@ impl Search {
         place: SearchIn,
         filter: Option<&str>,
         decoders: Option<Decoders>,
+        memory: Memory,
     ) -> Result<Self> {
         for (name, text) in [("search", text), ("filter", filter)] {
             if text.is_some_and(|text| text.chars().count() > SEARCH_CHARACTERS_MAX) {
@@ -82,6 +85,7 @@ impl Search {
             filter: filter.map_err(|reason: Explanation| Error::invalid(reason.between("`filter` ", "")))?,
             decoders,
             uncommitted: BTreeMap::new(),
+            memory,
         })
     }
 
@@ -136,8 +140,10 @@ impl Search {
         });
         let is_match = self.matches(&shown)
             && self.filter.as_ref().is_none_or(|filter| filter.matches(shown.key, shown.value));
-        is_match
-            .then(|| to_json(fetched, record, decoded, self.transaction(fetched.partition, record.offset)))
+        let bytes_max = self.memory.limit(JSON_BYTES_MAX);
+        is_match.then(|| {
+            to_json(fetched, record, decoded, self.transaction(fetched.partition, record.offset), bytes_max)
+        })
     }
 
     fn matches(&self, record: &RecordView<'_>) -> bool {
@@ -168,26 +174,27 @@ fn to_json(
     record: RecordView<'_>,
     decoded: Option<Decoded>,
     transaction: Option<Uncommitted>,
+    bytes_max: usize,
 ) -> Result<Box<RawValue>> {
-    let (offset, mut json) = (record.offset, Limited(Vec::new()));
+    let (offset, mut json) = (record.offset, Limited(Vec::new(), bytes_max));
     let located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
     serde_json::to_writer(&mut json, &Shown { located, decoded, transaction })
         .and_then(|()| serde_json::from_slice(&json.0))
         .map_err(|_| {
             let name = fetched.topic_partition();
             let message =
-                format!("the record at offset {offset} of {name} has over {JSON_BYTES_MAX} bytes as JSON");
+                format!("the record at offset {offset} of {name} has over {bytes_max} bytes as JSON");
             Error::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
                 .hint("read it with a Kafka client, and choose a range without it")
         })
 }
 
-/// A buffer of at most [`JSON_BYTES_MAX`].
-struct Limited(Vec<u8>);
+/// A buffer and its largest size.
+struct Limited(Vec<u8>, usize);
 
 impl io::Write for Limited {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > JSON_BYTES_MAX { Ok(0) } else { self.0.write(bytes) }
+        if self.0.len() + bytes.len() > self.1 { Ok(0) } else { self.0.write(bytes) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -206,8 +213,10 @@ pub(crate) async fn decode<T: Send + 'static>(
 
 /// Returns the settings of a consumer that serves one request.
 fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> ConsumerConfig {
+    let client = caller.admin.client().config().clone();
     ConsumerConfig {
-        client: caller.admin.client().config().clone(),
+        fetch_max_bytes: client.headwater_receive_bytes_max / 2,
+        client,
         isolation_level,
         default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64,
         ..ConsumerConfig::from_pairs(headwater_arrow::source::SCAN_SETTINGS)
@@ -216,9 +225,9 @@ fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> Consumer
 }
 
 /// Lowers the limits of a caller's clients for what they fetch and decode.
-pub(crate) fn limited(mut client: ClientConfig) -> ClientConfig {
-    client.headwater_decoded_bytes_max = client.headwater_decoded_bytes_max.min(DECODED_BYTES_MAX);
-    client.headwater_receive_bytes_max =
-        client.headwater_receive_bytes_max.min(DECODED_BYTES_MAX + (1 << 20));
+pub(crate) fn limited(mut client: ClientConfig, memory: Memory) -> ClientConfig {
+    let decoded_max = memory.limit(DECODED_BYTES_MAX);
+    client.headwater_decoded_bytes_max = client.headwater_decoded_bytes_max.min(decoded_max);
+    client.headwater_receive_bytes_max = client.headwater_receive_bytes_max.min(decoded_max + (1 << 20));
     client
 }

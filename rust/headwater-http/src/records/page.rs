@@ -123,7 +123,8 @@ pub(crate) async fn read(
     }
     let slot = call.reserve(PAGE_BYTES).await?;
     let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
-    let search = Search::new(search.as_deref(), search_in, filter.as_deref(), decoders)?;
+    let search =
+        Search::new(search.as_deref(), search_in, filter.as_deref(), decoders, call.app.config.memory)?;
     let start = match (start, group) {
         (Some(_), Some(_)) => return Err(Error::invalid("`start` and `group` cannot both be set")),
         (None, Some(group)) => committed(&call, &group, &topic).await?,
@@ -365,7 +366,7 @@ impl Page {
     }
 
     fn overflows(&self, count: usize, bytes: usize) -> bool {
-        count > self.limit || count > 1 && bytes > BYTES_MAX
+        count > self.limit || count > 1 && bytes > self.search.memory.limit(BYTES_MAX)
     }
 
     /// Adds the next match of a partition, and leaves those that no longer fit to the next page.

@@ -28,6 +28,8 @@ use crate::login::Call;
 use crate::request::{Body, RECORDS_BODY_BYTES_MAX};
 
 const RECORDS_MAX: usize = 100_000;
+/// The memory of a record that is being written, without its text.
+const RECORD_BYTES: usize = 192;
 /// Enough to replace a leader that hangs.
 const DELIVERY_TIMEOUT_MS: u64 = 30_000;
 /// How long a topic is used without looking it up again.
@@ -185,9 +187,14 @@ pub(crate) async fn write(
     records: &[JsonRecord<'_>],
     allow_auto_creation: bool,
 ) -> Result<Written> {
+    let records_max = call.app.config.memory.limit(RECORDS_MAX);
+    if records.len() > records_max {
+        return Err(Error::invalid(format!("the body has more than {records_max} records"))
+            .hint("send smaller requests"));
+    }
     // Do not wait, because the records are in memory already.
-    let mut counted = call.app.budgets.records.share(&call.user).charge(0);
-    counted.grow(records.len())?;
+    let mut counted = call.app.budgets.requests.share(&call.user).charge(0);
+    counted.grow(records.len() * RECORD_BYTES)?;
     let unknown = |count| {
         records.iter().filter_map(|record| record.partition).find(|index| !(0..count).contains(index))
     };

@@ -32,7 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_WAIT_MS: u64 = 2000;
 /// What a tail asks of one broker. A larger batch still arrives whole.
 const FETCH_BYTES: usize = 1 << 20;
-/// The responses of all brokers to one tail. Each broker gets between a quarter and a half of it.
+/// The responses of all brokers to one tail. Each broker gets at most half of it, but room for two fetches.
 const RESPONSES_BYTES: usize = 8 << 20;
 const PIECE_BYTES: usize = 256 << 10;
 /// How long a search decodes before other requests get a turn. A small poll can expand to gigabytes without a match.
@@ -108,7 +108,8 @@ fn tail_config(call: &Call, isolation_level: IsolationLevel) -> ConsumerConfig {
         headwater_queued_bytes_strict: true,
         ..consumer_config(call, isolation_level)
     };
-    let of_broker = RESPONSES_BYTES / call.admin.client().metadata().nodes.len().clamp(2, 4);
+    let brokers = call.admin.client().metadata().nodes.len().max(2);
+    let of_broker = (call.app.config.memory.limit(RESPONSES_BYTES) / brokers).max(2 * FETCH_BYTES);
     config.client.headwater_receive_bytes_max = config.client.headwater_receive_bytes_max.min(of_broker);
     config
 }
@@ -138,7 +139,8 @@ impl Tail {
         let start = start.unwrap_or(ScanBound::LATEST);
         let duration = read_duration("duration", duration, DURATION_MAX)?.unwrap_or(DURATION_MAX);
         let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
-        let search = Search::new(search.as_deref(), search_in, filter.as_deref(), decoders)?;
+        let search =
+            Search::new(search.as_deref(), search_in, filter.as_deref(), decoders, call.app.config.memory)?;
         let selection =
             Selection::find(&call, topic, partitions.as_ref(), (&start, &ScanBound::LATEST), isolation_level)
                 .await?;

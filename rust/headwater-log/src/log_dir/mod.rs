@@ -48,8 +48,12 @@ use crate::flusher::Flusher;
 use crate::journal::Journal;
 use crate::log::Log;
 
-/// Approximate memory per key during compaction: three numbers in a hash table that is half full.
-pub const COMPACTION_KEY_BYTES: usize = 48;
+/// Returns how many keys one pass of compaction can keep in `bytes` of memory.
+pub fn compaction_keys_in(bytes: usize) -> usize {
+    // A slot of the hash table has 25 bytes, and the previous table of half the size exists while it grows. The number
+    // of slots is a power of two, and an eighth of them stays empty.
+    (1_usize << (bytes / 38).max(8).ilog2()) / 8 * 7
+}
 /// Longest file name. The names of deleted folders are truncated to this.
 pub(crate) const NAME_LENGTH_MAX: usize = 255;
 
@@ -87,7 +91,7 @@ impl LogDirOptions {
             cluster_id: None,
             retention_check_interval: Duration::from_secs(5 * 60),
             compaction_check_interval: Some(Duration::from_secs(15)),
-            compaction_keys_max: (128 << 20) / COMPACTION_KEY_BYTES,
+            compaction_keys_max: compaction_keys_in(128 << 20),
             scrub_bytes_per_second: 8 << 20,
             checkpoint_interval: Duration::from_secs(60),
             journal_file_bytes: 32 << 20,

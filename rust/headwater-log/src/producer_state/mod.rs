@@ -75,9 +75,11 @@ const AWAITED_MS: i64 = 10 * 60 * 1000;
 /// Maximum number of entries in `awaited`. Clients can send arbitrary producer ids, so the number must be bounded.
 const AWAITED_MAX: usize = 100_000;
 
-/// Maximum number of producers without an open transaction. Clients can send arbitrary producer ids, and each takes
-/// about 200 bytes of memory.
-const IDLE_MAX: usize = 1_000_000;
+/// With this many producers, a leader rejects new ones. If it forgot old ones, it would store their retries twice.
+const ACCEPTED_MAX: usize = 1_000_000;
+/// Maximum number of producers without an open transaction. Only markers and replayed batches can reach it, such as
+/// those of producers that have expired on the leader.
+const IDLE_MAX: usize = ACCEPTED_MAX + ACCEPTED_MAX / 10;
 const _: () =
     assert!(IDLE_MAX * snapshot::ENTRY_SIZE < SNAPSHOT_SIZE_MAX / 2, "a snapshot has room for the others");
 
@@ -131,6 +133,9 @@ impl Producers {
         }
         if header.producer_id == BARRIER_PRODUCER_ID {
             return Err(AppendError::Invalid { reason: "the producer id is reserved" });
+        }
+        if self.entries.len() >= ACCEPTED_MAX && origin.is_client() && !self.contains(header.producer_id) {
+            return Err(AppendError::TooManyProducers);
         }
         let entry = draft.entry(self, header.producer_id);
         if origin.is_client()
@@ -272,7 +277,7 @@ impl Producers {
     }
 
     /// If there are too many producers without an open transaction, removes those that were idle longest, as if they
-    /// had expired. A tenth of the limit is freed at once, because this visits all producers.
+    /// had expired. Many are removed at once, because this visits all producers.
     fn limit_idle(&mut self) {
         if self.entries.len().saturating_sub(self.ongoing.len()) <= IDLE_MAX {
             return;
@@ -284,7 +289,8 @@ impl Producers {
         if idle.len() <= IDLE_MAX {
             return;
         }
-        let excess = idle.len() - IDLE_MAX / 10 * 9;
+        let excess = idle.len() - ACCEPTED_MAX;
+        tracing::warn!(excess, "a partition has too many producer ids, and forgets the oldest");
         let (_, oldest_kept, _) = idle.select_nth_unstable(excess);
         self.entries.retain(|_, entry| !is_idle(entry) || rank(entry) >= *oldest_kept);
     }

@@ -292,5 +292,8 @@ fn the_number_of_idle_producers_is_limited() {
     }
     assert!(producers.is_in_transaction(0, 0));
     let idle: Vec<i64> = producers.views().skip(1).map(|view| view.producer_id).collect();
-    assert_eq!((idle.len(), idle.last()), (IDLE_MAX / 10 * 9, Some(&newest)));
+    assert_eq!((idle.len(), idle.last()), (ACCEPTED_MAX, Some(&newest)));
+    let mut log = Fixture { producers, ..Fixture::default() };
+    assert!(matches!(log.append(batch(newest + 1, 0, 0, 1)), Err(AppendError::TooManyProducers)));
+    assert!(matches!(log.append(batch(idle[0], 0, 0, 1)), Ok(Checked::Duplicate { .. })));
 }

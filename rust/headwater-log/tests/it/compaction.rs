@@ -207,6 +207,18 @@ fn more_keys_than_fit_take_several_passes() {
 }
 
 #[test]
+fn a_pass_ends_before_the_batch_whose_keys_do_not_fit() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = opened(folder.path());
+    for keys in [["a", "b"], ["c", "d"]] {
+        append(&log, keyed(Compression::None, None, &keys.map(|key| (key, Some("value")))));
+    }
+    seal_and_commit(&log);
+    log.compact(0, 3).expect("compacted");
+    assert_eq!(log.cleaned(), 2);
+}
+
+#[test]
 fn readers_can_continue_during_compaction() {
     let folder = tempfile::tempdir().unwrap();
     let log = opened(folder.path());

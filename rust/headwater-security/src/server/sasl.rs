@@ -144,7 +144,7 @@ impl ServerSasl {
             node_users: Vec::new(),
             tokens: None,
             decoy_secret: random(env),
-            derivations: Logins::new(Budget::new("passwords", DERIVATIONS_MAX, "try again later")),
+            derivations: Logins::new(Budget::for_turns(DERIVATIONS_MAX)),
         };
         for name in read.names.clone() {
             let mut options = jaas_options(listener, name)?;

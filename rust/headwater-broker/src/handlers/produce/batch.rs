@@ -19,8 +19,9 @@ const INLINE_COMPRESSED_BYTES_MAX: usize = 64 * 1024;
 /// Batches that decompress to more than this are also checked on the blocking pool. That size is not known in advance.
 const INLINE_DECOMPRESSED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Batches that decompress to more than this use the budget for expansions, because their codec may keep that much.
-const USUAL_DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+/// Batches that decompress to more than their limit divided by this take a turn for expansions, because their codec may
+/// keep that much.
+const USUAL_DIVISOR: usize = 16;
 
 /// The first version that supports zstd.
 const ZSTD_SINCE: i16 = 7;
@@ -71,7 +72,8 @@ pub(super) async fn check_in_turn(
     now_ms: i64,
 ) -> Result<BytesMut, Rejection> {
     let version = call.version();
-    let usual = move || match validate_up_to(USUAL_DECOMPRESSED_BYTES_MAX, &records, &settings, now_ms) {
+    let usual_max = (settings.rules.decompressed_size_max / USUAL_DIVISOR).max(INLINE_DECOMPRESSED_BYTES_MAX);
+    let usual = move || match validate_up_to(usual_max, &records, &settings, now_ms) {
         Some(valid) => {
             Ok(valid.map_err(Rejection::from).and_then(|valid| convert(records, &valid, &settings, version)))
         }

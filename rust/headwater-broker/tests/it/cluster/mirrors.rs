@@ -37,7 +37,8 @@ impl Target {
     async fn without_topic(env: &SimEnv, nodes: usize) -> Target {
         let settings = &[
             ("log.retention.check.interval.ms", "1000"),
-            ("headwater.state.memory.bytes", "4194304"),
+            // Leaves 4 MiB for state.
+            ("headwater.memory.bytes", "75497472"),
             ("metadata.log.max.record.bytes.between.snapshots", "4096"),
             ("headwater.decompressed.bytes.max", "2000000"),
         ];

@@ -22,7 +22,7 @@ pub(super) struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// Reads the keys of the part that was not compacted yet, up to about `keys_max` keys, but at least one batch.
+    /// Reads the keys of the part that was not compacted yet, up to `keys_max` keys, but at least one batch.
     pub(super) fn read(
         log: &Log,
         segments: &[Arc<Segment>],
@@ -36,7 +36,9 @@ impl OffsetMap {
         for segment in segments {
             for_each_batch(log, segment, scope.dirty_from, |_, view, buffer| {
                 let header = view.header();
-                is_full = newest.offsets.len() >= keys_max && newest.mapped_to > scope.dirty_from;
+                // Stop before the limit, because one key beyond it could double the table.
+                let keys = newest.offsets.len() + usize::try_from(header.record_count).unwrap_or(0);
+                is_full = keys > keys_max && newest.mapped_to > scope.dirty_from;
                 if is_full {
                     return Ok(false);
                 }
