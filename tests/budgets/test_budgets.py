@@ -41,7 +41,6 @@ def test_an_abusive_user_does_not_harm_another(tmp_path: Path, attack: Callable[
     with shared_node(tmp_path, run_with=["prlimit", f"--data={2 << 30}"]) as node:
         with normal_user(node):
             attack(node)
-        print("SIZE", attack.__name__, node.peak_bytes() >> 20)
         assert node.peak_bytes() < MEMORY
 
 

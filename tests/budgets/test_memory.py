@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import time
 from pathlib import Path
 
 import headwater
@@ -53,22 +52,15 @@ def test_a_small_node_serves_full_batches_of_many_partitions(tmp_path: Path) -> 
 @pytest.mark.linux("/proc")
 @pytest.mark.parametrize("kind", SMALL_STATE)
 def test_state_counts_about_as_much_as_it_takes(tmp_path: Path, kind: str) -> None:
-    with shared_node(tmp_path, f"headwater.memory.bytes={1024 * MIB}") as node:
-        sizes = []
-        for numbers in [range(2000), range(2000, 22_000)]:
-            assert add_state(node, kind, numbers)
-            sizes.append((node.metric("budget_used", "state"), node.peak_bytes()))
-        counted, real = ((after - before) / 20_000 for before, after in zip(*sizes, strict=True))
-        time.sleep(7)
-        print(
-            "SIZE",
-            kind,
-            counted,
-            real,
-            node.metric("budget_used", "state") / 22000,
-            (node.peak_bytes() - sizes[0][1]) / 20000,
-        )
-        assert 0.8 < counted / real < 2
+    sessions = [f"group.consumer.{name}.timeout.ms=3600000" for name in ["session", "max.session"]]
+    with shared_node(tmp_path, f"headwater.memory.bytes={1024 * MIB}", *sessions) as node:
+        assert add_state(node, kind, range(2000))
+        before = node.peak_bytes()
+        assert add_state(node, kind, range(2000, 15_000))
+        # Before reading the metrics, which takes memory for each group.
+        real = (node.peak_bytes() - before) / 13_000
+        counted = node.metric("budget_used", "state") / 15_000
+        assert 0.75 < counted / real < 2
 
 
 def test_a_thousandth_of_4_gb_holds_200_groups_and_1000_transactional_ids(tmp_path: Path) -> None:

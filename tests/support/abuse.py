@@ -283,6 +283,7 @@ def offsets(node: Node) -> None:
 
 def small_groups(node: Node) -> None:
     assert not add_state(node, "groups", range(100_000))
+    node.get("/api/v1/groups", "mallory")
 
 
 def large_http_writes(node: Node) -> None:

@@ -22,8 +22,8 @@ use crate::records::decode;
 const GROUPS_AT_ONCE: usize = 16;
 /// How long one answer may spend on reading groups, and again on reading records.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
-/// The memory for the groups of one answer. Beyond it, the largest are left out.
-const GROUPS_BYTES_MAX: usize = 128 << 20;
+/// The smallest maps of a group.
+const GROUP_BYTES: usize = 3 << 10;
 /// A group, a member or a partition, without its names.
 const ROW_BYTES: usize = 200;
 const TIMESTAMPS_MAX: usize = 100_000;
@@ -38,6 +38,8 @@ type Position = (TopicPartition, i64);
 /// Returns the groups that `nodes` coordinate, sorted.
 pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnings) -> Vec<GroupLag> {
     let (admin, mut ids, mut bytes) = (call.briefly(), BTreeSet::new(), 0_usize);
+    // Beyond it, the largest groups are left out.
+    let bytes_max = 2 * call.app.budgets.responses.capacity();
     let mut by_size = BTreeMap::<(usize, String), GroupLag>::new();
     for listed in join_all(nodes.into_iter().map(|node| admin.list_groups_at(node))).await {
         ids.extend(warnings.known("groups", listed).into_iter().flatten().map(|group| group.group_id));
@@ -46,10 +48,10 @@ pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnin
     let reading = async {
         while let Some(outcome) = outcomes.next().await {
             let Some(group) = warnings.known("group", outcome) else { continue };
-            let size = group_bytes(&group);
+            let size = GROUP_BYTES + group_bytes(&group);
             bytes += size;
             by_size.insert((size, group.id.clone()), group);
-            while bytes > call.app.config.memory.limit(GROUPS_BYTES_MAX)
+            while bytes > bytes_max
                 && let Some(((size, _), _)) = by_size.pop_last()
             {
                 bytes -= size;

@@ -42,27 +42,32 @@ impl Ledger {
     }
 
     /// Pays for `bytes` that are about to be added to `name`. Without a `payer`, its latest user pays.
-    pub(crate) fn pay(&mut self, name: &str, payer: Option<&Share>, bytes: usize) -> Result<(), OverBudget> {
+    pub(crate) fn pay(
+        &mut self,
+        name: impl AsRef<str> + Into<Arc<str>>,
+        payer: Option<&Share>,
+        bytes: usize,
+    ) -> Result<(), OverBudget> {
         if bytes == 0 {
             if let Some(payer) = payer
-                && let Some(entry) = self.entries.get_mut(name)
+                && let Some(entry) = self.entries.get_mut(name.as_ref())
             {
                 entry.user = entry.leases.is_empty().then(|| payer.clone());
             }
             return Ok(());
         }
         let latest = || {
-            let entry = self.entries.get(name)?;
+            let entry = self.entries.get(name.as_ref())?;
             entry.leases.last().map(Lease::share).or(entry.user.as_ref())
         };
         let payer = payer.or_else(latest).cloned().unwrap_or_else(|| self.budget.share(FORWARDED));
-        self.add(name, payer.try_take(bytes).ok_or_else(|| payer.reject())?);
+        self.add(name.into(), payer.try_take(bytes).ok_or_else(|| payer.reject())?);
         Ok(())
     }
 
     /// Keeps a lease for as long as `name` needs it.
-    pub(crate) fn add(&mut self, name: &str, paid: Lease) {
-        let entry = self.entries.entry(name.into()).or_default();
+    pub(crate) fn add(&mut self, name: Arc<str>, paid: Lease) {
+        let entry = self.entries.entry(name).or_default();
         entry.recent += paid.amount();
         match entry.leases.iter_mut().find(|lease| lease.share().user() == paid.share().user()) {
             Some(lease) => lease.resize(lease.amount() + paid.amount()),

@@ -18,7 +18,7 @@ const GROUP_CONFIG_BYTES: usize = 1024;
 const PARTITION_BYTES: usize = 512;
 const REPLICA_BYTES: usize = 4096;
 /// One producer id in one partition.
-const PRODUCER_BYTES: usize = 400;
+const PRODUCER_BYTES: usize = 500;
 /// A mirror only needs the producers with open transactions. Its followers forget the others after this time.
 const COPIED_EXPIRATION_MS: i64 = 10_000;
 
@@ -45,7 +45,7 @@ impl TopicLedger {
         count: usize,
     ) -> Result<(), OverBudget> {
         let (name, bytes) = group_entry(group_id, count);
-        self.ledger.lock().pay(&name, Some(&user.state), bytes)
+        self.ledger.lock().pay(name, Some(&user.state), bytes)
     }
 
     /// Pays for a topic that is about to be created.
@@ -77,12 +77,12 @@ impl TopicLedger {
         partition: &Partition,
         count: usize,
     ) -> Result<(), OverBudget> {
-        self.ledger.lock().pay(&partition.id().topic, Some(&user.state), count * PRODUCER_BYTES)
+        self.ledger.lock().pay(partition.id().topic.clone(), Some(&user.state), count * PRODUCER_BYTES)
     }
 
     /// Charges a producer id that a partition has added.
     pub(crate) fn charge_producer(&self, user: &User, partition: &Partition) {
-        self.ledger.lock().add(&partition.id().topic, user.state.charge(PRODUCER_BYTES));
+        self.ledger.lock().add(partition.id().topic.clone(), user.state.charge(PRODUCER_BYTES));
     }
 
     /// Corrects the charges to what the topics use.

@@ -293,7 +293,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
             return;
         }
         if let Some((name, bytes)) = self.shard.growth(&request)
-            && self.ledger.pay(name, payer.as_ref().map(|payer| &payer.state), bytes).is_err()
+            && self.ledger.pay(name.clone(), payer.as_ref().map(|payer| &payer.state), bytes).is_err()
         {
             let _ = reply.send(Err(Rejection::OverBudget));
             return;

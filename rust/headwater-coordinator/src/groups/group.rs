@@ -273,6 +273,11 @@ impl Group {
         }
         self.pending_join.remove(member_id);
         self.pending_sync.remove(member_id);
+        if self.members.is_empty() && self.pending_join.is_empty() {
+            // Emptied maps keep memory, and an unused group stays for days.
+            (self.members, self.static_members, self.protocol_counts) = Default::default();
+            (self.pending_join, self.pending_sync) = Default::default();
+        }
         removed
     }
 

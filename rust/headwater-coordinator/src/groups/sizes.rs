@@ -1,6 +1,7 @@
 //! Estimates the memory of groups, and what a request would add, for the budget of the node.
 //!
 //! A request that only replaces something adds nothing, so a running group keeps committing when the budget is used up.
+//! `tests/budgets/test_memory.py` compares the estimates with the memory of a real node.
 
 use bytes::Bytes;
 
@@ -10,9 +11,9 @@ use super::durable::CommittedOffset;
 use super::group::{Group, Member};
 use super::message::{CommitRequest, GroupRequest, JoinRequest, Name};
 
-const GROUP_BYTES: usize = 3072;
+const GROUP_BYTES: usize = 2048;
 /// A member or a pending member id, with its timers and its waiting request.
-pub(super) const MEMBER_BYTES: usize = 2048;
+pub(super) const MEMBER_BYTES: usize = 2560;
 /// The smallest map for the offsets of a topic.
 const TOPIC_BYTES: usize = 1024;
 const OFFSET_BYTES: usize = 192;

@@ -23,11 +23,12 @@ struct StoredTransaction {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct DurableState {
-    ids: BTreeMap<Name, StoredTransaction>,
+    /// Boxed, because ascending ids leave the nodes of the map half empty.
+    ids: BTreeMap<Name, Box<StoredTransaction>>,
     /// The offset of the first record of an unknown type. Compaction must keep the log from there on.
     foreign_from: Option<i64>,
     /// Uncommitted changes with the previous value, oldest first.
-    undo_log: VecDeque<(i64, Name, Option<StoredTransaction>)>,
+    undo_log: VecDeque<(i64, Name, Option<Box<StoredTransaction>>)>,
 }
 
 impl DurableState {
@@ -60,12 +61,12 @@ impl DurableState {
             }
             None => None,
         };
-        let previous = self.put(&id, new);
+        let previous = self.put(&id, new.map(Box::new));
         self.undo_log.push_back((offset, id.clone(), previous));
         Ok(Some(id))
     }
 
-    fn put(&mut self, id: &Name, new: Option<StoredTransaction>) -> Option<StoredTransaction> {
+    fn put(&mut self, id: &Name, new: Option<Box<StoredTransaction>>) -> Option<Box<StoredTransaction>> {
         match new {
             Some(new) => self.ids.insert(id.clone(), new),
             None => self.ids.remove(id),
@@ -132,9 +133,6 @@ impl DurableState {
         if !self.undo_log.iter().map(|(position, ..)| *position).is_sorted() {
             return Err("the undo log is not sorted by offset".to_owned());
         }
-        let flaw = |(id, kept): (&Name, &StoredTransaction)| {
-            kept.transaction.validate().map_err(|flaw| format!("{id}: {flaw}"))
-        };
-        self.ids.iter().try_for_each(flaw)
+        self.iter().try_for_each(|(id, one)| one.validate().map_err(|flaw| format!("{id}: {flaw}")))
     }
 }

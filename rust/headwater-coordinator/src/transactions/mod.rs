@@ -54,9 +54,9 @@ const RETRY_PAUSE_MS: i64 = 1_000;
 /// The maximum number of transactional ids expired at once, so that other requests are not delayed.
 const EXPIRED_AT_ONCE: usize = 1_000;
 
-/// Estimates the memory of a transactional id with its timer.
+/// Estimates the memory of a transactional id. `tests/budgets/test_memory.py` measures it.
 fn id_bytes(id: &str) -> usize {
-    1024 + 4 * id.len()
+    512 + 3 * id.len()
 }
 
 /// Estimates the memory of the partitions in a transaction.
@@ -491,7 +491,10 @@ impl Shard for TransactionShard {
             }
         };
         if is_current && self.principals.get(id).is_none_or(|known| **known != *principal) {
-            self.principals.insert(id.clone(), Name::from(principal));
+            // Neighbouring ids usually belong to one program, and can share the name.
+            let neighbour = self.principals.range::<Name, _>(..id).next_back().map(|(_, name)| name.clone());
+            let name = neighbour.filter(|name| **name == *principal).unwrap_or_else(|| principal.into());
+            self.principals.insert(id.clone(), name);
         }
     }
 

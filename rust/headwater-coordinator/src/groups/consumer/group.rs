@@ -186,6 +186,10 @@ impl ConsumerGroup {
         if member.has_records.contains(&true) {
             self.members.insert(member_id, member);
         }
+        if self.members.is_empty() {
+            // Emptied maps keep memory, and an unused group stays for days.
+            (self.members, self.subscriptions, self.owners, self.instances) = Default::default();
+        }
     }
 
     fn index(&mut self, member_id: &Name, mut profile: Profile) -> Profile {

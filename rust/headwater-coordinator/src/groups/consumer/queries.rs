@@ -13,8 +13,8 @@ use crate::groups::{
     ListedGroup, Name,
 };
 
-/// The smallest maps of a group.
-const MAPS_BYTES: usize = 6 << 10;
+/// The smallest maps of a group that has members.
+const MAPS_BYTES: usize = 3 << 10;
 /// How often records, their keys and the indexes repeat a name, at most.
 const NAME_COPIES: usize = 5;
 
@@ -89,7 +89,8 @@ impl ConsumerGroup {
             names_bytes(names.clone()) + (members - 1) * names.map(repeated_bytes).sum::<usize>()
         });
         let patterns = self.patterns.values().map(|matches| names_bytes(&matches.topics));
-        MAPS_BYTES + members.chain(subscriptions).chain(patterns).sum::<usize>()
+        let maps = if self.members.is_empty() { 0 } else { MAPS_BYTES };
+        maps + members.chain(subscriptions).chain(patterns).sum::<usize>()
     }
 
     /// Returns the memory for the partitions of those `topics` that are new to the group.
@@ -171,7 +172,7 @@ impl ConsumerGroups {
         } else {
             MEMBER_BYTES + names_bytes([&request.group_id, &request.client_id, &request.user])
         };
-        bytes += if group.exists { 0 } else { MAPS_BYTES };
+        bytes += if group.members.is_empty() { MAPS_BYTES } else { 0 };
         bytes += classic.map_or(0, |classic| group.partitions_growth(&request.catalog, &topics_of(classic)));
         if let Some(topics) = request.topics.as_ref().filter(|topics| {
             topics.len() != old.subscription.topics.len()
