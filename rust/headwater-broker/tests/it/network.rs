@@ -76,11 +76,11 @@ async fn long_polls_do_not_occupy_the_memory_for_requests() {
     let mut waiting = server.tcp().await;
     let request = FetchRequest {
         max_wait_ms: i32::MAX,
-        rack_id: Str::from("r".repeat(15_000)),
+        cluster_id: Some(Str::from("c".repeat(30_000))),
         ..fetch_request("t", 0, 0)
     };
-    // Together they have 12 MB, nearly all of the user's share.
-    for _ in 0..800 {
+    // Together they exceed the user's share of 12 MiB.
+    for _ in 0..450 {
         waiting.send(&request, FETCH).await;
     }
     let value = "v".repeat(1_000_000);

@@ -331,7 +331,7 @@ fn a_full_budget_rejects_new_producers_and_still_recognizes_late_retries() {
     sim::run(1, |env| async move {
         let broker = start_simulated(&env, &[("headwater.memory.bytes", "67108864")]).await;
         let mut client = Client::memory(&broker).await;
-        create_topic(&mut client, "t", 1, &[("headwater.flush", "none")]).await;
+        create_topic(&mut client, "t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
         let mut last = ErrorCode::None;
         for producer_id in 0..2_000 {
             last = code_of(&produce(&mut client, "t", 0, sequenced(producer_id, 0, &["v"])).await);

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 /// Returns the limit in bytes.
-#[expect(clippy::disallowed_methods, reason = "these files are not on the disk of an `Env`")]
 pub(super) fn limit() -> u64 {
     // SAFETY: `sysconf` takes no pointer.
     let value = |name| u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(u64::MAX);
