@@ -65,6 +65,8 @@ pub(crate) struct PartitionState {
     pub(crate) on_wire: usize,
     /// After a retriable error, nothing is sent before this time.
     pub(crate) not_before: Option<Instant>,
+    /// The last retriable error since a batch was delivered. It explains a timeout.
+    pub(crate) last_error: Option<ClientError>,
     /// Number of the last transaction that the partition was added to.
     pub(crate) transaction: u64,
     identity: Identity,
@@ -88,6 +90,7 @@ impl PartitionState {
             acknowledged_early: BTreeSet::new(),
             on_wire: 0,
             not_before: None,
+            last_error: None,
             transaction: 0,
             identity: Identity::NONE,
             next_ordinal: 0,

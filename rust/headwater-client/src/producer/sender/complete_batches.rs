@@ -126,6 +126,7 @@ impl Sender {
         let pause = pauses.unwrap_or_else(|| backoff.next(self.client.env()));
         let partition = &mut self.partitions[index];
         partition.not_before = Some(now + pause);
+        partition.last_error = Some(error.clone());
         partition.put_back(batch);
         self.activate(index);
     }
@@ -141,6 +142,7 @@ impl Sender {
     }
 
     pub(super) fn delivered(&mut self, index: usize, batch: Sealed, delivered: Delivered) {
+        self.partitions[index].last_error = None;
         let partition = &mut self.partitions[index];
         partition.acknowledged(&batch);
         partition.not_before = None;
@@ -225,7 +227,7 @@ impl Sender {
         while let Some(batch) =
             self.partitions[index].retry.pop_front_if(|batch| batch.created + timeout <= now)
         {
-            let error = self.timed_out(&batch, None);
+            let error = self.timed_out(&batch, self.partitions[index].last_error.as_ref());
             self.fail_with_possible_gap(index, batch, error);
         }
     }
@@ -234,9 +236,13 @@ impl Sender {
     fn expired_unsent(&self, index: usize) -> ClientError {
         let connection =
             self.leader(index).and_then(|node| self.client.existing_connection(node, Lane::General));
-        let why = match connection.and_then(|connection| connection.throttled_until()) {
-            Some(_) => "whose leader throttles this client for exceeding its quota",
-            None => "which had no reachable leader",
+        let why = match (
+            connection.and_then(|connection| connection.throttled_until()),
+            &self.partitions[index].last_error,
+        ) {
+            (Some(_), _) => "whose leader throttles this client for exceeding its quota".to_owned(),
+            (None, Some(error)) => format!("where earlier records were not delivered (last: {error})"),
+            (None, None) => "which had no reachable leader".to_owned(),
         };
         let queue = &self.partitions[index].queue;
         let operation = format!("delivering to {}-{}, {why}", queue.topic, queue.partition);
