@@ -53,6 +53,8 @@ const ENDING_WAIT_MS: i64 = 1_000;
 const RETRY_PAUSE_MS: i64 = 1_000;
 /// The maximum number of transactional ids expired at once, so that other requests are not delayed.
 const EXPIRED_AT_ONCE: usize = 1_000;
+/// When ids that were overdue at loading expire. A broker that only runs briefly never reaches the usual interval.
+const OVERDUE_DELAY_MS: i64 = 10_000;
 
 /// Estimates the memory of a transactional id. `tests/budgets/test_memory.py` measures it.
 fn id_bytes(id: &str) -> usize {
@@ -424,7 +426,12 @@ impl Shard for TransactionShard {
     }
 
     fn loaded(&mut self, now_ms: i64) -> Decision<Self> {
-        self.timers.schedule(Timer::Expiry, now_ms.saturating_add(self.config.expiration_interval_ms));
+        let TransactionConfig { expiration_ms, expiration_interval_ms, .. } = self.config;
+        let is_overdue =
+            self.durable.iter().any(|(_, one)| now_ms.saturating_sub(one.updated_ms) >= expiration_ms);
+        let delay =
+            if is_overdue { expiration_interval_ms.min(OVERDUE_DELAY_MS) } else { expiration_interval_ms };
+        self.timers.schedule(Timer::Expiry, now_ms.saturating_add(delay));
         // A coordinator whose clock was ahead has stored starts in the future.
         for (id, transaction) in self.durable.iter() {
             if transaction.state == TransactionState::Ongoing && transaction.started_ms > now_ms {
