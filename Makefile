@@ -47,7 +47,7 @@ endif
 SUITES := $(PY) scripts/suites
 OWN_SUITES := rust rust-docs python stubs
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
-SLOW_SUITES := fuzz-targets seeds slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
+SLOW_SUITES := fuzz-targets seeds year slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
 PLATFORM_SUITES := macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
 Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
@@ -126,6 +126,8 @@ run-fuzz-targets:
 # The seeds after those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
 	@HEADWATER_SEEDS=6..24 $(NEXTEST) --filterset 'binary(chaos)'
+run-year:
+	@$(NEXTEST) --run-ignored only nothing_grows_in_a_year
 run-slow:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m slow
 run-slow-network:

@@ -76,7 +76,7 @@ def test_the_file_size_limit_is_like_a_full_disk() -> None:
     """)
     assert done.returncode == 0, done.stderr
     write_error, start_error = done.stdout.replace("\nhint:", " hint:").splitlines()
-    assert "out of disk space or file descriptors while writing " in write_error
+    assert "out of disk space while writing " in write_error
     assert start_error.endswith("hint: free some disk space, or use another directory")
 
 

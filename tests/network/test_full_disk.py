@@ -1,21 +1,25 @@
-"""A cluster of three nodes keeps accepting records while the disk of one node is full, and `doctor` reports it.
+"""Full disks: a cluster continues without the node, `doctor` reports it, and the reserve lets the node free space.
 
-This test is here because it mounts a file system, which needs the namespaces of `scripts/network-tests`.
+These tests are here because they mount file systems, which needs the namespaces of `scripts/network-tests`.
 """
 
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import NewTopic
+from headwater import HeadwaterError, Producer
 from support.cluster import Cluster, until
 from support.load import PARTITIONS, under_load
 from support.machines import run
 from support.server import Server, headwater
 
 DISK_BYTES = 64 << 20
+RESERVE_BYTES = DISK_BYTES // 8
 
 
 @pytest.mark.slow
@@ -48,6 +52,39 @@ def test_the_disk_of_one_node_is_full(tmp_path: Path) -> None:
         cluster.stop_and_compare()
 
 
+@pytest.mark.parametrize("event", ["nothing", "another program", "a restart"])
+def test_a_lower_retention_frees_a_full_disk(tmp_path: Path, event: str) -> None:
+    def write(count: int) -> None:
+        with Producer(server.bootstrap, retries=0, enable_idempotence=False) as producer:
+            for _ in range(count):
+                producer.send("events", bytes(200_000)).result(60)
+
+    def fill(name: str) -> None:
+        with pytest.raises(OSError, match="No space left"):
+            (tmp_path / name).write_bytes(bytes(DISK_BYTES))
+
+    run("ip link set lo up")
+    run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {tmp_path}")
+    with Server(tmp_path / "data", "log.flush.offset.checkpoint.interval.ms=200") as server:
+        spare = server.data / "headwater-spare-space"
+        until(lambda: spare.exists() and spare.stat().st_size == DISK_BYTES // 32, "there is no spare file")
+        with pytest.raises(HeadwaterError, match=r"out of disk space .* lower `retention\.ms`"):
+            write(1000)
+        assert RESERVE_BYTES / 2 < shutil.disk_usage(tmp_path).free < RESERVE_BYTES
+        if event != "nothing":
+            fill("first")
+        if event == "a restart":
+            server.kill()
+            fill("second")
+            server.start()
+        with closing(Consumer({"bootstrap.servers": server.bootstrap, "group.id": "group"})) as consumer:
+            (committed,) = consumer.commit(offsets=[TopicPartition("events", 0, 1)], asynchronous=False)
+            assert committed.error is None
+        headwater("topic", "alter", "events", "--config", "retention.ms=1", "--bootstrap", server.bootstrap)
+        until(lambda: shutil.disk_usage(tmp_path).free > DISK_BYTES / 2, "no space is freed")
+        write(10)
+
+
 def test_doctor_reports_a_disk_that_fills_up(tmp_path: Path) -> None:
     def doctor() -> tuple[int, str]:
         done = headwater("doctor", "--bootstrap", server.bootstrap, check=False)
@@ -55,11 +92,11 @@ def test_doctor_reports_a_disk_that_fills_up(tmp_path: Path) -> None:
 
     run("ip link set lo up")
     run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {tmp_path}")
-    with Server(tmp_path / "data") as server:
+    with Server(tmp_path / "data", "log.flush.offset.checkpoint.interval.ms=86400000") as server:
         assert doctor()[0] == 0
         filler = tmp_path / "filler"
         for left, code, state in [(2 << 20, 3, "is almost full: 2 of 67 MB are free"), (1 << 19, 4, "is full")]:
             filler.unlink(missing_ok=True)
-            filler.write_bytes(bytes(shutil.disk_usage(tmp_path).free - left))
+            filler.write_bytes(bytes(shutil.disk_usage(tmp_path).free - RESERVE_BYTES - left))
             found = doctor()
             assert (found[0], state in found[1]) == (code, True), found

@@ -79,6 +79,8 @@ pub struct ControllerOptions {
     /// Whether this node only takes part in elections as far as [`Controller::guard_vote`] allows, until its broker
     /// has registered. False by default.
     pub guards_vote: bool,
+    /// Tries to free disk space when the metadata log cannot grow. Does nothing by default.
+    pub make_room: Arc<dyn Fn() + Send + Sync>,
 }
 
 impl ControllerOptions {
@@ -95,6 +97,7 @@ impl ControllerOptions {
             prefers_leaders: true,
             voters: crate::decide::voters::VOTERS,
             guards_vote: false,
+            make_room: Arc::new(|| ()),
         }
     }
 }
@@ -210,6 +213,7 @@ impl Controller {
             snapshot_entries: options.snapshot_entries,
             transport: options.transport.clone(),
             guards_vote: options.guards_vote,
+            make_room: options.make_room.clone(),
         };
         let quorum = Arc::new(Quorum::open(env.clone(), directory, quorum_options).await?);
         let (commands, queue) = mpsc::channel(QUEUED_COMMANDS_MAX);

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::descriptors::DescriptorCache;
 use crate::error::{DirectoryFailure, StorageError};
 use crate::log_dir::Shared;
+use crate::reserve::Reserve;
 
 /// Marks a data directory in which an fsync has failed. The marker need not survive a reboot, because a reboot also
 /// discards the unsynced data in the page cache.
@@ -30,6 +31,8 @@ pub(crate) struct Context {
     pub(crate) counters: Arc<Counters>,
     /// The directory. Empty for a log that was opened without one, and after the directory was dropped.
     pub(crate) directory: Weak<Shared>,
+    /// `None` for a log that was opened without a directory.
+    pub(crate) reserve: Option<Arc<Reserve>>,
     /// Whether the files belong to a stopped broker and must not be written.
     pub(crate) read_only: bool,
 }
@@ -43,6 +46,7 @@ impl Context {
             descriptors: Arc::new(DescriptorCache::new(crate::descriptors::OPEN_FILES_MAX)),
             counters: Arc::new(Counters::default()),
             directory: Weak::new(),
+            reserve: None,
             read_only,
         }
     }
@@ -50,6 +54,11 @@ impl Context {
     /// Writes the directory's recovery points and log start offsets durably. Does nothing for a standalone log.
     pub(crate) fn persist_offsets(&self) -> Result<(), StorageError> {
         self.directory.upgrade().map_or(Ok(()), |directory| directory.write_checkpoints())
+    }
+
+    /// Makes room on a full disk for the files that a deletion writes.
+    pub(crate) fn make_room(&self) {
+        self.reserve.iter().for_each(|reserve| reserve.make_room());
     }
 
     /// Takes the data directory offline after a failed fsync. The operating system may treat the lost data as written
@@ -97,6 +106,7 @@ impl Context {
     ) -> StorageError {
         if is_full(&error) {
             let error = StorageError::StorageFull { path: path.to_owned(), error: Arc::new(error) };
+            self.reserve.iter().for_each(|reserve| reserve.make_room_for_retry());
             *self.health.last_lack_of_space.lock() = Some((self.env.now(), error.clone()));
             error
         } else {

@@ -35,7 +35,7 @@ pub struct DirectoryFailure {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
     /// No disk space, quota or file descriptor left. Nothing was lost; retry later. KAFKA_STORAGE_ERROR.
-    #[error("out of disk space or file descriptors while writing {}: {error}", path.display())]
+    #[error("out of {} while writing {}: {error}", lacking(error), path.display())]
     StorageFull {
         /// The file that could not be written.
         path: PathBuf,
@@ -67,6 +67,10 @@ pub enum StorageError {
         /// The error of the operating system.
         error: Arc<io::Error>,
     },
+}
+
+fn lacking(error: &io::Error) -> &'static str {
+    if headwater_env::is_out_of_descriptors(error) { "file descriptors" } else { "disk space" }
 }
 
 impl StorageError {

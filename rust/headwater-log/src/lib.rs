@@ -10,7 +10,7 @@
 //!   cleaner-offset-checkpoint          leader-epoch-checkpoint  partition.metadata
 //!   headwater-<number>.journal         headwater-<first>-<last>.segments  which segments must exist
 //!   headwater-forgotten-offset-checkpoint
-//!                                      00000000000000000000.aborts-crc  checksums of the .txnindex
+//!   headwater-spare-space              00000000000000000000.aborts-crc  checksums of the .txnindex
 //! ```
 //!
 //! - [`Log`] appends, reads, truncates, recovers, deletes and compacts the records of one partition.
@@ -41,6 +41,7 @@ mod offset_index;
 mod producer_state;
 mod rebuild;
 mod replacement;
+mod reserve;
 mod scan;
 mod segment;
 mod segment_range;
@@ -63,6 +64,7 @@ pub use log_dir::{
     OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, compaction_keys_in, lock_to_keep,
 };
 pub use rebuild::{CopiedBatches, Hole, LogFiles, SegmentRebuild};
+pub use reserve::{Space, Writer};
 pub use slice_batches::SliceBatch;
 pub use types::{
     Appended, Confirmation, Cut, EpochEnd, EpochStart, Isolation, LogListener, Origin, ProducerView,

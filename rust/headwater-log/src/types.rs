@@ -28,7 +28,8 @@ pub enum Origin {
 }
 
 impl Origin {
-    pub(crate) fn is_client(self) -> bool {
+    /// Returns whether the batches come from a producer.
+    pub fn is_client(self) -> bool {
         matches!(self, Origin::Client | Origin::ClientInTransaction(_))
     }
 }

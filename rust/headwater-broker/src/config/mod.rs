@@ -31,7 +31,7 @@ pub use layers::{Layers, Resolved, Source, Synonym, Values};
 pub use listener::{Listener, PLAINTEXT, is_loopback};
 pub use properties::{BrokerConfig, settings_without_file};
 pub use reference::reference_page;
-pub(crate) use topic_config::{TopicCompression, TopicSettings, check_topic_configs};
+pub(crate) use topic_config::{TopicCompression, TopicSettings, check_topic_configs, is_internal};
 
 /// Returns every topic key, sorted by name.
 pub fn topic_keys() -> &'static [Key] {

@@ -60,6 +60,11 @@ pub(crate) struct TopicSettings {
     pub(crate) allows_unclean_election: bool,
 }
 
+/// Whether the topic is an internal topic that only coordinators write to.
+pub(crate) fn is_internal(topic: &str) -> bool {
+    matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+}
+
 impl TopicSettings {
     /// Resolves the settings of a topic; `topic` contains those set on the topic itself.
     pub(crate) fn resolve(

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use headwater_env::Env;
 use headwater_protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
     DescribeLogDirsTopic,
@@ -19,7 +18,6 @@ use crate::request::call::Call;
 pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
-    env: &Env,
     partitions: &LocalPartitions,
 ) -> HandlerResult {
     let mut response = DescribeLogDirsResponse {
@@ -35,14 +33,14 @@ pub(crate) async fn handle(
         None => ErrorCode::None,
     };
     let path = partitions.log_dir.path();
-    let space = env.disk().space(path).ok();
+    let space = Some(partitions.log_dir.measure_space()).filter(|space| space.total_bytes > 0);
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     response.results.push(DescribeLogDirsResult {
         error_code: code.code(),
         log_dir: Str::from(path.to_string_lossy().into_owned()),
         topics: topics(partitions, &request),
-        total_bytes: space.map_or(-1, |space| bytes(space.total)),
-        usable_bytes: space.map_or(-1, |space| bytes(space.usable)),
+        total_bytes: space.map_or(-1, |space| bytes(space.total_bytes)),
+        usable_bytes: space.map_or(-1, |space| bytes(space.left_bytes)),
         ..DescribeLogDirsResult::default()
     });
     call.reply(&response)

@@ -64,12 +64,8 @@ pub(crate) use produce::reject as reject_produce;
 pub(crate) use table::{advertised, is_rejected_produce, row};
 
 use crate::cluster::Cluster;
+use crate::config::is_internal;
 pub(crate) use crate::request::reply::HandlerResult;
-
-/// Whether the topic is an internal topic that only coordinators write to.
-pub(crate) fn is_internal(topic: &str) -> bool {
-    matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
-}
 
 /// Returns the broker that clients use as the controller: the leader of the metadata quorum if clients can use it,
 /// otherwise another broker. All brokers forward requests for the controller.

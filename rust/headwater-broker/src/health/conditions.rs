@@ -4,13 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_client::counted;
-use headwater_env::DiskSpace;
+use headwater_log::Space;
 
 use super::clock::ClockFault;
 use super::disk_speed::DiskSpeed;
 
-/// A disk with less free space is full: a batch of the largest default size does not fit.
-const FREE_BYTES_MIN: u64 = 1 << 20;
 /// This much free space is enough for a node that stores little, even if other programs have filled a large disk.
 const AMPLE_BYTES: u64 = 2 << 30;
 /// One user can fill 75 % of a budget, so the warning must come before that.
@@ -56,24 +54,19 @@ pub(crate) struct Problem {
 }
 
 /// Judges the free space of a data directory whose logs take `stored` bytes.
-pub(super) fn disk_space(
-    path: &Path,
-    DiskSpace { total, usable }: DiskSpace,
-    stored: u64,
-) -> Option<Problem> {
-    let path = path.display();
-    if usable < FREE_BYTES_MIN {
-        return Some(Condition::DiskFull.because(format!(
-            "the data directory is full: the disk of {path} has {usable} bytes left; free some space"
-        )));
-    }
-    (usable < (stored / 10).max(AMPLE_BYTES.min(total / 10))).then(|| {
-        Condition::DiskAlmostFull.because(format!(
-            "the data directory is almost full: the disk of {path} has {} MB left; free some space, or lower the \
-             retention of large topics",
-            usable / 1_000_000
-        ))
-    })
+pub(super) fn disk_space(path: &Path, space: Space, stored: u64) -> Option<Problem> {
+    let (condition, state, room) = if space.is_full() {
+        (Condition::DiskFull, "full", "no room".to_owned())
+    } else if space.left_bytes < (stored / 10).max(AMPLE_BYTES.min(space.total_bytes / 10)) {
+        (Condition::DiskAlmostFull, "almost full", format!("{} MB", space.left_bytes.div_ceil(1_000_000)))
+    } else {
+        return None;
+    };
+    Some(condition.because(format!(
+        "the data directory is {state}: the disk of {} has {room} for new records; free some space, or lower the \
+         retention of large topics",
+        path.display()
+    )))
 }
 
 pub(super) fn disk_speed(speed: &DiskSpeed) -> Option<Problem> {
@@ -143,7 +136,7 @@ mod tests {
     #[test]
     fn the_warning_about_space_depends_on_what_the_node_stores() {
         let is_low = |total: u64, usable: u64, stored: u64| {
-            let space = DiskSpace { total: total << 30, usable: usable << 30 };
+            let space = Space { total_bytes: total << 30, left_bytes: usable << 30 };
             disk_space(Path::new("/data"), space, stored << 30).is_some()
         };
         assert!(is_low(2000, 150, 1850), "a server");

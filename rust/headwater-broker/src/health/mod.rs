@@ -23,7 +23,7 @@ pub(crate) use conditions::{Condition, Problem};
 use disk_speed::DiskSpeed;
 use headwater_controller::NO_LEADER;
 use headwater_env::sync::Mutex;
-use headwater_env::{DiskSpace, Env};
+use headwater_env::Env;
 use tokio::sync::watch;
 
 use crate::budgets::Budget;
@@ -49,7 +49,6 @@ pub(crate) struct Health {
 #[derive(Default)]
 struct Measured {
     speed: DiskSpeed,
-    space: Option<DiskSpace>,
     clock: Option<ClockFault>,
     /// Whether all replicas have been in sync since the node was last started, fenced or demoted.
     has_caught_up: bool,
@@ -90,19 +89,8 @@ impl Health {
 
     /// Updates the free space, unless the disk does not answer promptly.
     pub(crate) async fn measure_space(&self) {
-        let (disk, path) = (self.env.disk().clone(), self.partitions.log_dir.path().to_owned());
-        if let Ok(space) =
-            tokio::time::timeout(DISK_TIMEOUT, self.env.blocking(move || disk.space(&path))).await
-        {
-            self.measured.lock().space = space.ok();
-        }
-    }
-
-    /// Updates the free space, and returns it. Blocking.
-    pub(crate) fn read_space(&self) -> Option<DiskSpace> {
-        let space = self.env.disk().space(self.partitions.log_dir.path()).ok();
-        self.measured.lock().space = space;
-        space
+        let log_dir = self.partitions.log_dir.clone();
+        let _ = tokio::time::timeout(DISK_TIMEOUT, self.env.blocking(move || log_dir.measure_space())).await;
     }
 
     /// Returns everything that is wrong with this node.
@@ -173,9 +161,9 @@ impl Health {
             let message = format!("the data directory is full: {error}; free some space, or raise the limit");
             return Some(Condition::DiskFull.because(message));
         }
-        let (table, space) = (self.partitions.table(), self.measured.lock().space?);
+        let table = self.partitions.table();
         let stored = table.topics().flat_map(|topic| topic.online()).map(|replica| replica.log().size());
-        conditions::disk_space(log_dir.path(), space, stored.sum())
+        conditions::disk_space(log_dir.path(), log_dir.space(), stored.sum())
     }
 
     /// Describes the replicas that have no usable log, if there are any.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use headwater_env::{Disk, DiskSpace, OpenMode};
+use headwater_env::{Disk, OpenMode};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::clock::{ClockCheck, Readings};
@@ -27,8 +27,8 @@ const PROBE_FILE: &str = ".headwater-probe";
 /// A running measurement of the disk.
 struct Probe {
     started: Instant,
-    /// When it has ended, and the free space.
-    result: BoxFuture<'static, (Instant, Option<DiskSpace>)>,
+    /// When it has ended.
+    ended: BoxFuture<'static, Instant>,
 }
 
 impl Health {
@@ -112,19 +112,16 @@ impl Health {
             if let Err(error) = flush_probe_file(env.disk(), &directory) {
                 tracing::debug!(%error, "cannot time a flush");
             }
-            (env.now(), env.disk().space(&directory).ok())
+            env.now()
         };
-        Probe { started: self.env.now(), result: Box::pin(self.env.blocking(measure)) }
+        Probe { started: self.env.now(), ended: Box::pin(self.env.blocking(measure)) }
     }
 
     /// Records how long a probe has taken. Returns it if it is still running, so that a hung disk blocks one thread.
     async fn await_probe(&self, mut probe: Probe) -> Option<Probe> {
-        let result = timeout(INTERVAL, &mut probe.result).await.ok();
-        let mut measured = self.measured.lock();
-        let (until, space) = result.unwrap_or((self.env.now(), measured.space));
-        measured.speed.record(until - probe.started);
-        measured.space = space;
-        result.is_none().then_some(probe)
+        let ended = timeout(INTERVAL, &mut probe.ended).await.ok();
+        self.measured.lock().speed.record(ended.unwrap_or_else(|| self.env.now()) - probe.started);
+        ended.is_none().then_some(probe)
     }
 
     /// Logs the problems that have begun or ended. `logged` has the conditions that were logged as begun.

@@ -99,6 +99,7 @@ impl Node {
             prefers_leaders: config.flag("auto.leader.rebalance.enable"),
             voters: config.count(VOTERS_SETTING),
             guards_vote: true,
+            make_room: log_dir.make_room_for_metadata(),
             snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
             ..ControllerOptions::new(node_id)
         };

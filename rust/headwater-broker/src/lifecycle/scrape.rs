@@ -213,10 +213,11 @@ fn latencies(node: &Node, out: &mut Exposition) {
 }
 
 fn resources(node: &Node, out: &mut Exposition) {
-    if let Some(space) = node.health.read_space() {
+    if let Ok(space) = node.env.disk().space(node.partitions.log_dir.path()) {
         out.single("headwater_disk_size_bytes", "Size of the data directory's disk", space.total);
         out.single("headwater_disk_free_bytes", "Free space for the data directory", space.usable);
     }
+    node.partitions.log_dir.measure_space();
     let problems = node.health.problems();
     let conditions = Condition::ALL.map(|(condition, name)| {
         (label("condition", name), u8::from(problems.iter().any(|problem| problem.condition == condition)))

@@ -3,12 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_log::{AppendError, EpochEnd, Progress, StorageError};
+use headwater_log::{AppendError, EpochEnd, Progress, StorageError, Writer};
 use headwater_protocol::messages::fetch::PartitionData;
-use headwater_record::BatchHeader;
+use headwater_record::{BatchHeader, batches};
 
 use super::Partition;
 use super::role::{RoleKind, hold_role};
+use crate::config::is_internal;
 
 /// How long a leader that resigned because its disk was full stays outside the ISR. Otherwise, if the disks of all
 /// replicas were full, leadership would move with every rejected batch.
@@ -100,6 +101,10 @@ impl Partition {
             self.log.restart_at(base_offset)?;
         }
         if !records.is_empty() {
+            let is_internal = is_internal(&self.id.topic)
+                || batches(records).flatten().all(|batch| batch.header().is_control());
+            self.log
+                .claim_space(if is_internal { Writer::Internal } else { Writer::Follower }, records.len())?;
             self.log.append_as_follower(records)?;
         }
         self.log.inherit_forgotten(data.forgotten_offset);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use headwater_env::sync::Mutex;
-use headwater_log::{CheckedCopy, CopyEnd, StorageError};
+use headwater_log::{CheckedCopy, CopyEnd, StorageError, Writer};
 use headwater_mirror::{MirrorPartition, Report};
 
 use super::role::{Role, RoleKind, hold_role};
@@ -33,6 +33,9 @@ impl Partition {
         self.role.load().lead(epoch).ok_or(WriteError::NotLeader)?.check_in_sync()?;
         if self.log.log_end() != expected_end {
             return Ok(false);
+        }
+        if copy.size() > 0 {
+            self.claim_space(Writer::Producer, copy.size())?;
         }
         self.log.append_copy(copy, lost).inspect_err(|error| self.note_failed_append(error))?;
         Ok(true)

@@ -32,7 +32,7 @@ pub(crate) use follower::{FollowError, Position};
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, RwLock};
 use headwater_log::{
-    AppendError, Appended, Isolation, Log, LogListener, Origin, ReadError, Slice, StorageError,
+    AppendError, Appended, Isolation, Log, LogListener, Origin, ReadError, Slice, StorageError, Writer,
 };
 use headwater_record::{TopicPartition, Uuid};
 pub(crate) use local_partitions::LocalPartitions;
@@ -203,7 +203,7 @@ impl Partition {
     pub(crate) fn append_in(
         &self,
         epoch: i32,
-        batch: impl AsMut<[u8]>,
+        mut batch: impl AsMut<[u8]>,
         origin: Origin,
         acks: Acks,
         now_ms: i64,
@@ -214,8 +214,16 @@ impl Partition {
         if acks == Acks::All {
             lead.check_in_sync()?;
         }
+        let writer = if origin.is_client() { Writer::Producer } else { Writer::Internal };
+        self.claim_space(writer, batch.as_mut().len())?;
         let appended = self.log.append_as_leader(batch, epoch, origin, now_ms);
         Ok(appended.inspect_err(|error| self.note_failed_append(error))?)
+    }
+
+    /// Checks that the disk has room for an append of the leader.
+    fn claim_space(&self, writer: Writer, bytes: usize) -> Result<(), AppendError> {
+        let claimed = self.log.claim_space(writer, bytes).map_err(AppendError::from);
+        claimed.inspect_err(|error| self.note_failed_append(error))
     }
 
     /// Lets another replica lead if the disk is full.

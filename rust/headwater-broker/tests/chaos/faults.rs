@@ -206,7 +206,9 @@ impl Faults {
             HungDisk => node.env.set_disk_hangs(true),
             FullDisk => {
                 let space = node.env.disk().space(Path::new("/")).unwrap();
-                node.env.disk().set_capacity(space.total - space.usable + env.random_below(2000));
+                let room = env.random_below(2000);
+                // A disk without a size has no reserve, so the writes themselves fail, as with a quota.
+                node.env.disk().set_capacity(if room < 700 { 0 } else { space.total - space.usable + room });
             }
             FailedSync => {
                 node.may_fail = true;

@@ -1,10 +1,12 @@
 //! Three brokers on simulated machines.
 
 mod administration;
+mod clients;
 mod copied_directories;
 mod damage;
 mod deleted_topics;
 mod failing_disks;
+mod full_disks;
 mod health;
 mod isolated_brokers;
 mod lagging_replicas;
@@ -21,6 +23,7 @@ mod silent_brokers;
 mod starting;
 mod unfit_nodes;
 mod voters;
+mod year;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

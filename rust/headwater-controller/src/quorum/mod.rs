@@ -106,6 +106,7 @@ pub(crate) struct QuorumOptions {
     pub(crate) snapshot_entries: u64,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) guards_vote: bool,
+    pub(crate) make_room: Arc<dyn Fn() + Send + Sync>,
 }
 
 /// This node's member of the metadata quorum.
@@ -113,6 +114,7 @@ pub(crate) struct Quorum {
     env: Env,
     /// When this node last handed over because its disk was full.
     full_disk_handover_at: Mutex<Option<Instant>>,
+    make_room: Arc<dyn Fn() + Send + Sync>,
     raft: MetadataRaft,
     wal: Wal,
     snapshots: SnapshotStore,
@@ -186,6 +188,7 @@ impl Quorum {
         let quorum = Quorum {
             env: env.clone(),
             full_disk_handover_at: Mutex::default(),
+            make_room: options.make_room,
             raft,
             wal,
             snapshots,
@@ -276,7 +279,7 @@ impl Quorum {
             return Err(ProposeError::TooLarge { bytes, limit: PROPOSAL_SIZE_MAX });
         }
         // Check for disk space first: after an entry is proposed, a full disk would stop the quorum.
-        match self.wal.reserve(bytes + PROPOSAL_OVERHEAD) {
+        match self.reserve(bytes + PROPOSAL_OVERHEAD) {
             Ok(()) => {}
             Err(error) if is_full(&error) => {
                 self.hand_over_on_full_disk().await;
@@ -295,6 +298,17 @@ impl Quorum {
             Applied::Changed(image) => Ok(image),
             Applied::Stale => Err(ProposeError::NotLeader { leader: None }),
             Applied::Mismatch(reason) => Err(ProposeError::Defect(reason)),
+        }
+    }
+
+    /// Allocates disk space for entries of this size.
+    fn reserve(&self, size: usize) -> std::io::Result<()> {
+        match self.wal.reserve(size) {
+            Err(error) if is_full(&error) => {
+                (self.make_room)();
+                self.wal.reserve(size)
+            }
+            outcome => outcome,
         }
     }
 

@@ -81,7 +81,7 @@ impl Quorum {
             }
             Request::Append(append) => {
                 let size = bytes.len() + append.entries.len() * FRAME_HEADER_SIZE;
-                if !append.entries.is_empty() && lacks_space(self.wal.reserve(size)) {
+                if !append.entries.is_empty() && lacks_space(self.reserve(size)) {
                     return Ok(NO_SPACE);
                 }
                 let response = self.raft.append_entries(append).await.map_err(|error| stopped(&error))?;

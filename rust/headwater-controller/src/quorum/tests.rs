@@ -249,6 +249,7 @@ fn a_record_of_a_newer_version_stops_the_start() {
     sim::run(1, |env| async move {
         let directory = PathBuf::from("/metadata");
         let options = super::QuorumOptions {
+            make_room: std::sync::Arc::new(|| ()),
             node_id: 1,
             cluster_id: None,
             snapshot_bytes: u64::MAX,

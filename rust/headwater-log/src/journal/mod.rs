@@ -119,7 +119,7 @@ impl JournalFile {
 pub(crate) enum JournalWrite {
     /// The bytes are durable. If a journal file became full, `to_sync` lists the logs to sync before it can be reused.
     Durable { to_sync: Vec<Log> },
-    /// Nothing was written, because no file can be reused yet. Sync the files of the logs instead.
+    /// Nothing was written, because no file can be reused yet or disk space is low. Sync the files of the logs instead.
     Busy,
 }
 
@@ -153,6 +153,9 @@ impl Journal {
             self.begin_file(files, next_number)?;
         }
         let Some(current) = files.back_mut() else { return Ok(JournalWrite::Busy) };
+        if current.length + size >= current.allocated && !self.may_grow() {
+            return Ok(JournalWrite::Busy);
+        }
         buffer.clear();
         for Tail { log, segment, range, end } in tails {
             let file = segment.writable_file(&self.context)?;
@@ -169,6 +172,15 @@ impl Journal {
         let written = self.append(current, buffer);
         buffer.clear();
         written.map(|()| JournalWrite::Durable { to_sync: full })
+    }
+
+    /// Returns whether the disk has room for a whole journal. Its files never shrink, and each commit adds a block, so
+    /// on a nearly full disk they would take the space of the records and then the reserve.
+    fn may_grow(&self) -> bool {
+        self.context
+            .reserve
+            .as_ref()
+            .is_none_or(|reserve| reserve.space().left_bytes / FILES_MAX as u64 >= self.file_bytes)
     }
 
     /// Durably makes the entries of segments below `below` obsolete. Call this before such a segment is truncated,

@@ -68,6 +68,11 @@ impl CheckedCopy {
         Ok(copy)
     }
 
+    /// Returns the size of the batches in bytes.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
     fn check(
         &mut self,
         position: usize,

@@ -13,6 +13,9 @@ use crate::error::{DeleteRecordsError, StorageError};
 use crate::segment::{Segment, snapshot_path};
 use crate::types::Retired;
 
+/// A full disk rolls only segments of this size, because the files of a new one also take space.
+const EARLY_ROLL_BYTES_MIN: u64 = 256 << 10;
+
 /// The oldest segments of a log, which retention can delete.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExpiredSegments {
@@ -30,6 +33,7 @@ impl Log {
     /// visible, but may reappear after a crash.
     pub fn delete_records_before(&self, offset: i64) -> Result<i64, DeleteRecordsError> {
         let Some(log_start) = self.hide_records_before(offset)? else { return Ok(self.log_start()) };
+        self.0.context.make_room();
         self.0.context.persist_offsets()?;
         self.0.forget_epochs_below(log_start);
         self.0.send_progress();
@@ -50,6 +54,7 @@ impl Log {
             }
         }
         if let Some((first, _)) = moved.first() {
+            first.0.context.make_room();
             first.0.context.persist_offsets()?;
         }
         for (log, log_start) in moved {
@@ -93,6 +98,7 @@ impl Log {
             if expired.count == 0 {
                 break Ok(());
             }
+            self.0.context.make_room();
             let recorded = self.move_log_start(expired);
             let going = match &recorded {
                 Ok(going) => Some(going.clone()),
@@ -116,6 +122,23 @@ impl Log {
             self.0.send_progress();
         }
         outcome.map(|()| retired)
+    }
+
+    /// Seals the active segment if retention can then delete it, or compaction can shrink it. On a full disk, no append
+    /// would ever do that. Blocking.
+    pub(crate) fn roll_to_free_space(&self) -> Result<(), StorageError> {
+        let _flush_guard = self.0.lock_flushing();
+        let mut state = self.0.state();
+        self.0.check_open()?;
+        let published = self.0.published();
+        let can_shrink = self.config().cleanup_policy.compact || published.log_start >= published.log_end;
+        if !can_shrink || state.active.size() < EARLY_ROLL_BYTES_MIN {
+            return Ok(());
+        }
+        self.0.context.make_room();
+        self.roll(&mut state, published.log_end)?;
+        drop(state);
+        self.flush_work(false).map(drop)
     }
 
     /// Durably moves the log start to the end of the expired segments, and returns these segments.

@@ -15,6 +15,10 @@ use tokio::time::{sleep, sleep_until};
 use super::{Shared, scrubbing};
 use crate::error::StorageError;
 use crate::log::TRIM_DELAY;
+use crate::reserve::Reserve;
+
+/// The longest time between two retention checks while the disk is full.
+const FULL_RETENTION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts the tasks.
 pub(super) fn start(shared: &Arc<Shared>) {
@@ -45,6 +49,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
 enum WakeReason {
     Checkpoint,
     Retention,
+    Full,
     Failed,
     Stop,
 }
@@ -55,6 +60,7 @@ struct Housekeeping {
     env: Env,
     closing: watch::Receiver<bool>,
     failed: watch::Receiver<bool>,
+    reserve: Arc<Reserve>,
     checkpoint_interval: Duration,
     retention_interval: Duration,
 }
@@ -66,6 +72,7 @@ impl Housekeeping {
             env: shared.env.clone(),
             closing: shared.closing.subscribe(),
             failed: shared.health.watch(),
+            reserve: Arc::clone(&shared.reserve),
             checkpoint_interval: shared.options.checkpoint_interval,
             retention_interval: shared.options.retention_check_interval,
         }
@@ -84,10 +91,12 @@ async fn housekeeping(mut task: Housekeeping) {
             Ok(_) = task.failed.wait_for(|failed| *failed), if !failure_reported => WakeReason::Failed,
             () = sleep_until(checkpoint_at) => WakeReason::Checkpoint,
             () = sleep_until(retention_at) => WakeReason::Retention,
+            () = task.reserve.found_full.notified() => WakeReason::Full,
         };
         let Some(shared) = task.shared.upgrade() else { return };
         match woken {
             WakeReason::Stop => return,
+            WakeReason::Full => retention_at = retention_at.min(env.now() + FULL_RETENTION_INTERVAL),
             WakeReason::Failed => {
                 failure_reported = true;
                 let logs: Vec<_> = shared.logs().values().cloned().collect();
@@ -95,6 +104,10 @@ async fn housekeeping(mut task: Housekeeping) {
             }
             WakeReason::Checkpoint => {
                 env.blocking(move || {
+                    // Not at the start, so that short-lived brokers never write the spare file.
+                    if let Err(error) = shared.reserve.refill() {
+                        tracing::warn!(%error, "cannot write the spare file, retrying later");
+                    }
                     shared.checkpoint_logs();
                     log_failure("checkpoint", shared.update_checkpoints(true));
                 })
@@ -176,6 +189,9 @@ impl Shared {
 
     pub(super) fn apply_retention(&self, now_ms: i64) {
         let logs: Vec<_> = self.logs().values().cloned().collect();
+        if self.reserve.measure_space().is_full() {
+            logs.iter().for_each(|log| log_failure("roll", log.roll_to_free_space()));
+        }
         for log in logs {
             match log.apply_retention(now_ms) {
                 Ok(retired) if retired.segments > 0 => tracing::info!(
@@ -190,6 +206,7 @@ impl Shared {
 impl Shared {
     pub(super) fn compact(&self, now: TimeRange) {
         let logs: Vec<_> = self.logs().values().cloned().collect();
+        self.reserve.set_compaction_bytes(logs.iter().map(|log| log.space_to_compact()).max().unwrap_or(0));
         for log in logs {
             match log.compact(now, self.options.compaction_keys_max) {
                 Ok(compacted) if compacted.segments + compacted.merged > 0 => tracing::info!(

@@ -47,6 +47,7 @@ use crate::error::{Damage, DirectoryFailure, OpenError, StorageError};
 use crate::flusher::Flusher;
 use crate::journal::Journal;
 use crate::log::Log;
+use crate::reserve::{Reserve, Space};
 
 /// Returns how many keys one pass of compaction can keep in `bytes` of memory.
 pub fn compaction_keys_in(bytes: usize) -> usize {
@@ -164,6 +165,7 @@ pub(crate) struct Shared {
     was_closed: bool,
     is_loaded: AtomicBool,
     health: Arc<Health>,
+    reserve: Arc<Reserve>,
     descriptors: Arc<DescriptorCache>,
     counters: Arc<Counters>,
     /// Notified when a log has preallocated zeros, which must be trimmed later.
@@ -211,6 +213,8 @@ impl LogDir {
         crashsafe::create_dir_all(env.disk(), directory)
             .map_err(|error| context.write_failed(directory, "create", error))?;
         let lock = temporary::lock_to_keep(env.disk(), directory)?;
+        let reserve = Arc::new(Reserve::open(env.clone(), directory));
+        context.reserve = Some(Arc::clone(&reserve));
         let metadata = Metadata::open(&context, directory, options.node_id, options.cluster_id)?;
         let cluster_id = metadata.cluster_id.parse().map_err(|_| OpenDirError::Malformed {
             path: directory.join(metadata::FILE_NAME),
@@ -232,6 +236,7 @@ impl LogDir {
             was_closed,
             is_loaded: AtomicBool::new(false),
             health,
+            reserve,
             descriptors,
             preallocated: Arc::default(),
             flusher: Arc::new(Flusher::new(Arc::clone(&journal), Arc::clone(&counters))),
@@ -266,6 +271,24 @@ impl LogDir {
     /// The data directory.
     pub fn path(&self) -> &Path {
         &self.0.directory
+    }
+
+    /// Returns the space for producers, without I/O. It is measured every second while records are written, and
+    /// otherwise with each checkpoint.
+    pub fn space(&self) -> Space {
+        self.0.reserve.space()
+    }
+
+    /// Like [`LogDir::space`], but asks the file system first. Blocking.
+    pub fn measure_space(&self) -> Space {
+        self.0.reserve.measure_space()
+    }
+
+    /// Returns a function that releases reserved space for metadata if the disk has no other room. It does not keep
+    /// the directory open.
+    pub fn make_room_for_metadata(&self) -> Arc<dyn Fn() + Send + Sync> {
+        let reserve = Arc::clone(&self.0.reserve);
+        Arc::new(move || reserve.make_room())
     }
 
     /// Returns `cluster.id`.
@@ -455,6 +478,7 @@ impl Shared {
             descriptors: Arc::clone(&self.descriptors),
             counters: Arc::clone(&self.counters),
             directory: Arc::downgrade(self),
+            reserve: Some(Arc::clone(&self.reserve)),
             read_only: false,
         }
     }
@@ -467,6 +491,7 @@ impl Shared {
             descriptors: Arc::clone(&self.descriptors),
             counters: Arc::clone(&self.counters),
             directory: std::sync::Weak::new(),
+            reserve: Some(Arc::clone(&self.reserve)),
             read_only: false,
         }
     }
@@ -522,6 +547,7 @@ impl Shared {
         if !disk.exists(&folder).map_err(|error| crate::context::read_failed(&folder, error))? {
             return Ok(None);
         }
+        self.reserve.make_room();
         let moved = self.directory.join(name_of_moved(partition, &metadata::random_uuid(&self.env), why));
         let context = self.own_context();
         crashsafe::rename(disk, &folder, &moved)

@@ -15,6 +15,7 @@ use crate::descriptors::FileKind;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::replacement::{Replacement, ignore_missing};
+use crate::reserve::Writer;
 use crate::segment::{Indexes, Segment, cleaned_path};
 use crate::transaction_index::AbortedEntry;
 
@@ -96,6 +97,7 @@ impl<'a> SegmentWriter<'a> {
 
     fn write(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
         let Some((files, file)) = &self.file else { return Ok(()) };
+        self.log.claim_space(Writer::Internal, bytes.len())?;
         file.write_all_at(bytes, position).map_err(|error| files.failed(FileKind::Log, error))
     }
 

@@ -123,6 +123,14 @@ impl Log {
         self.0.replicated.store(offset, Ordering::Relaxed);
     }
 
+    /// Returns the disk space that compaction may need for the copy of one segment.
+    pub(crate) fn space_to_compact(&self) -> u64 {
+        if !self.config().cleanup_policy.compact {
+            return 0;
+        }
+        self.0.segments.load().iter().map(|segment| segment.size()).max().unwrap_or(0)
+    }
+
     /// Returns the last value of [`Log::set_replicated_offset`].
     pub fn replicated_offset(&self) -> i64 {
         self.0.replicated.load(Ordering::Relaxed)
