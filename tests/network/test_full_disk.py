@@ -68,7 +68,7 @@ def test_a_lower_retention_frees_a_full_disk(tmp_path: Path, event: str) -> None
     with Server(tmp_path / "data", "log.flush.offset.checkpoint.interval.ms=200") as server:
         spare = server.data / "headwater-spare-space"
         until(lambda: spare.exists() and spare.stat().st_size == DISK_BYTES // 32, "there is no spare file")
-        with pytest.raises(HeadwaterError, match=r"out of disk space .* lower `retention\.ms`"):
+        with pytest.raises(HeadwaterError, match=r"out of disk space .*\nhint: .* lower `retention\.ms`"):
             write(1000)
         assert RESERVE_BYTES / 2 < shutil.disk_usage(tmp_path).free < RESERVE_BYTES
         if event != "nothing":

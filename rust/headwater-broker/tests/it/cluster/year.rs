@@ -192,9 +192,11 @@ fn expected_growth(name: &str, periods: &[Peaks; 4]) -> u64 {
         Some((_, "/data/delete" | "/data/both")) => 0,
         // The lists of recent replies and of deleted topics have limits that this load does not reach.
         Some(("bytes", "/data/__cluster_metadata")) => 64 << 10,
-        // A log whose start never moves keeps a batch header for each election, and as many uncompacted bytes.
-        Some(("bytes", folder)) => 200 * new_epochs(folder),
+        // A log whose start never moves keeps a batch header or a marker for each election.
+        Some(("bytes", folder)) => 120 * new_epochs(folder),
         Some(("epochs", folder)) => new_epochs(folder),
+        // Those of one segment.
+        Some(("files", _)) => 4,
         _ => 0,
     }
 }
@@ -208,6 +210,10 @@ fn levels_off(nodes: usize, period_days: u32, pause_days: u32) {
         let clients = Clients::of(&env, &cluster);
         for (name, cleanup_policy) in TOPICS {
             clients.create_topic(name, cleanup_policy).await;
+        }
+        if nodes > 1 {
+            // Each pause causes elections. Waiting for the default ratio would multiply the bytes that they leave.
+            clients.set(ConfigResource::Broker(None), "log.cleaner.min.cleanable.ratio", "0").await;
         }
         let mut periods: [Peaks; 4] = Default::default();
         for (period, peaks) in (0..).zip(&mut periods) {
