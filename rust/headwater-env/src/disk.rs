@@ -220,6 +220,12 @@ impl DiskFile {
         dispatch!(FileKind, self.write_back(position, length))
     }
 
+    /// Returns whether only this writable handle keeps the file alive: it has no name, and no process has opened or
+    /// mapped it separately. Returns `false` if the system cannot tell.
+    pub fn is_last_reference(&self) -> bool {
+        dispatch!(FileKind, self.is_last_reference())
+    }
+
     /// Makes writes through this handle bypass the page cache, if the file system supports it. They then wait for the
     /// disk, and still need [`DiskFile::sync`]. Do not read through this handle afterwards.
     ///

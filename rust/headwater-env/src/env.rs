@@ -6,6 +6,7 @@
 use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{io, panic, thread};
 
 use futures_util::future::BoxFuture;
@@ -104,6 +105,12 @@ impl Env {
                 Err(_) => std::future::pending().await,
             }
         }
+    }
+
+    /// Pauses the thread, which must be running work of [`Env::blocking`]. A simulation has only one thread, so it just
+    /// adds the time to the counters of its disk.
+    pub fn pause(&self, duration: Duration) {
+        dispatch!(EnvKind, self.pause(duration))
     }
 
     /// Listens on `host:port`. With port 0 the system chooses the port.

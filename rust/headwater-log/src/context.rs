@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::descriptors::DescriptorCache;
 use crate::error::{DirectoryFailure, StorageError};
 use crate::log_dir::Shared;
+use crate::pacing::Pacer;
 use crate::reserve::Reserve;
 
 /// Marks a data directory in which an fsync has failed. The marker need not survive a reboot, because a reboot also
@@ -69,6 +70,11 @@ impl Context {
             tracing::warn!(path = %marker.display(), %error, "cannot create the marker of a failed fsync");
         }
         self.health.fail(path, "fsync", error)
+    }
+
+    /// Returns the pacer of the directory. A standalone log has none.
+    pub(crate) fn pacer(&self) -> Option<Arc<Pacer>> {
+        self.directory.upgrade().map(|directory| Arc::clone(&directory.flusher.pacer))
     }
 
     /// Opens a folder before its files are changed, so that a lack of file descriptors cannot interrupt the change. The
@@ -185,6 +191,7 @@ impl Health {
 /// Flush statistics since the directory was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    pub(crate) appended_bytes: AtomicU64,
     pub(crate) fsyncs: AtomicU64,
     pub(crate) rounds: AtomicU64,
     pub(crate) batches: AtomicU64,

@@ -25,6 +25,7 @@ use crate::context::Counters;
 use crate::error::StorageError;
 use crate::journal::{Journal, JournalWrite};
 use crate::log::{FlushPlan, Inner, Log, Moved, Tail};
+use crate::pacing::{Pacer, completed_pieces};
 
 /// Maximum number of jobs on the blocking pool: files of a directory are synced in parallel. Syncing 16 files took
 /// 4.7 ms one by one and 1.7 ms eight at a time.
@@ -72,10 +73,12 @@ pub(crate) struct Flusher {
     scheduled: Mutex<BTreeMap<Instant, Vec<Weak<Inner>>>>,
     wake: Notify,
     stopping: AtomicBool,
+    pub(crate) pacer: Arc<Pacer>,
     journal: Arc<Journal>,
     counters: Arc<Counters>,
 }
 
+#[derive(Default)]
 struct Queue {
     /// Logs with new records.
     dirty: Vec<Log>,
@@ -85,6 +88,10 @@ struct Queue {
     files: VecDeque<Log>,
     /// Logs whose records are durable, but only in the journal, which needs the space.
     journaled: Vec<Log>,
+    /// Logs that have a complete piece to write back, by the id of its segment.
+    unwritten: BTreeMap<u64, Log>,
+    /// Whether a job is writing pieces back.
+    is_writing_back: bool,
 }
 
 /// Work for the blocking pool.
@@ -93,17 +100,17 @@ enum Job {
     Rounds,
     SyncOne(Log),
     SyncJournaled(Vec<Log>),
+    WriteBack(BTreeMap<u64, Log>),
 }
 
 /// How a job ended. Only syncs that make records durable have a result.
 type Ended = Option<(Log, Result<i64, StorageError>)>;
 
 impl Flusher {
-    pub(crate) fn new(journal: Arc<Journal>, counters: Arc<Counters>) -> Flusher {
-        let queue =
-            Queue { dirty: Vec::new(), is_writing: false, files: VecDeque::new(), journaled: Vec::new() };
+    pub(crate) fn new(journal: Arc<Journal>, pacer: Pacer, counters: Arc<Counters>) -> Flusher {
         Flusher {
-            queue: Mutex::new(queue),
+            queue: Mutex::default(),
+            pacer: Arc::new(pacer),
             scheduled: Mutex::default(),
             wake: Notify::new(),
             stopping: AtomicBool::new(false),
@@ -147,6 +154,7 @@ impl Flusher {
 
     /// Makes [`Flusher::run`] return as soon as the running jobs are done.
     pub(crate) fn stop(&self) {
+        self.pacer.stop();
         self.stopping.store(true, Ordering::Release);
         self.wake.notify_one();
     }
@@ -167,8 +175,7 @@ impl Flusher {
         let mut retry_at = env.now();
         loop {
             if self.is_stopping() && running.is_empty() {
-                let mut queue = self.queue();
-                (queue.dirty, queue.files, queue.journaled) = (Vec::new(), VecDeque::new(), Vec::new());
+                *self.queue() = Queue::default();
                 return;
             }
             let next_scheduled = self.mark_scheduled(&env);
@@ -215,6 +222,10 @@ impl Flusher {
         }
         let count = queue.files.len().min(count_max - jobs.len());
         jobs.extend(queue.files.drain(..count).map(Job::SyncOne));
+        if !queue.unwritten.is_empty() && !queue.is_writing_back && jobs.len() < count_max {
+            queue.is_writing_back = true;
+            jobs.push(Job::WriteBack(std::mem::take(&mut queue.unwritten)));
+        }
         jobs
     }
 
@@ -227,6 +238,11 @@ impl Flusher {
                 let outcome = log.flush_as_configured();
                 self.counters.latencies.record(env.now() - started);
                 return Some((log, outcome));
+            }
+            Job::WriteBack(logs) => {
+                // A closed log needs nothing; an offline directory was reported when it failed.
+                logs.into_values().for_each(|log| _ = log.write_back());
+                self.queue().is_writing_back = false;
             }
             Job::SyncJournaled(logs) => {
                 for log in logs.into_iter().take_while(|_| !self.is_stopping()) {
@@ -260,6 +276,9 @@ impl Flusher {
             };
             Counters::add(&self.counters.rounds, 1);
             logs.iter().for_each(|log| log.0.flush_state.flush_started());
+            if logs.iter().any(|log| log.config().flush) {
+                self.pacer.note_flush(env.now());
+            }
             self.write_round(env, logs);
         }
     }
@@ -306,6 +325,10 @@ impl Flusher {
         for tail in tails {
             if is_durable {
                 tail.log.0.notify(Moved::Flushed);
+                if !completed_pieces(&tail.range).is_empty() {
+                    self.queue().unwritten.insert(tail.segment.id(), tail.log.clone());
+                    self.wake.notify_one();
+                }
                 ended.push(tail.log);
             } else {
                 files.push(tail.log);

@@ -38,6 +38,7 @@ mod journal;
 mod log;
 mod log_dir;
 mod offset_index;
+mod pacing;
 mod producer_state;
 mod rebuild;
 mod replacement;

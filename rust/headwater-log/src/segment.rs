@@ -4,6 +4,7 @@
 //! files are opened through the directory's descriptor cache.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -43,8 +44,8 @@ pub(crate) struct Segment {
     size: AtomicU64,
     /// Bytes on stable storage, in the file or in the journal. Only maintained while the segment is active.
     durable: AtomicU64,
-    /// The size at the last sync of the file. Only a hint for background writes.
-    synced: AtomicU64,
+    /// Bytes that were synced or written back. Only a hint for background writes.
+    written: AtomicU64,
     /// The open file while the segment is active or not yet synced, unless descriptors are scarce.
     pinned: Mutex<Option<Arc<DiskFile>>>,
     /// Whether the files were closed permanently, so that readers must not leave them in the descriptor cache.
@@ -172,7 +173,7 @@ impl Segment {
             folder: Arc::clone(folder),
             size: AtomicU64::new(size),
             durable: AtomicU64::new(0),
-            synced: AtomicU64::new(0),
+            written: AtomicU64::new(0),
             pinned: Mutex::new(pinned),
             is_released: AtomicBool::new(false),
             indexes: RwLock::new(indexes),
@@ -249,8 +250,13 @@ impl Segment {
         self.durable.store(bytes, Ordering::Release);
     }
 
-    pub(crate) fn synced(&self) -> u64 {
-        self.synced.load(Ordering::Relaxed)
+    /// Returns the positions that may only be in the page cache.
+    pub(crate) fn unwritten(&self) -> Range<u64> {
+        self.written.load(Ordering::Relaxed)..self.size()
+    }
+
+    pub(crate) fn note_written(&self, end: u64) {
+        self.written.fetch_max(end, Ordering::Relaxed);
     }
 
     pub(crate) fn path(&self, kind: FileKind) -> PathBuf {
@@ -286,7 +292,7 @@ impl Segment {
         Ok(pinned)
     }
 
-    fn pinned_file(&self) -> Option<Arc<DiskFile>> {
+    pub(crate) fn pinned_file(&self) -> Option<Arc<DiskFile>> {
         self.pinned.lock().clone()
     }
 
@@ -663,7 +669,7 @@ impl Segment {
     pub(crate) fn sync_log(&self, context: &Context) -> Result<(), StorageError> {
         let (file, size) = (self.writable_file(context)?, self.size());
         file.sync().map_err(|error| context.fsync_failed(&self.path(FileKind::Log), error))?;
-        self.synced.store(size, Ordering::Relaxed);
+        self.written.store(size, Ordering::Relaxed);
         Counters::add(&context.counters.fsyncs, 1);
         Ok(())
     }

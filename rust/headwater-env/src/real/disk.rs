@@ -1,7 +1,7 @@
 //! The real file system.
 //!
 //! Differences between platforms: `sync` is fdatasync on Linux and F_FULLFSYNC on macOS, where fsync leaves data in
-//! the drive's cache. Only Linux has direct I/O and `write_back`.
+//! the drive's cache. Only Linux has direct I/O, `write_back` and `is_last_reference`.
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
@@ -194,6 +194,28 @@ impl RealFile {
     #[cfg(not(target_os = "linux"))]
     pub(crate) fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
         Ok(())
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(crate) fn is_last_reference(&self) -> bool {
+        use std::os::fd::AsRawFd;
+        use std::os::unix::fs::MetadataExt;
+        /// Missing from the libc crate.
+        const F_SETSIG: libc::c_int = 10;
+        // SAFETY: the descriptor is open, and these commands take an integer.
+        let set =
+            |command, value: libc::c_int| unsafe { libc::fcntl(self.0.as_raw_fd(), command, value) } == 0;
+        // Linux grants a write lease only to the sole user of a file. An open during the lease would end this process
+        // with SIGIO, so first choose a signal that is ignored by default.
+        self.0.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
+            && set(F_SETSIG, libc::SIGURG)
+            && set(libc::F_SETLEASE, libc::F_WRLCK)
+            && set(libc::F_SETLEASE, libc::F_UNLCK)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn is_last_reference(&self) -> bool {
+        false
     }
 
     pub(crate) fn enable_direct_io(&self) -> usize {

@@ -85,6 +85,10 @@ impl RealEnv {
         TaskHandle::new("blocking", self.handle().spawn_blocking(work))
     }
 
+    pub(crate) fn pause(&self, duration: std::time::Duration) {
+        std::thread::sleep(duration);
+    }
+
     pub(crate) async fn listen(&self, address: &str) -> io::Result<net::Listener> {
         net::listen(address).await.map(net::Listener::Tcp)
     }

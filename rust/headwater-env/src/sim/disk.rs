@@ -44,6 +44,7 @@ pub(crate) struct SimFile {
     node: NodeId,
     path: PathBuf,
     is_writable: bool,
+    handle: Arc<()>,
 }
 
 impl SimDisk {
@@ -135,6 +136,10 @@ impl SimDisk {
         Self::mounted(Arc::new(Mutex::new(world)), generation)
     }
 
+    pub(super) fn count_pause(&self, duration: std::time::Duration) {
+        self.mount.any_world().counters.paused += duration;
+    }
+
     fn mounted(world: Arc<Mutex<World>>, generation: u64) -> Self {
         let mount = Mount { world, generation };
         Self { disk: Disk(DiskKind::Simulated(mount.clone())), mount }
@@ -180,8 +185,13 @@ impl Mount {
             },
             Err(error) => return Err(error),
         };
-        let file =
-            SimFile { disk: self.clone(), node, path: path.to_owned(), is_writable: mode.is_writable() };
+        let file = SimFile {
+            disk: self.clone(),
+            node,
+            path: path.to_owned(),
+            is_writable: mode.is_writable(),
+            handle: world.handle(node)?,
+        };
         Ok(DiskFile(FileKind::Simulated(file)))
     }
 
@@ -290,9 +300,16 @@ impl SimFile {
         self.disk.world()?.sync(&self.path, self.node)
     }
 
-    pub(crate) fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
-        // Nothing to simulate: any part of the unsynced data may already survive a power failure.
-        self.disk.world().map(drop)
+    pub(crate) fn write_back(&self, _position: u64, length: u64) -> io::Result<()> {
+        // Only counted: any part of the unsynced data may already survive a power failure.
+        self.disk.world()?.counters.written_back_bytes += length;
+        Ok(())
+    }
+
+    pub(crate) fn is_last_reference(&self) -> bool {
+        // The node itself has the other clone.
+        Arc::strong_count(&self.handle) == 2
+            && self.disk.world().is_ok_and(|world| !world.has_name(self.node))
     }
 
     pub(crate) fn enable_direct_io(&self) -> usize {

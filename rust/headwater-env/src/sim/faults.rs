@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::current::is_async_task;
 
@@ -51,6 +52,10 @@ pub struct Counters {
     calls: [u64; Operation::COUNT],
     /// Bytes written to files.
     pub written_bytes: u64,
+    /// Bytes passed to [`DiskFile::write_back`](crate::DiskFile::write_back).
+    pub written_back_bytes: u64,
+    /// The total time of [`Env::pause`](crate::Env::pause).
+    pub paused: Duration,
     /// Bytes read from files.
     pub read_bytes: u64,
     /// The last file that was synced outside of blocking work. On a real disk, this stalls a worker thread.

@@ -395,6 +395,10 @@ impl Machine {
         self.spawn("blocking", Box::pin(task))
     }
 
+    pub(crate) fn pause(&self, duration: Duration) {
+        self.disk.count_pause(duration);
+    }
+
     pub(crate) async fn listen(&self, address: &str) -> io::Result<net::Listener> {
         self.check_running()?;
         self.scenario.network.listen(self.ip, address).map(net::Listener::Simulated)

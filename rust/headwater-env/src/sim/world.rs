@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
+use std::sync::Arc;
 
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -56,6 +57,8 @@ pub(super) struct FileNode {
     pub(super) durable: Vec<u8>,
     pub(super) content: Vec<u8>,
     pub(super) unsynced: Vec<Change>,
+    /// Each open handle has a clone.
+    handle: Arc<()>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -198,6 +201,16 @@ impl World {
             Some(Node::Dir(_)) => Err(error_of(io::ErrorKind::IsADirectory)),
             None => Err(error_of(io::ErrorKind::NotFound)),
         }
+    }
+
+    pub(super) fn handle(&self, id: NodeId) -> io::Result<Arc<()>> {
+        Ok(Arc::clone(&self.file(id)?.handle))
+    }
+
+    pub(super) fn has_name(&self, id: NodeId) -> bool {
+        self.nodes
+            .values()
+            .any(|node| matches!(node, Node::Dir(dir) if dir.names.values().any(|named| *named == id)))
     }
 
     pub(super) fn is_dir(&self, id: NodeId) -> bool {

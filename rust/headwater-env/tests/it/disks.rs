@@ -24,3 +24,25 @@ fn relative_paths_start_at_the_simulated_root() {
     disk.open(Path::new("./data/file"), OpenMode::Create).unwrap().write_all_at(b"x", 0).unwrap();
     assert!(disk.exists(Path::new("/data/other/../file")).unwrap());
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_handle_is_the_last_reference_only_without_names_readers_and_maps() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, path, link) = (Disk::REAL, directory.path().join("file"), directory.path().join("link"));
+    let check = |share: &dyn Fn() -> Box<dyn std::any::Any>| {
+        let file = disk.open(&path, OpenMode::CreateNew).unwrap();
+        file.write_all_at(b"content", 0).unwrap();
+        let other = share();
+        disk.remove_file(&path).unwrap();
+        assert!(!file.is_last_reference());
+        drop(other);
+        disk.remove_file(&link).ok();
+        assert!(file.is_last_reference());
+    };
+    let open = || disk.open(&path, OpenMode::Read).unwrap();
+    check(&|| Box::new(open()));
+    check(&|| Box::new(open().map().unwrap()));
+    check(&|| Box::new(headwater_env::net::ReadOnlyFile::of(open().raw_fd().unwrap()).unwrap()));
+    check(&|| Box::new(std::fs::hard_link(&path, &link)));
+}

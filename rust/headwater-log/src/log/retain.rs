@@ -10,6 +10,7 @@ use super::repair::{remove_if_there, remove_segment_files};
 use super::{Inner, Log};
 use crate::descriptors::FileKind;
 use crate::error::{DeleteRecordsError, StorageError};
+use crate::pacing::HeldSegments;
 use crate::segment::{Segment, snapshot_path};
 use crate::types::Retired;
 
@@ -209,6 +210,7 @@ impl Log {
         }
         let first = self.0.segments.load().first().map_or(0, |first| first.base_offset());
         self.0.shrink_range(first, i64::MAX)?;
+        let held = HeldSegments::open(context, &pending_deletion);
         for segment in &pending_deletion {
             segment.release(context);
             remove_if_there(context, &segment.path(FileKind::Log))?;
@@ -216,6 +218,7 @@ impl Log {
         // Sync before removing the other files: if a crash undid the removal of a log, its transaction index would be
         // missing. The next open removes index files that have no log.
         context.try_sync_dir(&self.0.folder)?;
+        held.free();
         for segment in &pending_deletion {
             remove_segment_files(context, &self.0.folder, segment.base_offset())?;
             remove_if_there(context, &snapshot_path(&self.0.folder, segment.base_offset()))?;

@@ -60,16 +60,25 @@ impl Scrub {
 
     /// Checks about `bytes_max` more bytes. Returns how many it has read, and whether the segment is finished.
     pub(crate) fn step(&mut self, bytes_max: u64) -> (u64, bool) {
+        // Close a removed segment, so that its disk space can be freed.
+        if !self.is_current() {
+            return (0, true);
+        }
         let before = self.report.bytes;
         let outcome = self.advance(bytes_max);
         if let Err(error) = &outcome {
             // Wait for a running compaction or truncation, which changes the files before the list of segments.
             let _flush_guard = self.log.0.lock_flushing();
-            if self.log.0.segments.load().iter().any(|segment| Arc::ptr_eq(segment, &self.segment)) {
+            if self.is_current() {
                 self.log.0.note_damage(error, self.generation);
             }
         }
         (self.report.bytes - before, outcome.unwrap_or(true))
+    }
+
+    fn is_current(&self) -> bool {
+        let segments = self.log.0.segments.load();
+        !self.segment.is_released() && segments.iter().any(|segment| Arc::ptr_eq(segment, &self.segment))
     }
 
     fn advance(&mut self, bytes_max: u64) -> Result<bool, StorageError> {

@@ -1,43 +1,45 @@
-//! Syncing a log in the background, after its records have become durable through the journal.
+//! Writing a log to the disk in the background, after its records have become durable through the journal.
+//!
+//! Each piece of a segment is written as soon as it is complete. If the pieces waited until the journal needs its space,
+//! a roll or a large append would have to sync many megabytes at once, and every producer would wait for that.
 
 use std::sync::Arc;
 
 use headwater_env::OpenMode;
 
 use super::Log;
-use crate::context::Counters;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
-
-/// Bytes per write-back call. Journal writes queue behind each piece on the disk, so larger pieces delay producers.
-const PIECE_BYTES: u64 = 512 << 10;
+use crate::pacing::completed_pieces;
 
 impl Log {
-    /// Syncs all files, so that the journal is no longer needed. Blocking.
+    /// Syncs all files, so that the journal is no longer needed. Blocking and paced.
     pub(crate) fn sync_files(&self) -> Result<(), StorageError> {
-        self.0.check_open()?;
         self.write_back()?;
-        self.flush().map(drop)
+        let flush = || self.flush().map(drop);
+        let Some(pacer) = self.0.context.pacer() else { return flush() };
+        let unwritten = self.0.state().active.unwritten();
+        pacer.step(unwritten.end.saturating_sub(unwritten.start), flush)
     }
 
-    /// Writes the active segment to the disk in pieces and without the flush lock, so that the next flush has little to
-    /// do. Durability does not depend on this.
-    pub(super) fn write_back(&self) -> Result<(), StorageError> {
+    /// Writes the complete pieces of the active segment to the disk without the flush lock, so that the next flush has
+    /// little to do. Durability does not depend on this. Blocking and paced.
+    pub(crate) fn write_back(&self) -> Result<(), StorageError> {
+        self.0.check_open()?;
         let context = &self.0.context;
         let active = Arc::clone(&self.0.state().active);
-        let unsynced = active.synced()..active.size();
+        let pieces = completed_pieces(&active.unwritten());
+        let Some(pacer) = context.pacer().filter(|_| !pieces.is_empty()) else { return Ok(()) };
         // Use a separate file handle, because Linux reports a failed write once per handle. With the segment's own,
-        // this thread could consume the error, and a concurrent flush would acknowledge lost records. Skip the
-        // write-back on other systems, which may report the error only once for all handles.
-        if unsynced.end < unsynced.start + PIECE_BYTES || !cfg!(target_os = "linux") {
+        // this thread could consume the error, and a concurrent flush would acknowledge lost records. The same could
+        // happen if the segment has no open handle, and the flush opens one after the error.
+        if active.pinned_file().is_none() {
             return Ok(());
         }
         let path = active.path(FileKind::Log);
         let Ok(file) = context.env.disk().open(&path, OpenMode::ReadWrite) else { return Ok(()) };
-        let mut pieces = unsynced.step_by(PIECE_BYTES as usize);
-        let written = pieces.try_for_each(|start| file.write_back(start, PIECE_BYTES));
-        written.and_then(|()| file.sync()).map_err(|error| context.fsync_failed(&path, error))?;
-        Counters::add(&context.counters.fsyncs, 1);
+        pacer.write_back(&file, pieces.clone()).map_err(|error| context.fsync_failed(&path, error))?;
+        active.note_written(pieces.end);
         Ok(())
     }
 }

@@ -1,10 +1,9 @@
-//! The background work of a data directory: flushing, checkpoints, retention, compaction, trimming preallocated zeros,
-//! and removing deleted folders.
+//! The background work of a data directory: flushing, checkpoints, retention, compaction, and trimming preallocated
+//! zeros.
 //!
 //! The number of permanent tasks does not depend on the number of logs. They hold weak references, so that dropping the
 //! directory ends them. Simulated crashes rely on this.
 
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -165,18 +164,6 @@ async fn trimming(shared: Weak<Shared>, mut closing: watch::Receiver<bool>, prea
             preallocated.notify_one();
         }
     }
-}
-
-/// Deletes a folder that was already renamed. If a crash interrupts this, the next start continues.
-pub(super) fn remove_folder(shared: &Arc<Shared>, folder: PathBuf) {
-    let env = shared.env.clone();
-    let removal = shared.env.blocking(move || {
-        if let Err(error) = env.disk().remove_dir_all(&folder) {
-            tracing::warn!(folder = %folder.display(), %error, "failed to remove folder of deleted partition, retrying at the next start");
-        }
-    });
-    // The removal already runs on the blocking pool. The task only waits for it, so that a panic is reported.
-    shared.env.spawn("log-delete", removal);
 }
 
 impl Shared {

@@ -175,7 +175,7 @@ impl LogDir {
     ) -> Result<(Vec<(FoundLog, LogIdentity, LogConfig)>, Vec<PathBuf>), OpenDirError> {
         let context = self.0.own_context();
         let (found, deleted) = find(&context, &self.0.directory)?;
-        deleted.into_iter().for_each(|folder| background::remove_folder(&self.0, folder));
+        deleted.into_iter().for_each(|folder| self.0.flusher.pacer.remove_folder(folder));
         {
             // Drop the checkpointed offsets of missing folders. A new partition with the same name must not inherit
             // them.

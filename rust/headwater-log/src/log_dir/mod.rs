@@ -3,7 +3,7 @@
 //! ```text
 //!   open ──► lock, meta.properties          task `log-flusher`      syncs dirty logs
 //!   load ──► checkpoints, every log,        task `log-housekeeping` checkpoints, retention
-//!            marker removed, tasks started  task `log-delete`       empties a deleted folder, then ends
+//!            marker removed, tasks started  task `log-delete`       frees a deleted folder or segment
 //!                                           task `log-compaction`   compacts logs
 //!                                           task `log-trimming`     removes preallocated zeros
 //!                                           task `log-scrubbing`    checks segments for damage
@@ -47,6 +47,7 @@ use crate::error::{Damage, DirectoryFailure, OpenError, StorageError};
 use crate::flusher::Flusher;
 use crate::journal::Journal;
 use crate::log::Log;
+use crate::pacing::Pacer;
 use crate::reserve::{Reserve, Space};
 
 /// Returns how many keys one pass of compaction can keep in `bytes` of memory.
@@ -222,6 +223,7 @@ impl LogDir {
         })?;
         let StoredOffsets { offsets: carried, clean_shutdown: was_closed, .. } =
             StoredOffsets::read_and_warn(env.disk(), directory)?;
+        let pacer = Pacer::new(context.clone(), directory);
         let journal = Arc::new(Journal::new(context, directory, options.journal_file_bytes));
         Ok(LogDir(Arc::new(Shared {
             rechecks: Mutex::new(damage::Rechecks { since: env.now(), bytes: 0 }),
@@ -239,7 +241,7 @@ impl LogDir {
             reserve,
             descriptors,
             preallocated: Arc::default(),
-            flusher: Arc::new(Flusher::new(Arc::clone(&journal), Arc::clone(&counters))),
+            flusher: Arc::new(Flusher::new(Arc::clone(&journal), pacer, Arc::clone(&counters))),
             journal,
             counters,
             logs: Mutex::new(BTreeMap::new()),
@@ -381,7 +383,7 @@ impl LogDir {
     /// [`StorageError`].
     pub fn delete_log(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         if let Some(deleted) = self.0.move_folder(partition, "delete")? {
-            background::remove_folder(&self.0, deleted);
+            self.0.flusher.pacer.remove_folder(deleted);
         }
         Ok(())
     }
@@ -453,6 +455,7 @@ impl LogDir {
                 .await
                 .into_iter()
                 .collect::<Result<Vec<()>, StorageError>>();
+        shared.flusher.pacer.finish_deletions().await;
         shared.env.blocking(move || closing.finish_closing(outcome.map(|_| ()))).await
     }
 }

@@ -11,6 +11,7 @@ mod golden;
 mod invariants;
 mod journal;
 mod merging;
+mod pacing;
 mod preallocation;
 mod reading;
 mod recovery;

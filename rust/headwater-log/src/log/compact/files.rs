@@ -14,6 +14,7 @@ use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::pacing::completed_pieces;
 use crate::replacement::{Replacement, ignore_missing};
 use crate::reserve::Writer;
 use crate::segment::{Indexes, Segment, cleaned_path};
@@ -98,7 +99,12 @@ impl<'a> SegmentWriter<'a> {
     fn write(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
         let Some((files, file)) = &self.file else { return Ok(()) };
         self.log.claim_space(Writer::Internal, bytes.len())?;
-        file.write_all_at(bytes, position).map_err(|error| files.failed(FileKind::Log, error))
+        file.write_all_at(bytes, position).map_err(|error| files.failed(FileKind::Log, error))?;
+        // Otherwise the final sync would write the whole segment at once.
+        let pieces = completed_pieces(&(position..position + bytes.len() as u64));
+        let pacer = self.log.0.context.pacer().filter(|pacer| !pieces.is_empty() && pacer.is_pacing());
+        let Some(pacer) = pacer else { return Ok(()) };
+        pacer.write_back(file, pieces).map_err(|error| files.failed(FileKind::Log, error))
     }
 
     /// Writes the indexes, with the aborted transactions whose marker was added, and syncs everything. Returns `None` if

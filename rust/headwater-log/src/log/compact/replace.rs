@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::files::NewSegment;
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::pacing::HeldSegments;
 use crate::replacement::Replacement;
 use crate::segment::Segment;
 
@@ -43,10 +44,12 @@ impl Log {
             .try_for_each(|segment| segment.pin(context).and_then(|_| self.load_indexes(segment)))
             .and_then(|()| files.commit(replacement))
             .inspect_err(|_| old.iter().for_each(|segment| segment.unpin()))?;
+        let held = HeldSegments::open(context, old);
         // Files and memory differ from here on, so any error takes the directory offline.
         replacement
             .finish(context.env.disk(), folder, &offsets, &|| sync_folder().map_err(io::Error::other))
             .map_err(|error| context.health.fail(folder, "compact", error))?;
+        held.free();
 
         let segment = Arc::new(Segment::new(folder, replacement.base, size, 0, None, indexes));
         segment.unpin();

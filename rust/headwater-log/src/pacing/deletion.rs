@@ -1,0 +1,161 @@
+//! Frees the disk space of deleted segments in steps.
+//!
+//! A file system frees all blocks of a file at once, when its last name and handle are gone. That can occupy the disk
+//! for most of a second per gigabyte. So a segment stays open while its name is removed, and is then truncated step by
+//! step. This needs no recovery: the system frees a file without a name when the process ends.
+//!
+//! A file is truncated only if its deletion is durable and nothing else can read it. One that a reader keeps open, or
+//! that has a hard link, is just closed.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_env::{Disk, DiskFile, OpenMode};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
+
+use super::{PAUSE_MAX, Pacer};
+use crate::context::Context;
+use crate::descriptors::FileKind;
+use crate::segment::Segment;
+
+/// The bytes that one step frees. Files are cut at multiples of it, which are also boundaries of huge pages. A cut inside
+/// a page would zero the rest of it, even while `sendfile` still has that page in a socket's buffer.
+const STEP_BYTES: u64 = 2 << 20;
+/// How many deleted segments are kept open. Further ones are freed at once.
+pub(super) const HELD_FILES_MAX: usize = 256;
+/// How long after a deletion its files wait for readers to close them.
+const READER_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The open log files of segments that are being deleted. Dropping this only closes them.
+pub(crate) struct HeldSegments(Vec<(Arc<Pacer>, DiskFile, OwnedSemaphorePermit)>);
+
+impl HeldSegments {
+    /// Opens the segments that should be freed in steps. Call this before their names are removed. Blocking.
+    pub(crate) fn open(context: &Context, segments: &[Arc<Segment>]) -> HeldSegments {
+        let hold = |segment: &Arc<Segment>| {
+            let pacer = context.pacer().filter(|pacer| segment.size() > STEP_BYTES && pacer.is_pacing())?;
+            let permit = Arc::clone(&pacer.held_files).try_acquire_owned().ok()?;
+            let file = context.env.disk().open(&segment.path(FileKind::Log), OpenMode::ReadWrite).ok()?;
+            (!file.is_scarce()).then_some((pacer, file, permit))
+        };
+        HeldSegments(segments.iter().filter_map(hold).collect())
+    }
+
+    /// Frees the files in the background. The removal of their names must be durable, or a power failure could bring
+    /// back a truncated segment.
+    pub(crate) fn free(self) {
+        for (pacer, file, permit) in self.0 {
+            pacer.start(Deletion { file: Some(file), _permit: Some(permit), ..Deletion::default() });
+        }
+    }
+}
+
+impl Pacer {
+    /// Deletes a folder that was durably renamed. If a crash interrupts this, the next start continues.
+    pub(crate) fn remove_folder(self: &Arc<Self>, folder: PathBuf) {
+        self.start(Deletion { folder: Some(folder), ..Deletion::default() });
+    }
+
+    /// Waits for the deletions that are running or waiting for their turn.
+    pub(crate) async fn finish_deletions(&self) {
+        drop(self.deleting.lock().await);
+    }
+
+    fn start(self: &Arc<Self>, mut deletion: Deletion) {
+        let (pacer, wait_until) = (Arc::clone(self), self.context.env.now() + READER_WAIT_MAX);
+        self.context.env.spawn("log-delete", async move {
+            let _turn = pacer.deleting.lock().await;
+            while deletion.file.is_some() || deletion.folder.is_some() {
+                let own_pacer = Arc::clone(&pacer);
+                let step = move || (deletion.step(&own_pacer, wait_until), deletion);
+                let pause;
+                (pause, deletion) = pacer.context.env.blocking(step).await;
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+            }
+        });
+    }
+}
+
+/// What is left of a deleted segment or folder.
+#[derive(Default)]
+struct Deletion {
+    /// The file that is being freed, whose name is already removed.
+    file: Option<DiskFile>,
+    folder: Option<PathBuf>,
+    /// The remaining files of the folder, once it has been listed.
+    paths: Option<Vec<PathBuf>>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Deletion {
+    /// Does one step, or all that is left if work is not paced. Returns the pause after it. Blocking.
+    fn step(&mut self, pacer: &Pacer, wait_until: Instant) -> Duration {
+        let (disk, started) = (pacer.context.env.disk(), pacer.context.env.now());
+        if !pacer.is_pacing() {
+            self.finish(disk);
+            return Duration::ZERO;
+        }
+        let freed = match self.file.take() {
+            Some(file) if file.is_last_reference() => self.shorten(file),
+            Some(file) if started < wait_until => {
+                self.file = Some(file);
+                return PAUSE_MAX;
+            }
+            Some(file) => file.len(),
+            None => self.remove_files(disk),
+        };
+        let bytes = freed.unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot free disk space in steps");
+            self.finish(disk);
+            0
+        });
+        pacer.pause_after(bytes, started)
+    }
+
+    /// Frees the end of a file, and returns the number of bytes.
+    fn shorten(&mut self, file: DiskFile) -> io::Result<u64> {
+        let length = file.len()?;
+        let kept = length.saturating_sub(1) / STEP_BYTES * STEP_BYTES;
+        if kept > 0 {
+            file.set_len(kept)?;
+            self.file = Some(file);
+        }
+        Ok(length - kept)
+    }
+
+    /// Removes small files of the folder, up to the next large one. Returns the number of freed bytes.
+    fn remove_files(&mut self, disk: &Disk) -> io::Result<u64> {
+        if let (Some(folder), None) = (&self.folder, &self.paths) {
+            self.paths = Some(disk.read_dir(folder)?.iter().map(|entry| folder.join(&entry.name)).collect());
+        }
+        let mut freed = 0;
+        while freed < STEP_BYTES && self.file.is_none() {
+            let Some(path) = self.paths.as_mut().and_then(Vec::pop) else {
+                self.finish(disk);
+                break;
+            };
+            let file = disk.open(&path, OpenMode::ReadWrite)?;
+            disk.remove_file(&path)?;
+            match file.len()? {
+                length @ ..=STEP_BYTES => freed += length,
+                _ => self.file = Some(file),
+            }
+        }
+        Ok(freed)
+    }
+
+    /// Frees all that is left at once.
+    fn finish(&mut self, disk: &Disk) {
+        self.file = None;
+        if let Some(folder) = self.folder.take()
+            && let Err(error) = disk.remove_dir_all(&folder)
+        {
+            tracing::warn!(folder = %folder.display(), %error, "failed to remove folder of deleted partition, retrying at the next start");
+        }
+    }
+}
