@@ -285,6 +285,11 @@ bench-http: .venv/release.stamp ## compare the REST API with the Kafka port, and
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) benches/http_port.py $(BENCH_ARGS)
 
+.PHONY: bench-latency
+bench-latency: .venv/tools.stamp kafka-jars ## compare the latency of small records beside other work with Apache Kafka
+	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
+	@$(PY) benches/latency.py $(BENCH_ARGS)
+
 .PHONY: bench-load
 bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator, for docs/performance.md
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench

@@ -7,11 +7,15 @@ import itertools
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import compare_apache_kafka
+import latency
+import latency_probe
 import produce_load
 import pytest
 from compare_apache_kafka import REPORT, Contestant, Kafka, Sample, compare, warm_up_note, write_section
+from support.server import Server
 from warm_up import Run, warm_up
 
 pytestmark = pytest.mark.strict_warnings
@@ -108,3 +112,29 @@ def test_a_benchmark_replaces_its_section_of_the_page(tmp_path: Path, section: s
     before, after = page.read_text().split(f"<!-- begin: {section} -->\nresults\n<!-- end: {section} -->")
     assert original.startswith(before)
     assert original.endswith(after)
+
+
+def test_a_stall_of_the_probe_skips_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(monotonic=iter([0, 0, 9, 9, 9, 9]).__next__, sleep=lambda _: None)
+    monkeypatch.setattr(latency_probe, "time", clock)
+    assert list(latency_probe.on_schedule(2, lambda due: due >= 2)) == [0, 0.5, 1, 1.5]
+
+
+def test_latency_counts_the_records_that_were_due_during_the_work() -> None:
+    before, prompt, late = [(0, 50)], [(1, 1.001)] * 98, [(2, 2.5), (2, 9)]
+    values = latency.percentiles(before + prompt + late, 1, 2) | {"seconds": 1}
+    row = latency.table([Sample("idle", "Headwater", values)]).splitlines()[2]
+    assert row == "| nothing | 1.0 / 500.0 / 7000 (1.0 s) |"
+
+
+@pytest.mark.linux("/proc and posix_fadvise")
+def test_the_latency_cases_wait_until_the_space_is_free(tmp_path: Path) -> None:
+    with Server(tmp_path / "node1", *latency.SETTINGS) as node:
+        cluster = latency.Cluster(SimpleNamespace(bootstrap=node.bootstrap, pids=[node.pid], data=tmp_path), 0, 30)
+        with latency_probe.probing(node.bootstrap, "probe") as records:
+            for topic, case in [("load1", latency.deletion), ("load2", latency.retention)]:
+                with case(cluster) as work:
+                    assert cluster.uses_space(topic)
+                    work()
+                    assert not any(path.stat().st_size for path in node.data.glob(f"{topic}-*/*.log"))
+    assert min(received - due for due, received in records) > 0
