@@ -32,7 +32,7 @@ KAFKA_SETTINGS = [*SETTINGS, "log.segment.delete.delay.ms=500", "log.initial.tas
 FULL = {"rounds": 3, "seconds": 15, "megabytes": 2000, "warm_up_seconds": 300}
 QUICK = {"rounds": 1, "seconds": 4, "megabytes": 500, "warm_up_seconds": 10}
 #: The pause before each measurement. Some virtual machines stall two seconds after the page cache has shrunk.
-SETTLE_SECONDS = 3.0
+PAUSE_SECONDS = 3.0
 TIMEOUT_SECONDS = 300
 STORED_RECORD_BYTES = 100_000
 #: Writers produce their records in this many bursts per second.
@@ -241,9 +241,9 @@ def measure(cluster: Cluster, case: str) -> dict[str, float]:
     """Probes until the work is done, but at least for the cluster's `seconds`."""
     with CASES[case][1](cluster) as work:
         os.sync()
-        settled = time.monotonic() + SETTLE_SECONDS
+        pause_end = time.monotonic() + PAUSE_SECONDS
         with probing(cluster.server.bootstrap, "probe") as records:
-            time.sleep(max(0, settled - time.monotonic()))
+            time.sleep(max(0, pause_end - time.monotonic()))
             start = time.monotonic()
             work()
             seconds = time.monotonic() - start
