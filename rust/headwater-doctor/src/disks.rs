@@ -1,5 +1,5 @@
-//! Checks the free space of each data directory (KIP-827). Nodes of Headwater judge their free space themselves, and
-//! report it with their other problems.
+//! Checks the free space of each data directory (KIP-827). Nodes of Headwater subtract their reserve, and warn
+//! of little space themselves.
 
 use futures_util::future::join_all;
 use headwater_client::admin::{ClusterHealth, LogDirDescription};
@@ -43,13 +43,15 @@ fn check_node(
             let feature = "reporting the size of its disks".to_owned();
             return Err(ClientError::Unsupported { node: format!("node {node}"), feature, hint: None });
         };
-        if !is_headwater(health) && usable < (total / 100 * LOW_PERCENT).clamp(FULL_BYTES, AMPLE_BYTES) {
+        let has_reserve = is_headwater(health);
+let low_bytes = if has_reserve { 1 } else { (total / 100 * LOW_PERCENT).clamp(FULL_BYTES, AMPLE_BYTES) };
+if usable < low_bytes {
             let place = format!("the data directory {path} of node {node}");
             let (severity, state) =
                 if usable < FULL_BYTES { (Error, "full") } else { (Warning, "almost full") };
             // Both are changes of the metadata, which need the quorum and room on the disk.
             let others = match serving(health).count() {
-                _ if health.controller.is_none() || usable < FULL_BYTES => "",
+                _ if health.controller.is_none() || (usable < FULL_BYTES && !has_reserve) => "",
                 1 => ", or lower `retention.ms` or `retention.bytes` of large topics",
                 _ => {
                     ", lower `retention.ms` or `retention.bytes` of large topics, or move replicas to other nodes"

@@ -54,7 +54,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
         .at_least(-2)
         .synonyms(&[("log.local.retention.ms", Unit::Same)])
         .ignored(),
-    Key::long("max.compaction.lag.ms", MAX, "The longest time that a record of a compacted topic can stay uncompacted, in milliseconds.")
+    Key::long("max.compaction.lag.ms", MAX, "The longest time that a record of a compacted topic can stay uncompacted, in milliseconds. The newest segment is compacted only after a later write.")
         .at_least(1)
         .synonyms(&[("log.cleaner.max.compaction.lag.ms", Unit::Same)]),
     Key::int("max.decompressed.message.bytes", "2147483639", "The largest decompressed size of a single record, in bytes.")

@@ -22,8 +22,8 @@ use clock::ClockFault;
 pub(crate) use conditions::{Condition, Problem};
 use disk_speed::DiskSpeed;
 use headwater_controller::NO_LEADER;
-use headwater_env::sync::Mutex;
 use headwater_env::Env;
+use headwater_env::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::budgets::Budget;
@@ -100,7 +100,7 @@ impl Health {
         let metadata = self.cluster.controller.defect().map(|defect| {
             format!("this node can no longer apply metadata: {defect}; fix the cause, then restart the node")
         });
-        let others = replicas.into_iter().chain(metadata).chain(self.cluster.problems.messages());
+        let others = self.cluster.problems.messages().into_iter().chain(replicas).chain(metadata);
         problems.extend(others.map(|message| Condition::Other.because(message)));
         problems.extend(self.catching_up());
         problems
