@@ -342,9 +342,4 @@ def test_a_wrong_clock_is_reported(tmp_path: Path) -> None:
     subprocess.run(["cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-"], input=CLOCK_AHEAD, text=True, check=True)
     wrong = Machine(run_with=("env", f"LD_PRELOAD={library}"))
     with Cluster(tmp_path, machines=[wrong, Machine(), Machine()]) as cluster:
-        # Nodes compare their clock with that of the node that leads the metadata quorum.
-        until(lambda: "synchronize the clocks" in cluster.log_text(), "the difference is not reported")
-    reports = re.findall(r"leader=\d+ difference_s=(\d+) direction=(ahead|behind)", cluster.log_text())
-    assert reports
-    # The difference includes the time that the message took.
-    assert all(abs(int(seconds) - 600) <= SECONDS_MAX for seconds, _ in reports)
+        until(lambda: "the clock is 10 minutes ahead" in cluster.log_text(), "the difference is not reported")

@@ -384,11 +384,10 @@ fn load_state(
             .push(format!("{}: invalid producer snapshot, using an older one", path.display()));
         loaded.repairs.leftovers.push(path);
     }
-    let now_ms = context.env.wall_ms();
+    let now = context.env.time_range();
     let (snapshot_offset, active_base) = (loaded.snapshot_offset, loaded.active.base_offset());
-    loaded.producers.set_now(now_ms);
-    let earliest_ms = context.env.time_range().earliest_ms;
-    loaded.producers.remove_expired_in_snapshot(earliest_ms, config.producer_id_expiration_ms, active_base);
+    loaded.producers.set_now(now.latest_ms);
+    loaded.producers.remove_expired_in_snapshot(now, config.producer_id_expiration_ms, active_base);
     if let Err(error) =
         restore_recent_batches(context, &loaded.segments, snapshot_offset, &mut loaded.producers)
     {

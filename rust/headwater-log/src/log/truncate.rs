@@ -212,7 +212,7 @@ impl Log {
         let now_ms = context.env.wall_ms();
         producers.set_now(now_ms);
         // Only sets the arrival times. No producer expires here, because it is unknown when its last batch arrived.
-        producers.remove_expired_in_snapshot(now_ms, i64::MAX, end);
+        producers.remove_expired_in_snapshot(now_ms.into(), i64::MAX, end);
         if let Err(error) = restore_recent_batches(context, segments, *from, producers) {
             tracing::warn!(partition = %self.0.identity.topic_partition(), %error, "cannot detect repeats of older producer batches");
         }

@@ -14,6 +14,7 @@ mod snapshot;
 use std::collections::BTreeMap;
 
 pub(crate) use entry::ProducerEntry;
+use headwater_env::TimeRange;
 use headwater_record::control::{BARRIER_PRODUCER_ID, EndTransactionMarker};
 use headwater_record::{BatchHeader, NO_PRODUCER_EPOCH};
 
@@ -296,14 +297,20 @@ impl Producers {
     }
 
     /// Like `remove_expired`, for producers from a snapshot, whose arrival times are unknown. Producers with batches
-    /// in the active segment are kept.
-    pub(crate) fn remove_expired_in_snapshot(&mut self, now_ms: i64, expiration_ms: i64, active_base: i64) {
-        self.ongoing.values_mut().for_each(|since_ms| *since_ms = now_ms);
+    /// in the active segment are kept. Those that may or may not have expired are left to `remove_expired`.
+    pub(crate) fn remove_expired_in_snapshot(
+        &mut self,
+        now: TimeRange,
+        expiration_ms: i64,
+        active_base: i64,
+    ) {
+        self.ongoing.values_mut().for_each(|since_ms| *since_ms = now.latest_ms);
         self.entries.retain(|_, entry| {
-            entry.seen_ms = now_ms;
             let recent = entry.traces().last().is_some_and(|trace| trace.last_offset >= active_base);
-            let young = now_ms.saturating_sub(entry.last_timestamp) < expiration_ms;
-            entry.transaction_start.is_some() || recent || young
+            let (is_active, last_ms) = (entry.transaction_start.is_some() || recent, entry.last_timestamp);
+            let is_alive_at = |now_ms: i64| is_active || now_ms.saturating_sub(last_ms) < expiration_ms;
+            entry.seen_ms = if is_alive_at(now.latest_ms) { now.latest_ms } else { last_ms };
+            is_alive_at(now.earliest_ms)
         });
     }
 

@@ -114,7 +114,7 @@ pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Part
     let valid = check_request(&call.context, &request);
     // Names are copied out of the request's buffer, so that its records can be modified in place.
     let transactional_id = request.transactional_id.map(|id| id.detach());
-    let params = ProduceParams { acks, transactional_id, now_ms: parts.env.wall_ms() };
+    let params = ProduceParams { acks, transactional_id, now_ms: parts.env.time_range().latest_ms };
     let mut writes = find_partitions(&call.context, parts.partitions, request.topic_data, &valid);
     let order = (!has_response).then(|| call.order.clone());
     let _hold = order.as_ref().map(Order::hold_readers);
