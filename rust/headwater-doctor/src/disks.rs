@@ -44,8 +44,9 @@ fn check_node(
             return Err(ClientError::Unsupported { node: format!("node {node}"), feature, hint: None });
         };
         let has_reserve = is_headwater(health);
-let low_bytes = if has_reserve { 1 } else { (total / 100 * LOW_PERCENT).clamp(FULL_BYTES, AMPLE_BYTES) };
-if usable < low_bytes {
+        let low_bytes =
+            if has_reserve { 1 } else { (total / 100 * LOW_PERCENT).clamp(FULL_BYTES, AMPLE_BYTES) };
+        if usable < low_bytes {
             let place = format!("the data directory {path} of node {node}");
             let (severity, state) =
                 if usable < FULL_BYTES { (Error, "full") } else { (Warning, "almost full") };

@@ -61,7 +61,7 @@ pub(crate) async fn handle(
     let requested: Vec<_> = accepted.iter().map(|topic| (topic.topic.clone(), topic.count)).collect();
     let outcomes = controller.create_partitions(accepted, request.validate_only).await;
     if !request.validate_only {
-        partitions.caught_up().await;
+        partitions.caught_up_or_demoted().await;
     }
     for ((name, count), outcome) in requested.into_iter().zip(outcomes) {
         if outcome.is_err() || request.validate_only {

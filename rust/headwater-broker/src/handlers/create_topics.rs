@@ -67,7 +67,7 @@ pub(crate) async fn handle(
     let requested = accepted.clone();
     let created = controller.create_topics(accepted, request.validate_only).await;
     if !request.validate_only {
-        partitions.caught_up().await;
+        partitions.caught_up_or_demoted().await;
     }
     let image = controller.image();
     for ((name, requested), outcome) in names.iter().zip(&requested).zip(created) {

@@ -61,7 +61,7 @@ pub(crate) async fn handle(
     });
     let references = accepted.iter().map(|(_, _, reference)| reference.clone()).collect();
     let deleted = controller.delete_topics(references).await;
-    partitions.caught_up().await;
+    partitions.caught_up_or_demoted().await;
     for ((identity, requested, _), outcome) in accepted.into_iter().zip(deleted) {
         responses.push(match outcome {
             Ok(topic) => {

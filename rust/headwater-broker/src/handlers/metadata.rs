@@ -61,7 +61,7 @@ pub(crate) async fn handle(call: Call, mut request: MetadataRequest, parts: &Par
         // A fenced broker leads nothing, and may still be opening its logs.
         let is_fenced = !cluster.controller.image().brokers.is_unfenced(cluster.node_id);
         if !is_fenced && is_ahead(&cluster.controller, partitions, requested) {
-            partitions.caught_up().await;
+            partitions.caught_up_or_demoted().await;
         }
         failed_brokers.wait_for_new_leaders().await;
     }
@@ -150,7 +150,7 @@ async fn create_missing<'a>(
             error => tracing::warn!(%error, "cannot create topic"),
         }
     }
-    partitions.caught_up().await;
+    partitions.caught_up_or_demoted().await;
     rejected
 }
 

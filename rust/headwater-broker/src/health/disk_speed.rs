@@ -16,7 +16,7 @@ const COMPARED: usize = 4;
 const FAST_ENOUGH: Duration = Duration::from_millis(100);
 /// How many times slower than the others a node must be to be demoted.
 const FACTOR: u32 = 5;
-/// A disk is reported as slow, whatever the others do, if [`KEPT`] flushes in a row take longer than this.
+/// A disk is reported as slow, whatever the others do, if most of the last [`KEPT`] flushes take longer than this.
 const SLOW: Duration = Duration::from_millis(250);
 const KEPT: usize = 10;
 /// How long a disk must be fast before its node returns. This grows with each demotion, so that it does not flap.
@@ -54,14 +54,14 @@ impl DiskSpeed {
         self.latest(COMPARED).max()
     }
 
-    /// Returns whether the latest flush was slow.
+    /// Returns whether any recent flush was slow.
     pub(super) fn is_suspect(&self) -> bool {
-        self.latest(1).any(|time| time > SLOW)
+        self.times.iter().any(|time| *time > SLOW)
     }
 
     /// Returns whether flushes have been slow for some time.
     pub(super) fn is_slow(&self) -> bool {
-        self.latest(KEPT).min().is_some_and(|best| best > SLOW)
+        self.latest(KEPT).filter(|time| *time > SLOW).count() > KEPT / 2
     }
 
     /// Compares this disk with the [`worst`](Self::worst) times of the other nodes that have answered.

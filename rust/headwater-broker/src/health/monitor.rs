@@ -93,7 +93,9 @@ impl Health {
     fn compare_disks(&self, others: &[(i32, Vitals)]) {
         let times: Vec<Duration> = others.iter().filter_map(|(_, one)| one.flush_time).collect();
         self.measured.lock().speed.compare(&times, self.env.now());
-        let answers = [others, &[(self.cluster.node_id, self.vitals())]].concat();
+        let own = self.vitals();
+        self.partitions.set_demoted(own.is_demoted);
+        let answers = [others, &[(self.cluster.node_id, own)]].concat();
         let image = self.cluster.controller.image();
         self.demoted.send_if_modified(|demoted| {
             let had_any = !demoted.is_empty();

@@ -22,6 +22,7 @@ pub(crate) struct LocalPartitions {
     pub(crate) log_dir: LogDir,
     table: ArcSwap<PartitionTable>,
     applied: watch::Sender<u64>,
+    is_demoted: watch::Sender<bool>,
     /// The damaged replicas of which no intact copy was found.
     beyond_repair: Mutex<BTreeSet<TopicPartition>>,
     /// The counters of each topic, by id. They are kept outside the replicas, so that they do not decrease when a
@@ -37,6 +38,7 @@ impl LocalPartitions {
             log_dir,
             table: ArcSwap::default(),
             applied: watch::Sender::new(0),
+            is_demoted: watch::Sender::new(false),
             beyond_repair: Mutex::default(),
             topic_metrics: Mutex::default(),
             controller,
@@ -118,6 +120,20 @@ impl LocalPartitions {
             _ = applied.wait_for(|applied| *applied >= index) => {}
             () = self.stop.cancelled() => {}
         }
+    }
+
+    /// Like [`caught_up`](Self::caught_up), but does not wait for a disk whose partitions other nodes take over.
+    pub(crate) async fn caught_up_or_demoted(&self) {
+        let mut is_demoted = self.is_demoted.subscribe();
+        tokio::select! { biased;
+            () = self.caught_up() => {}
+            _ = is_demoted.wait_for(|is_demoted| *is_demoted) => {}
+        }
+    }
+
+    /// Records whether this node is demoted for its slow disk.
+    pub(crate) fn set_demoted(&self, is_demoted: bool) {
+        self.is_demoted.send_replace(is_demoted);
     }
 
     /// Returns the index of the last metadata image that was applied to the table.

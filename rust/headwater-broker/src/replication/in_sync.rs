@@ -12,6 +12,8 @@ use crate::partition::{IsrProposal, Partition, PendingPartitions};
 
 /// The pause before a proposal is retried, or a new one is made after a rejection.
 const PAUSE: Duration = Duration::from_millis(200);
+/// How long [`hand_over_unopened`] waits for the controller.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A proposed ISR of one partition.
 struct Proposal {
@@ -37,7 +39,12 @@ pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: A
                 check_lag_at = context.env.now() + lag_max / 2;
                 all()
             }
-            Ok(()) = demotions.changed() => all(),
+            Ok(()) = demotions.changed() => {
+                if demotions.borrow().contains(&context.cluster.node_id) {
+                    context.tasks.spawn_until_stop("hand-over-unopened", hand_over_unopened(context.clone()));
+                }
+                all()
+            }
             marked = caught_up.take() => {
                 let table = context.partitions.table();
                 marked.iter().filter_map(|(id, index)| table.replica(*id, *index).cloned()).collect()
@@ -55,6 +62,37 @@ pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: A
                 .tasks
                 .spawn_until_stop("propose-in-sync-replicas", send_proposals(context.clone(), proposals));
         }
+    }
+}
+
+/// Gives up the leadership of partitions whose logs this node has not created yet, which can take minutes on a slow
+/// disk. The other members of their ISRs have all committed records.
+async fn hand_over_unopened(context: Arc<ReplicationContext>) {
+    let (cluster, table) = (&context.cluster, context.partitions.table_owned());
+    let (image, node_id) = (cluster.controller.image(), cluster.node_id);
+    let member = |id: &i32| Some(IsrMember { node_id: *id, broker_epoch: image.brokers.get(*id)?.epoch });
+    let mut requests = Vec::new();
+    for topic in image.topics.iter() {
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            if partition.leader == node_id
+                && table.replica(topic.id, index).is_none()
+                && partition.isr.len() > partition.needed_in_sync(topic.min_insync_replicas)
+            {
+                requests.push(AlterPartition {
+                    node_id,
+                    broker_epoch: cluster.broker_epoch(),
+                    topic_id: topic.id,
+                    partition: index,
+                    leader_epoch: partition.leader_epoch,
+                    partition_epoch: partition.partition_epoch,
+                    isr: partition.isr.iter().filter(|id| **id != node_id).filter_map(member).collect(),
+                });
+            }
+        }
+    }
+    if !requests.is_empty() {
+        // Whatever fails is requested again a second later.
+        let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, cluster.controller.alter_partitions(requests)).await;
     }
 }
 

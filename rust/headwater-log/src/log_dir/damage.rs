@@ -43,7 +43,7 @@ impl Shared {
             OpenError::Storage(error) => error.as_damage(),
             _ => None,
         };
-        self.checkpoints().unopened.insert(partition, damage);
+        self.unopened.lock().insert(partition, damage);
         self.damage_found.notify_one();
     }
 }
@@ -62,7 +62,7 @@ impl LogDir {
 
     /// Returns the partitions with known damage, whether their logs are open or not.
     pub fn damaged(&self) -> Vec<TopicPartition> {
-        let mut partitions: Vec<_> = self.0.checkpoints().unopened.keys().cloned().collect();
+        let mut partitions: Vec<_> = self.0.unopened.lock().keys().cloned().collect();
         partitions.extend(self.0.logs().keys().cloned());
         partitions.retain(|partition| !self.damage(partition).is_empty());
         partitions
@@ -72,7 +72,7 @@ impl LogDir {
     pub fn damage(&self, partition: &TopicPartition) -> Vec<Damage> {
         match self.log(partition) {
             Some(log) => log.damage(),
-            None => self.0.checkpoints().unopened.get(partition).into_iter().flatten().cloned().collect(),
+            None => self.0.unopened.lock().get(partition).into_iter().flatten().cloned().collect(),
         }
     }
 
@@ -94,7 +94,7 @@ impl LogDir {
         }
         let hints = {
             let checkpoints = self.0.checkpoints();
-            checkpoints.unopened.get(partition).and_then(Option::as_ref).ok_or(StorageError::Closed)?;
+            self.0.unopened.lock().get(partition).and_then(Option::as_ref).ok_or(StorageError::Closed)?;
             checkpoints.carried.get(partition).copied().unwrap_or_default()
         };
         LogFiles::of_closed(self.0.own_context(), &self.0.directory.join(partition.to_string()), hints)
@@ -134,7 +134,7 @@ impl LogDir {
             let hints = OpenHints { clean_shutdown: closed.is_ok(), ..log.checkpointed() };
             let mut checkpoints = shared.checkpoints();
             checkpoints.carried.insert(partition.clone(), hints);
-            checkpoints.unopened.insert(partition.clone(), None);
+            shared.unopened.lock().insert(partition.clone(), None);
             shared.logs().remove(&partition);
             drop(checkpoints);
             log.abandon();

@@ -178,7 +178,11 @@ pub(crate) struct Shared {
     pub(crate) flusher: Arc<Flusher>,
     pub(crate) journal: Arc<Journal>,
     logs: Mutex<BTreeMap<TopicPartition, Log>>,
+    /// Held while the files are synced, so monitors must not need it.
     checkpoints: Mutex<Checkpoints>,
+    /// The logs that could not be opened, with the damage if that was the reason. The directory is not marked as cleanly
+    /// closed while there are any.
+    unopened: Mutex<BTreeMap<TopicPartition, Option<Damage>>>,
     lock: Mutex<Option<DirLock>>,
     tasks: Mutex<Vec<TaskHandle<()>>>,
     /// How often to check for logs to compact, unless compaction is disabled.
@@ -192,9 +196,6 @@ struct Checkpoints {
     written: CheckpointFiles,
     /// Checkpointed values of partitions that are not open. They are kept as they were at the start.
     carried: Offsets,
-    /// The logs that could not be opened, with the damage if that was the reason. The directory is not marked as cleanly
-    /// closed while there are any.
-    unopened: BTreeMap<TopicPartition, Option<Damage>>,
     /// Whether the last write failed, so that the files may still contain deleted partitions.
     last_write_failed: bool,
 }
@@ -248,9 +249,9 @@ impl LogDir {
             checkpoints: Mutex::new(Checkpoints {
                 written: CheckpointFiles::default(),
                 carried,
-                unopened: BTreeMap::new(),
                 last_write_failed: false,
             }),
+            unopened: Mutex::default(),
             lock: Mutex::new(Some(lock)),
             tasks: Mutex::new(Vec::new()),
             closing: watch::Sender::new(false),
@@ -522,7 +523,7 @@ impl Shared {
     fn add_opened(&self, log: &Log) {
         let (partition, mut checkpoints) = (log.identity().topic_partition(), self.checkpoints());
         checkpoints.carried.remove(&partition);
-        checkpoints.unopened.remove(&partition);
+        self.unopened.lock().remove(&partition);
         self.logs().insert(partition, log.clone());
     }
 
@@ -556,7 +557,7 @@ impl Shared {
         crashsafe::rename(disk, &folder, &moved)
             .map_err(|error| context.write_failed(&folder, "rename", error))?;
         self.checkpoints().carried.remove(partition);
-        self.checkpoints().unopened.remove(partition);
+        self.unopened.lock().remove(partition);
         match self.write_checkpoints() {
             // The folder is already renamed. Continue, because deleting it may free the space that the checkpoints
             // need.
@@ -579,7 +580,7 @@ impl Shared {
             closed.and_then(|()| self.update_checkpoints(true)).and_then(|()| self.journal.remove());
         let outcome = written.and_then(|()| {
             // The marker applies to all partitions, and one that could not be opened was not closed cleanly.
-            let is_clean = self.checkpoints().unopened.is_empty();
+            let is_clean = self.unopened.lock().is_empty();
             if is_clean { offsets::mark_clean(&context, &self.directory) } else { Ok(()) }
         });
         self.logs().clear();

@@ -81,6 +81,23 @@ fn a_node_with_a_slow_disk_leaves_its_partitions_and_returns() {
 }
 
 #[test]
+fn a_new_topic_does_not_wait_for_a_demoted_node() {
+    for hung in 0..3 {
+        sim::run(1, |env| async move {
+            let cluster = Cluster::found(&env).await;
+            cluster.machines[hung].env.set_disk_hangs(true);
+            seconds(10).await;
+            let work = async {
+                cluster.create_topic_with(3).await;
+                cluster.client(hung).await.call(&all_topics(), 12).await;
+                write_all(&env, &cluster.producer(&env.new_machine())).await;
+            };
+            assert!(timeout(Duration::from_secs(15), work).await.is_ok(), "node {hung}");
+        });
+    }
+}
+
+#[test]
 fn a_slow_node_returns_as_soon_as_it_is_needed() {
     for failed in [0, 1] {
         sim::run(1, |env| async move {
@@ -183,10 +200,10 @@ fn a_single_node_notices_a_jump_of_its_clock() {
     sim::run(1, |env| async move {
         let mut cluster = Cluster::with(&env, 1, FREQUENT_EXPIRY).await;
         let mut client = cluster.client(0).await;
-        create_topic(&mut client, TOPIC, 1, &[]).await;
-        produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+        create_topic(&mut client, TOPIC, 1, &[("message.timestamp.type", "LogAppendTime")]).await;
         let group = cluster.group_at(0).await;
         cluster.machines[0].env.set_wall_skew_ms(-MONTH_MS);
+        produce_soon(&cluster.producer(&env.new_machine()), 0).await;
         assert_eq!(commit(&mut client, &group, 1).await, ErrorCode::None);
         cluster.machines[0].env.set_wall_skew_ms(MONTH_MS);
         seconds(20).await;
