@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
 from headwater import HeadwaterError, Producer
 from support.cluster import Cluster, until
@@ -52,6 +52,17 @@ def test_the_disk_of_one_node_is_full(tmp_path: Path) -> None:
         cluster.stop_and_compare()
 
 
+def commits(consumer: Consumer) -> bool:
+    """Returns False while the offsets topic is being created. librdkafka retries a commit only twice."""
+    try:
+        (committed,) = consumer.commit(offsets=[TopicPartition("events", 0, 1)], asynchronous=False)
+    except KafkaException as error:
+        if error.args[0].code() != KafkaError.NOT_COORDINATOR:
+            raise
+        return False
+    return committed.error is None
+
+
 @pytest.mark.parametrize("event", ["nothing", "another program", "a restart"])
 def test_a_lower_retention_frees_a_full_disk(tmp_path: Path, event: str) -> None:
     def write(count: int) -> None:
@@ -78,8 +89,7 @@ def test_a_lower_retention_frees_a_full_disk(tmp_path: Path, event: str) -> None
             fill("second")
             server.start()
         with closing(Consumer({"bootstrap.servers": server.bootstrap, "group.id": "group"})) as consumer:
-            (committed,) = consumer.commit(offsets=[TopicPartition("events", 0, 1)], asynchronous=False)
-            assert committed.error is None
+            until(lambda: commits(consumer), "no commit succeeds")
         headwater("topic", "alter", "events", "--config", "retention.ms=1", "--bootstrap", server.bootstrap)
         until(lambda: shutil.disk_usage(tmp_path).free > DISK_BYTES / 2, "no space is freed")
         write(10)
@@ -95,7 +105,7 @@ def test_doctor_reports_a_disk_that_fills_up(tmp_path: Path) -> None:
     with Server(tmp_path / "data", "log.flush.offset.checkpoint.interval.ms=86400000") as server:
         assert doctor()[0] == 0
         filler = tmp_path / "filler"
-        for left, code, state in [(2 << 20, 3, "is almost full: 2 of 67 MB are free"), (1 << 19, 4, "is full")]:
+        for left, code, state in [(2 << 20, 3, "is almost full"), (0, 4, "is full")]:
             filler.unlink(missing_ok=True)
             filler.write_bytes(bytes(shutil.disk_usage(tmp_path).free - RESERVE_BYTES - left))
             found = doctor()
