@@ -203,6 +203,7 @@ nav:
       - Clusters: cluster.md
       - How copies work: copies.md
       - Share groups: explanations/share-groups.md
+      - Recovery points: explanations/recovery-points.md
       - Threat model: threat-model.md
       - Simulation: simulation.md
       - Compared with Kafka and Redpanda: explanations/comparison.md

@@ -152,6 +152,24 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'headwater_mirror_recovery_point_age_seconds{job="headwater"}', values: 3x29 660+60x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterMirrorRecoveryPointOld"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_mirror_stopped_groups{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterMirrorGroupStopped"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'headwater_mirror_lag{job="headwater"}', values: 100x29 100001x30}
     promql_expr_test:
       - *quiet

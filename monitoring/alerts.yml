@@ -263,6 +263,30 @@ groups:
           summary: "No copier reports on the source of {{ $labels.topic }}-{{ $labels.partition }}"
           description: "The lag is unknown. Check that `headwater mirror` runs and reaches both clusters."
 
+      - alert: HeadwaterMirrorRecoveryPointOld
+        expr: |
+          headwater_mirror_recovery_point_age_seconds > 600
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMirrorRecoveryPointOld", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, topic, partition) kafka_cluster_partition_underminisr
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.topic }} has no recovery point from the last 10 minutes"
+          description: "After a forced promotion, groups would repeat all later work. Run `headwater doctor`."
+
+      - alert: HeadwaterMirrorGroupStopped
+        expr: |
+          headwater_mirror_stopped_groups > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMirrorGroupStopped", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, topic, partition) kafka_cluster_partition_underminisr
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The offsets of a group in {{ $labels.topic }} are not copied"
+          description: "After a promotion, it would skip or repeat records. Run `headwater mirror status`."
+
       - alert: HeadwaterMirrorLag
         expr: |
           headwater_mirror_lag > 100000

@@ -1070,6 +1070,8 @@ class Admin:
         """
     def describe_features(self, node: int | None = None) -> dict[str, Feature]:
         """The features of the cluster, as one node reports them; by default any."""
+    def _recovered_at(self, topic: str) -> int | None:
+        """Returns the time of the exact recovery point at which a copy was promoted, if it was."""
     def _origins(self, topic: str) -> list[tuple[str, dict[int, int], bool]]:
         """The fields of `_runtime.checkpoints.Origin`."""
     def update_features(

@@ -1058,7 +1058,7 @@ components:
     Mirror:
       type: [object, "null"]
       description: The state of a topic that is or was a copy of another one, or is read-only. Null for other topics.
-      required: [topic, source_topic, source_cluster_id, state, continuous, lag, report_age_ms, partitions]
+      required: [topic, source_topic, source_cluster_id, state, continuous, lag, report_age_ms, recovery_point, stopped_groups, partitions]
       properties:
         topic: {type: string}
         source_topic: {type: string, description: Empty for a read-only topic that is no copy.}
@@ -1067,6 +1067,14 @@ components:
         continuous: {type: boolean, description: Whether a copier should be running at all times.}
         lag: {type: [integer, "null"], description: "Offsets of the source that are not copied, as of the copier's last report."}
         report_age_ms: {type: [integer, "null"], description: The age of the oldest report.}
+        recovery_point:
+          type: [object, "null"]
+          description: The point to which a forced promotion returns.
+          properties:
+            time_ms: {type: integer}
+            exact: {type: boolean, description: Whether it splits no transaction.}
+            beyond: {type: [integer, "null"], description: The number of copied offsets after it.}
+        stopped_groups: {type: array, items: {type: string}, description: The selected groups whose offsets are not copied.}
         partitions:
           type: array
           items:
@@ -1076,6 +1084,7 @@ components:
               start: {type: [integer, "null"]}
               end: {type: [integer, "null"], description: The offset after the copied records.}
               source_end: {type: [integer, "null"]}
+              recovery_point: {type: [integer, "null"], description: The end at the recovery point.}
               lag: {type: [integer, "null"]}
               report_age_ms: {type: [integer, "null"]}
               stopped: {type: [string, "null"], description: Why copying has stopped.}

@@ -117,8 +117,8 @@ def test_a_mirror_or_a_backup_that_is_behind_does_not_rewind_a_table(
     assert headwater.scan("orders", target, lake=table, start=everything.end_offsets).count() == 0
 
 
-@pytest.mark.parametrize("is_planned", [True, False])
-def test_a_job_continues_with_its_state(source: Broker, target: Broker, is_planned: bool) -> None:
+@pytest.mark.parametrize("way", ["planned", "forced", "separate clones"])
+def test_a_job_continues_with_its_state(source: Broker, target: Broker, way: str) -> None:
     def run(broker: Broker, **options: str) -> list[int]:
         job = streams.Job("unique", broker, **options)
         job.stream("orders", "n long").key_by("n").deduplicate(within="1d").to("unique-orders")
@@ -126,10 +126,14 @@ def test_a_job_continues_with_its_state(source: Broker, target: Broker, is_plann
         return numbers(headwater.scan("unique-orders", broker, value_format="json"))
 
     run(source)
-    headwater.Mirror("*", target, source=source, groups="*").catch_up()
-    copies.promote("*", target, **({"source": source} if is_planned else {"force": True}))
+    if way == "separate clones":
+        headwater.clone("orders", target, source=source, groups="*")
+        headwater.clone("unique*", target, source=source)
+    else:
+        headwater.Mirror("*", target, source=source, groups="*").catch_up()
+        copies.promote("*", target, **({"source": source} if way == "planned" else {"force": True}))
     write(target, range(3, 8))
-    if not is_planned:
+    if way == "separate clones":
         with pytest.raises(OffsetError, match="without a planned promotion"):
             run(target)
         run(target, on_data_loss="warn")

@@ -16,7 +16,7 @@ from headwater.copies._backup import (
     restore,
 )
 from headwater.copies._clusters import Mirror, clone, cloned_broker, promote, status, unlock
-from headwater.copies._progress import AbortedTransaction, Gap, MirrorPartition, MirrorStatus, Progress
+from headwater.copies._progress import AbortedTransaction, Gap, MirrorPartition, MirrorStatus, Progress, RecoveryPoint
 
 __all__ = [
     "AbortedTransaction",
@@ -28,6 +28,7 @@ __all__ = [
     "MirrorPartition",
     "MirrorStatus",
     "Progress",
+    "RecoveryPoint",
     "StoredPartition",
     "StoredTopic",
     "backup",

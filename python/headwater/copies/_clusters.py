@@ -146,6 +146,7 @@ def promote(
     *,
     source: ClusterLike | None = None,
     force: bool = False,
+    beyond: Literal["keep", "discard"] | None = None,
     observe: Duration = "5s",
     topic_config: Mapping[str, Any] | None = None,
     schema_registry: str | Mapping[str, Any] | None = None,
@@ -161,8 +162,11 @@ def promote(
         cluster: the cluster with the mirrors.
         source: for a planned promotion, after its producers and consumers have stopped. The remaining records, schemas
             and group offsets are copied first. A Headwater source becomes read-only.
-        force: promote without the source. `topics` and `warnings` of the result say what may be missing, and which
-            transactions were aborted.
+        force: promote without the source. Groups continue at the last recovery point. `topics` and `warnings` of the
+            result say how old it is, what may be missing or repeated, and which transactions were aborted.
+        beyond: what `force` does with records that were copied after that point. With "keep", groups may repeat
+            results. "discard" deletes the records, so that exactly-once pipelines stay exact. Required if there are
+            such records and the point is exact. Otherwise they are kept.
         observe: how long a source that cannot be made read-only must receive no records.
         topic_config: settings to change first, such as `{"retention.ms": -1}`.
         schema_registry: as in `clone`.
@@ -172,7 +176,8 @@ def promote(
         progress: as in `clone`.
 
     Raises:
-        BrokerError: the source still receives records, or it is another cluster. Nothing was promoted.
+        BrokerError: the source still receives records, it is another cluster, or `beyond` is required. Nothing was
+            promoted.
         TimedOutError: a transaction in a Headwater source has not ended.
         OffsetError: a partition has stopped, so records are missing.
         MisuseError: a topic is not a mirror.
@@ -181,6 +186,8 @@ def promote(
         raise MisuseError(
             "a promotion needs either `source` or `force=True`", hint="force it only if the source is lost"
         )
+    if beyond is not None and not force:
+        raise MisuseError("`beyond` needs `force=True`", hint="a planned promotion keeps all records")
     arguments = _arguments(locals())
     return Copier("promote", lambda _: start_promotion(arguments)).catch_up(timeout=timeout, progress=progress)
 

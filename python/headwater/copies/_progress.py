@@ -22,6 +22,20 @@ class AbortedTransaction(NamedTuple):
     first_offset: int
 
 
+class RecoveryPoint(NamedTuple):
+    """Log ends and group offsets of the source that belong together.
+
+    Attributes:
+        time_ms: when it was taken, in ms since 1970.
+        exact: whether it splits no transaction. Otherwise, groups may repeat results.
+        beyond: the number of offsets that were copied after it, or None if a leader does not answer.
+    """
+
+    time_ms: int
+    exact: bool
+    beyond: int | None
+
+
 class MirrorPartition(NamedTuple):
     """A partition of a copy. A value is None if the leader does not answer, or no copier has reported it.
 
@@ -32,6 +46,7 @@ class MirrorPartition(NamedTuple):
         source_end: the end of the source at the copier's last report.
         lag: the offsets between the two ends. After a promotion, they are missing.
         report_age_ms: the age of that report.
+        recovery_point: its end at the last recovery point.
         stopped: why the copy has stopped, or None.
         gaps: the accepted losses.
         aborted: the first 100 transactions that the promotion has aborted.
@@ -44,6 +59,7 @@ class MirrorPartition(NamedTuple):
     source_end: int | None
     lag: int | None
     report_age_ms: int | None
+    recovery_point: int | None
     stopped: str | None
     gaps: tuple[Gap, ...]
     aborted: tuple[AbortedTransaction, ...]
@@ -61,6 +77,8 @@ class MirrorStatus(NamedTuple):
         continuous: whether its last copier was following the source.
         lag: the sum over its partitions, or None if one is unknown.
         report_age_ms: the age of the oldest report. A running mirror reports every 5 seconds.
+        recovery_point: the point to which a forced promotion returns, or None before the first one is copied.
+        stopped_groups: the selected groups whose offsets are not copied, usually because they were used in the target.
         partitions: its partitions.
     """
 
@@ -71,6 +89,8 @@ class MirrorStatus(NamedTuple):
     continuous: bool
     lag: int | None
     report_age_ms: int | None
+    recovery_point: RecoveryPoint | None
+    stopped_groups: tuple[str, ...]
     partitions: tuple[MirrorPartition, ...]
 
 
@@ -82,7 +102,10 @@ def read_status(topic: dict[str, Any]) -> MirrorStatus:
         )
         for one in topic["partitions"]
     )
-    return MirrorStatus(**topic)._replace(partitions=partitions)
+    point = topic["recovery_point"] and RecoveryPoint(**topic["recovery_point"])
+    return MirrorStatus(**topic)._replace(
+        recovery_point=point, stopped_groups=tuple(topic["stopped_groups"]), partitions=partitions
+    )
 
 
 class Progress(NamedTuple):

@@ -1,9 +1,11 @@
 //! The parameters and results of the calls of [`Admin`](crate::Admin) for mirrors, which only Headwater has.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 pub use headwater_mirror::{
-    Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, PLANNED_NOTE, PartitionChange, Promotion,
-    Report, Source, Start, StopKind, Stopped,
+    Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, PLANNED_NOTE, PartitionChange, PointGroup,
+    PointPartition, Promotion, RecoveryPoint, Report, Source, Start, StopKind, Stopped,
 };
 use headwater_record::Uuid;
 pub use headwater_record::control::BARRIER_PRODUCER_ID;
@@ -43,6 +45,9 @@ pub struct Appended {
     pub high_watermark: i64,
 }
 
+/// The parts of a recovery point by the name of their topic, each with the topic's id.
+pub type PointTopics = BTreeMap<String, (Uuid, RecoveryPoint)>;
+
 /// A mirror and the current state of its logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct MirrorDescription {
@@ -56,6 +61,7 @@ impl MirrorDescription {
     /// Returns what commands and the REST API show.
     pub fn status(&self) -> MirrorStatus {
         let Mirror { topic, source, state, is_continuous, partitions, .. } = &self.mirror;
+        let point = self.mirror.recovery_point.as_ref();
         let status = |(partition, (state, log)): (i32, (&MirrorPartition, &Option<LogStatus>))| {
             let promotion = state.promotion.as_ref();
             let end = promotion.map(|promotion| promotion.end).or(log.map(|log| log.high_watermark));
@@ -68,6 +74,7 @@ impl MirrorDescription {
                 start: log.map(|log| log.start),
                 end,
                 source_end,
+                recovery_point: point.map(|point| point.partition(partition as usize).end),
                 // The reports end with a stop, and the last one may say that nothing is missing.
                 lag: source_end
                     .zip(end)
@@ -89,6 +96,17 @@ impl MirrorDescription {
             continuous: *is_continuous,
             lag: partitions.iter().try_fold(0, |sum: i64, one| Some(sum.saturating_add(one.lag?))),
             report_age_ms: self.report_age_ms(),
+            recovery_point: point.map(|point| PointStatus {
+                time_ms: point.time_ms,
+                exact: point.is_exact,
+                beyond: partitions
+                    .iter()
+                    .try_fold(0, |sum: i64, one| Some(sum.saturating_add(one.beyond()?))),
+            }),
+            stopped_groups: (point.into_iter().flat_map(RecoveryPoint::stopped_groups))
+                .filter(|_| state.is_copy())
+                .map(|group| group.name.clone().unwrap_or_else(|| "(hidden)".into()))
+                .collect(),
             partitions,
         }
     }
@@ -151,8 +169,23 @@ pub struct MirrorStatus {
     pub lag: Option<i64>,
     /// The age of the oldest report on which the lag is based.
     pub report_age_ms: Option<i64>,
+    /// The last recovery point, if there is one.
+    pub recovery_point: Option<PointStatus>,
+    /// The selected groups whose offsets are not copied.
+    pub stopped_groups: Vec<String>,
     /// Its partitions, by index.
     pub partitions: Vec<PartitionStatus>,
+}
+
+/// A [`RecoveryPoint`] as users see it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct PointStatus {
+    /// When it was taken, in ms since 1970.
+    pub time_ms: i64,
+    /// Whether it splits no transaction.
+    pub exact: bool,
+    /// The number of copied offsets after it.
+    pub beyond: Option<i64>,
 }
 
 /// One partition of a [`MirrorStatus`].
@@ -166,6 +199,8 @@ pub struct PartitionStatus {
     pub end: Option<i64>,
     /// The end of the source in the copier's last report.
     pub source_end: Option<i64>,
+    /// Its end at the last recovery point.
+    pub recovery_point: Option<i64>,
     /// The number of offsets from `end` to `source_end`; unknown after a stop. A promotion gives them up.
     pub lag: Option<i64>,
     /// The age of that report.
@@ -178,6 +213,12 @@ pub struct PartitionStatus {
     pub aborted: Vec<Aborted>,
     /// The number of all of them.
     pub aborted_count: usize,
+}
+
+impl PartitionStatus {
+    fn beyond(&self) -> Option<i64> {
+        Some(self.end?.saturating_sub(self.recovery_point?).max(0))
+    }
 }
 
 /// A [`Gap`] as users see it.

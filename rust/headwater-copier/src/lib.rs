@@ -33,7 +33,7 @@ pub use backup::{
 pub use copy::copy;
 pub use error::{Cause, Error, Result, Stop};
 pub use job::{Job, Progress};
-pub use options::{Bound, Options};
+pub use options::{Beyond, Bound, Options};
 pub use promotion::{Plan, promote, unlock};
 pub use restore::{RestoreReport, restore};
 pub use selection::Selection;

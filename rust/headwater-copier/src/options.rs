@@ -47,6 +47,27 @@ impl Options {
     }
 }
 
+/// What a recovery does with the records beyond its recovery point. Groups continue at the point in both cases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Beyond {
+    /// They stay, so groups may write some results twice.
+    Keep,
+    /// Each partition ends at the point.
+    Discard,
+}
+
+impl std::str::FromStr for Beyond {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "keep" => Ok(Self::Keep),
+            "discard" => Ok(Self::Discard),
+            _ => Err(format!("expected `keep` or `discard`, found `{text}`")),
+        }
+    }
+}
+
 type OffsetIn = dyn Fn(i32, &Range<i64>) -> Option<i64> + Send + Sync;
 
 /// A position in each partition. The default is no limit.

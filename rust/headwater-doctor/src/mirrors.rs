@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headwater_client::Admin;
-use headwater_client::mirror::{MirrorDescription, MirrorState, Stopped};
+use headwater_client::mirror::{MirrorDescription, MirrorState, MirrorStatus, Stopped};
 
 use crate::Severity::{Error, Warning};
 use crate::{Finding, Report, counted, named};
@@ -52,7 +52,7 @@ fn problem(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
         ));
     }
     if mirror.is_continuous {
-        return delay(described, now_ms);
+        return delay(described, now_ms).or_else(|| recovery(described, now_ms));
     }
     described.logs.iter().flatten().any(|log| log.last_stable < log.high_watermark).then(|| {
         Warning.finding(
@@ -89,10 +89,32 @@ fn delay(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
     })
 }
 
+/// Finds what a forced promotion would lack, although the records are being copied.
+fn recovery(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
+    let MirrorStatus { topic, recovery_point, stopped_groups, .. } = described.status();
+    let age_ms = recovery_point.map(|point| now_ms.saturating_sub(point.time_ms));
+    if age_ms.is_none_or(|age_ms| age_ms > BEHIND_MAX.as_millis() as i64) {
+        let since = age_ms.map_or("yet".into(), |age_ms| format!("for {} s", age_ms / 1000));
+        return Some(Warning.finding(
+            "old_recovery_point",
+            format!("the mirror {topic} has reached no recovery point {since}, so group offsets are not copied"),
+            "a point needs all topics of the copier. Read its output, and check the source for offline partitions \
+             and hanging transactions",
+        ));
+    }
+    (!stopped_groups.is_empty()).then(|| {
+        Warning.finding(
+            "mirror_group_stopped",
+            format!("the offsets of {} in {topic} are not copied", named(stopped_groups.into_iter())),
+            "if a group was only tried in this cluster, delete it here. The copier's output names other causes",
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use headwater_client::mirror::StopKind;
-    use headwater_client::mirror::{LogStatus, Mirror, MirrorPartition};
+    use headwater_client::mirror::{LogStatus, Mirror, MirrorPartition, PointGroup, RecoveryPoint};
 
     use super::*;
 
@@ -100,7 +122,9 @@ mod tests {
     fn each_problem_has_its_own_kind() {
         let kind = |change: fn(&mut Mirror, &mut LogStatus)| {
             let partitions = vec![MirrorPartition { caught_up_ms: Some(900_000), ..Default::default() }];
-            let mut mirror = Mirror { is_continuous: true, partitions, ..Mirror::default() };
+            let groups = vec![PointGroup::default()];
+            let recovery_point = Some(RecoveryPoint { time_ms: 900_000, groups, ..Default::default() });
+            let mut mirror = Mirror { is_continuous: true, partitions, recovery_point, ..Mirror::default() };
             let (source_end, report_age_ms) = (Some(9), Some(0));
             let mut log =
                 LogStatus { start: 0, end: 5, high_watermark: 5, last_stable: 4, source_end, report_age_ms };
@@ -109,6 +133,11 @@ mod tests {
                 .map(|finding| finding.kind)
         };
         assert_eq!(kind(|_, _| {}), None);
+        assert_eq!(kind(|mirror, _| mirror.recovery_point = None), Some("old_recovery_point"));
+        assert_eq!(
+            kind(|mirror, _| mirror.recovery_point.as_mut().unwrap().groups[0].is_stopped = true),
+            Some("mirror_group_stopped")
+        );
         assert_eq!(kind(|_, log| log.report_age_ms = Some(121_000)), Some("mirror_silent"));
         assert_eq!(kind(|mirror, _| mirror.partitions[0].caught_up_ms = Some(0)), Some("mirror_behind"));
         assert_eq!(

@@ -15,6 +15,7 @@
 
 mod origin;
 mod partition;
+mod recovery;
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,7 @@ pub use origin::Origin;
 pub use partition::{
     ABORTED_MAX, Aborted, Gap, MirrorPartition, PartitionChange, Promotion, Report, StopKind, Stopped,
 };
+pub use recovery::{PointGroup, PointPartition, RecoveryPoint};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +102,8 @@ pub struct Mirror {
     pub partitions: Vec<MirrorPartition>,
     /// The origins of the source when a copier last asked for them, nearest first.
     pub source_origins: Vec<Origin>,
+    /// The last recovery point whose records were all copied.
+    pub recovery_point: Option<RecoveryPoint>,
 }
 
 impl Mirror {
@@ -117,7 +121,8 @@ impl Mirror {
     pub fn bytes_in_memory(&self) -> usize {
         let partitions: usize = self.partitions.iter().map(MirrorPartition::bytes_in_memory).sum();
         let origins: usize = self.source_origins.iter().map(Origin::bytes_in_memory).sum();
-        size_of::<Mirror>() + self.notes_bytes() + partitions + origins
+        let point = self.recovery_point.as_ref().map_or(0, RecoveryPoint::bytes_in_memory);
+        size_of::<Mirror>() + self.notes_bytes() + partitions + origins + point
     }
 
     /// Checks that the copier of `generation` may still write.
@@ -186,6 +191,26 @@ pub enum Change {
     MakeWritable,
     /// Updates [`Mirror::source_origins`].
     Origins(Vec<Origin>),
+    /// Stores a recovery point in all its mirrors or in none. Each part has the topic id and the copier's generation.
+    RecoveryPoint(Vec<(Uuid, i32, RecoveryPoint)>),
+    /// Begins the promotion of several mirrors at once, so that no newer recovery point reaches only some of them.
+    PromoteTogether {
+        /// Their topic ids.
+        topics: Vec<Uuid>,
+        /// Whether to delete the records beyond their recovery points.
+        discards: bool,
+    },
+}
+
+impl Change {
+    /// Returns the topics of a change that affects several.
+    pub fn topic_ids(&self) -> Vec<Uuid> {
+        match self {
+            Change::RecoveryPoint(parts) => parts.iter().map(|part| part.0).collect(),
+            Change::PromoteTogether { topics, .. } => topics.clone(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// Encodes a type of this crate.

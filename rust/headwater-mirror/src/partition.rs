@@ -35,8 +35,8 @@ pub struct MirrorPartition {
     pub gaps: Vec<Gap>,
     /// Whether the first of `gaps` stands for several older ones.
     pub has_merged_gaps: bool,
-    /// Whether the leader still has to empty the log for a new copy.
-    pub is_clearing: bool,
+    /// The offset from which the leader still has to delete all records: 0 for a new copy, or the recovery point.
+    pub truncation: Option<i64>,
     /// The leader epoch with which the promotion began. All copied batches have lower ones.
     pub promotion_epoch: i32,
     /// What the promotion has written.
@@ -205,7 +205,7 @@ impl MirrorPartition {
             }
             PartitionChange::Resume => self.stopped = None,
             PartitionChange::AcceptGap(ref gap) => self.accept(gap)?,
-            PartitionChange::Clear => *self = MirrorPartition { is_clearing: true, ..Default::default() },
+            PartitionChange::Clear => *self = MirrorPartition { truncation: Some(0), ..Default::default() },
         }
         Ok(())
     }

@@ -111,6 +111,9 @@ pub(crate) fn start_copy(arguments: &Bound<'_, PyDict>, follows: bool) -> PyResu
 pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
     let Options { topics, topic_config, .. } = options(arguments)?;
     let (target, job, mut plan) = (admin_in(arguments, "cluster", "config")?, Job::new(&env()?, false), None);
+    let beyond = given(arguments, "beyond")?
+        .map(|text| choice(arguments.py(), "beyond", &text.to_string()))
+        .transpose()?;
     if given(arguments, "source")?.is_some() {
         plan = Some(Plan {
             source: admin_in(arguments, "source", "source_config")?,
@@ -122,7 +125,7 @@ pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob
         });
     }
     CopyJob::spawn(job.clone(), async move {
-        headwater_copier::promote(&target, &topics, plan, topic_config, &job)
+        headwater_copier::promote(&target, &topics, plan, beyond, topic_config, &job)
             .await
             .map(|report| json!(report))
     })

@@ -96,14 +96,21 @@ class Reader:
     def _split_transactions(self, admin: Admin, plan: Plan, topic_id: str) -> list[Loss]:
         """Checks the job's topics if its input is a copy of the topic with this id.
 
-        Only a planned promotion keeps each transaction whole, so that state and results match the input.
+        State and results only match the input after a planned promotion, or at one exact recovery point.
         """
         chain = [origin.topic_id for origin in origins_of(admin, self.node.topic)]
         if topic_id not in chain:
             return []
         written = (topic for node in plan.nodes for topic in node.topics if topic)
-        problem = "was copied without a planned promotion, so results may be missing or repeated"
-        for topic in sorted({self.node.topic, self._settings.changelog, *written}):
+        topics = sorted({self.node.topic, self._settings.changelog, *written})
+        points = {admin._recovered_at(topic) for topic in topics}
+        if topic_id == chain[0] and len(points) == 1 and None not in points:
+            return []
+        problem = (
+            "was copied without a planned promotion or one exact recovery point for all topics of the job, "
+            "so results may be missing or repeated"
+        )
+        for topic in topics:
             if not all(origin.is_planned for origin in origins_of(admin, topic)[: chain.index(topic_id) + 1]):
                 return [Loss("not-copied", f"`{topic}` {problem}")]
         return []

@@ -175,6 +175,11 @@ impl<S: Shard> CoordinatorRuntime<S> {
         self.loaded.load().iter().map(|(partition, loaded)| (*partition, loaded.term)).collect()
     }
 
+    /// Returns the term of one such partition.
+    pub(crate) fn term(&self, partition: i32) -> Option<Term> {
+        self.loaded.load().get(&partition).map(|loaded| loaded.term)
+    }
+
     /// Sends a request without a user.
     pub(crate) async fn request(
         &self,

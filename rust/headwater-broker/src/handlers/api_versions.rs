@@ -31,7 +31,8 @@ const SOFTWARE_NAME_SINCE: i16 = 3;
 const OWN_SOFTWARE_NAME: &str = "headwater";
 
 /// The APIs for mirrors. Other clients never see them, because some fail on keys that they do not know.
-const MIRROR_APIS: [ApiKey; 3] = [ApiKey::AppendToMirrors, ApiKey::AlterMirror, ApiKey::DescribeMirrors];
+const MIRROR_APIS: [ApiKey; 4] =
+    [ApiKey::AppendToMirrors, ApiKey::AlterMirror, ApiKey::DescribeMirrors, ApiKey::TakeRecoveryPoint];
 
 /// Java clients from 3.3 to 3.7, which use older versions, fail if the minimum of a feature is 0 (KAFKA-17492).
 const FEATURES_FROM_ZERO_SINCE: i16 = 4;

@@ -19,7 +19,7 @@ use super::HandlerResult;
 use crate::cluster::Cluster;
 use crate::cluster::addresses;
 use crate::config::BrokerConfig;
-use crate::coordinator::TransactionCoordinator;
+use crate::coordinator::{RecoveryPoints, TransactionCoordinator};
 use crate::health::Health;
 use crate::partition::LocalPartitions;
 use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, denial, encode};
@@ -40,11 +40,12 @@ pub(crate) struct Parts<'a> {
     pub(super) transactions: &'a TransactionCoordinator,
     pub(super) shares: &'a Shares,
     pub(super) health: &'a Health,
+    pub(super) recovery_points: &'a RecoveryPoints,
 }
 
 /// Handles a message from another node.
 pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) -> HandlerResult {
-    let &Parts { env, config, cluster, partitions, transactions, shares, health } = parts;
+    let &Parts { env, config, cluster, partitions, transactions, shares, health, recovery_points } = parts;
     if let Err(remedy) = call.context.connection.authorize_node(&call.context.access) {
         return call.reply(&denial(remedy));
     }
@@ -79,6 +80,10 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
         Kind::Share => {
             let message = decode(&request.body).ok_or(HandlerError::Disconnect("malformed share request"))?;
             encode(&shares.answer(message).await)
+        }
+        Kind::RecoveryPoint => {
+            let steps = decode(&request.body).ok_or(HandlerError::Disconnect("malformed recovery point"))?;
+            encode(&recovery_points.answer(steps).await)
         }
         Kind::Records => {
             let request =

@@ -21,7 +21,7 @@ use super::groups::{
     consumer_group_describe, consumer_group_heartbeat, delete_groups, describe_groups, heartbeat, join_group,
     leave_group, list_groups, offset_commit, offset_delete, offset_fetch, sync_group,
 };
-use super::mirrors::{alter_mirror, append_to_mirrors, describe_mirrors};
+use super::mirrors::{alter_mirror, append_to_mirrors, describe_mirrors, take_recovery_point};
 use super::share::{
     alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets, share_acknowledge,
     share_fetch, share_group_describe, share_group_heartbeat,
@@ -215,7 +215,7 @@ static ROWS: &[ApiRow] = rows! {
         => delete_share_group_offsets(controller, groups);
     // Only used between the nodes of a cluster, so not advertised.
     Peer 0..=0 [ClusterAction Cluster]
-        => peer { env, config, cluster, partitions, transactions, shares, health };
+        => peer { env, config, cluster, partitions, transactions, shares, health, recovery_points };
     // Only advertised to Headwater's own clients, and only with an authorizer.
     SchemaRegistry 0..=0 [Read Topic, Write Topic, Delete Topic, AlterConfigs Topic]
         => schema_registry(cluster, registry);
@@ -224,8 +224,10 @@ static ROWS: &[ApiRow] = rows! {
         => append_to_mirrors { env, controller, partitions, topic_ledger, quotas, metrics, session_expiry };
     AlterMirror 0..=0 [Write Topic, Alter Topic, Create Topic, Create Cluster, Delete Topic]
         => alter_mirror { env, config, controller, partitions, quotas, topic_ledger };
-    DescribeMirrors 0..=0 [Describe Topic]
+    DescribeMirrors 0..=0 [Describe Topic, Describe Group]
         => describe_mirrors(env, controller, partitions, session_expiry);
+    TakeRecoveryPoint 0..=0 [Describe Topic, Read Topic, Describe Group]
+        => take_recovery_point(controller, recovery_points);
 };
 
 /// The first advertised version of Produce, although versions 0 to 2 are rejected; see `produce/legacy.rs`.

@@ -1,8 +1,8 @@
 //! Decides whether this node's disk holds up the cluster, as a pure state machine.
 //!
 //! All nodes time the same small write, so that the results can be compared whatever their load. A node is *demoted* if
-//! its best recent time is far worse than the worst recent times of a majority of the nodes. So one slow write demotes
-//! no node, and neither does a cluster that is slow everywhere.
+//! its best recent time is far worse than the worst recent times of a majority of the nodes, or if that was true of half
+//! of its last ten times. So one slow write demotes no node, and neither does a cluster that is slow everywhere.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,6 +28,8 @@ const FORGIVEN_AFTER: Duration = Duration::from_secs(60 * 60);
 pub(super) struct DiskSpeed {
     /// The latest flush times, newest first.
     times: VecDeque<Duration>,
+    /// Whether the newest time was an outlier in each of the latest comparisons.
+    outliers: VecDeque<bool>,
     /// When the latest demotion ends or has ended.
     returns_at: Option<Instant>,
     probation: Duration,
@@ -38,7 +40,14 @@ pub(super) struct DiskSpeed {
 impl Default for DiskSpeed {
     fn default() -> Self {
         let (times, probation) = (VecDeque::new(), Duration::ZERO);
-        Self { times, returns_at: None, probation, probations: PROBATIONS, is_demoted: false }
+        Self {
+            times,
+            outliers: VecDeque::new(),
+            returns_at: None,
+            probation,
+            probations: PROBATIONS,
+            is_demoted: false,
+        }
     }
 }
 
@@ -70,12 +79,15 @@ impl DiskSpeed {
         let is_outlier = |time: Duration| {
             time > FAST_ENOUGH && others.iter().filter(|other| **other < time / FACTOR).count() > nodes / 2
         };
+        self.outliers.truncate(KEPT - 1);
+        self.outliers.push_front(self.times.front().copied().is_some_and(is_outlier));
+        let is_often_slow = self.outliers.iter().filter(|was| **was).count() >= KEPT / 2;
         if self.is_demoted {
             // Half as much evidence keeps a node demoted, or a disk near the limit would come and go.
             if self.latest(COMPARED).filter(|time| is_outlier(*time * 2)).count() >= COMPARED / 2 {
                 self.returns_at = Some(now + self.probation);
             }
-        } else if self.latest(COMPARED).min().is_some_and(is_outlier) {
+        } else if is_often_slow || self.latest(COMPARED).min().is_some_and(is_outlier) {
             if self.returns_at.is_some_and(|at| now - at > FORGIVEN_AFTER) {
                 self.probations.reset();
             }
@@ -118,6 +130,15 @@ mod tests {
         assert_eq!(demotions(|_| 2000, &[5]), 0);
         assert_eq!(demotions(|_| 50, &[1, 1]), 0);
         assert_eq!(demotions(|second| if second % 10 < 3 { 2000 } else { 5 }, &[5, 5]), 0);
+    }
+
+    #[test]
+    fn a_disk_that_is_slow_most_of_the_time_is_demoted_and_reported() {
+        let flush_ms = |second: u64| if second.is_multiple_of(3) { 5 } else { 2000 };
+        assert_eq!((demotions(flush_ms, &[5, 5]), demotions(flush_ms, &[2000, 2000])), (1, 0));
+        let mut speed = DiskSpeed::default();
+        (0..10).for_each(|second| speed.record(Duration::from_millis(flush_ms(second))));
+        assert!(speed.is_slow());
     }
 
     #[test]

@@ -38,7 +38,9 @@ use crate::cluster::isolation::SessionExpiry;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::config::policy::TablePolicy;
-use crate::coordinator::{CoordinatorContext, GroupCoordinator, PendingMarkers, TransactionCoordinator};
+use crate::coordinator::{
+    CoordinatorContext, GroupCoordinator, PendingMarkers, RecoveryPoints, TransactionCoordinator,
+};
 use crate::fetch_sessions::FetchSessions;
 use crate::health::Health;
 use crate::metrics::Metrics;
@@ -154,8 +156,10 @@ impl Node {
             state: self.budgets.state.clone(),
         });
         let groups = Arc::new(GroupCoordinator::of_groups(&context, &self.metrics.group_coordinator));
-        let transactions =
-            TransactionCoordinator::of_transactions(&context, &self.metrics.transaction_coordinator);
+        let transactions = Arc::new(TransactionCoordinator::of_transactions(
+            &context,
+            &self.metrics.transaction_coordinator,
+        ));
         let topic_ledger = Arc::new(TopicLedger::new(&self.budgets.state));
         let shares = Shares::new(context, groups.clone(), topic_ledger.clone(), self.metrics.share.clone());
         Server {
@@ -175,9 +179,10 @@ impl Node {
             )),
             producer_ids,
             metrics: self.metrics.clone(),
+            recovery_points: RecoveryPoints::new(groups.clone(), transactions.clone()),
             groups,
             shares: Arc::new(shares),
-            transactions: Arc::new(transactions),
+            transactions,
             pending_markers: PendingMarkers::new(self.tasks.clone()),
             throttle: self.throttle("leader.replication.throttled.rate"),
             fetch_sessions: FetchSessions::new(

@@ -127,6 +127,7 @@ fn mirrors(node: &Node, out: &mut Exposition) {
     let (image, table, now_ms) =
         (node.cluster.controller.image(), node.partitions.table_owned(), node.env.wall_ms());
     let (mut stopped, mut lags, mut ages) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut point_ages, mut stopped_groups) = (Vec::new(), Vec::new());
     for mirror in image.mirrors.iter().filter(|mirror| mirror.state == MirrorState::Mirroring) {
         for (index, state) in (0..).zip(&mirror.partitions) {
             let leads = node.session_expiry.still_leads(&mirror.topic, index);
@@ -139,9 +140,18 @@ fn mirrors(node: &Node, out: &mut Exposition) {
                 let age = report.map(|report| now_ms.saturating_sub(report.time_ms).max(0) as f64 / 1000.0);
                 ages.extend(age.map(|age| (replica_labels(replica), age)));
             }
+            if mirror.is_continuous && index == 0 {
+                let point = mirror.recovery_point.as_ref();
+                let age_ms = now_ms.saturating_sub(point.map_or(0, |point| point.time_ms)).max(0);
+                point_ages.push((replica_labels(replica), age_ms as f64 / 1000.0));
+                let count = point.map_or(0, |point| point.stopped_groups().count());
+                stopped_groups.push((replica_labels(replica), count));
+            }
         }
     }
     out.family("headwater_mirror_stopped", "1 if copying waits for an operator", stopped);
+    out.family("headwater_mirror_stopped_groups", "Groups whose offsets are not copied", stopped_groups);
+    out.family("headwater_mirror_recovery_point_age_seconds", "Age of the last recovery point", point_ages);
     out.family("headwater_mirror_lag", "Offsets of the source that a mirror lacks", lags);
     out.family(
         "headwater_mirror_report_age_seconds",

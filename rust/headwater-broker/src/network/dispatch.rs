@@ -123,6 +123,7 @@ fn turns_for(api_key: ApiKey, user: &User) -> Option<&Share> {
         | DescribeTransactions
         | ListTransactions
         | DescribeMirrors
+        | TakeRecoveryPoint
         | DescribeLogDirs
         | ShareGroupDescribe
         | DescribeShareGroupOffsets => Some(&user.lookups),

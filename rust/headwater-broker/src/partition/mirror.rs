@@ -41,11 +41,17 @@ impl Partition {
         Ok(true)
     }
 
-    /// Aborts open transactions and appends the barrier, unless the log has it already. Blocking.
-    pub(crate) fn end_copy(&self, epoch: i32, state: &MirrorPartition) -> Result<CopyEnd, WriteError> {
+    /// Aborts open transactions and appends the barrier, unless the log has it already. The barrier is not below
+    /// `point_end`, which groups may have as their offset. Blocking.
+    pub(crate) fn end_copy(
+        &self,
+        epoch: i32,
+        state: &MirrorPartition,
+        point_end: i64,
+    ) -> Result<CopyEnd, WriteError> {
         let _guards = (self.mirror.appending.lock(), hold_role(&self.role_lock));
         self.role.load().lead(epoch).ok_or(WriteError::NotLeader)?;
-        let barrier_min = state.promotion.as_ref().map_or(0, |promotion| promotion.barrier);
+        let barrier_min = state.promotion.as_ref().map_or(point_end, |promotion| promotion.barrier);
         let ended = self.log.end_copy(state.promotion_epoch, epoch, barrier_min);
         Ok(ended.inspect_err(|error| self.note_failed_append(error))?)
     }
@@ -55,9 +61,9 @@ impl Partition {
         state.promotion.as_ref().is_some_and(|promotion| self.log.log_end() <= promotion.barrier)
     }
 
-    /// Deletes all records and returns true, if the replica is in `epoch`. It has no role until the next epoch, because
-    /// the log of a leader never shrinks. Blocking.
-    pub(crate) fn clear(&self, epoch: i32) -> Result<bool, StorageError> {
+    /// Deletes the records from `offset` on and returns true, if the replica is in `epoch`. It has no role until the
+    /// next epoch, because the log of a leader never shrinks. Blocking.
+    pub(crate) fn truncate_copy(&self, epoch: i32, offset: i64) -> Result<bool, StorageError> {
         let _guard = self.role_lock.write();
         let role = self.role.load_full();
         if role.epoch != epoch {
@@ -66,7 +72,10 @@ impl Partition {
         role.end_term();
         self.role.store(Arc::new(Role { epoch, kind: RoleKind::Idle }));
         self.end_waits();
-        self.log.restart_at(0).map(|()| true)
+        match offset {
+            0 => self.log.restart_at(0).map(|()| true),
+            _ => self.log.truncate_to(offset.max(self.log.log_start())).map(|_| true),
+        }
     }
 
     /// Records what a copier has seen at the source.

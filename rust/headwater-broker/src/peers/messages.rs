@@ -38,10 +38,12 @@ pub(crate) enum Kind {
     Share,
     /// Answered with [`Vitals`].
     Vitals,
+    /// The `Step`s of a recovery point, answered with a `Result<Vec<Found>, String>`.
+    RecoveryPoint,
 }
 
 impl Kind {
-    const ALL: [Kind; 12] = [
+    const ALL: [Kind; 13] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -54,6 +56,7 @@ impl Kind {
         Kind::Certificate,
         Kind::Share,
         Kind::Vitals,
+        Kind::RecoveryPoint,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -70,6 +73,7 @@ impl Kind {
             Kind::Certificate => 18,
             Kind::Share => 19,
             Kind::Vitals => 20,
+            Kind::RecoveryPoint => 21,
         }
     }
 

@@ -78,6 +78,8 @@ pub(crate) enum Purpose {
     DeadLetters,
     /// The comparison of disks and clocks.
     Health,
+    /// The steps of a recovery point, for which commits wait.
+    RecoveryPoint,
 }
 
 /// The sender of a message, included in every message.

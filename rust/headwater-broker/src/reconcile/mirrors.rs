@@ -1,18 +1,18 @@
-//! Does what the metadata asks of the leaders of mirrors: emptying a log for a new copy, and writing the barrier of a
+//! Does what the metadata asks of the leaders of mirrors: truncating a log, and writing the barrier of a
 //! promotion. A step stays due until the controller has recorded it, so the next leader continues after any failure.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
-use headwater_controller::{MirrorStep, MirrorStepKind};
+use headwater_controller::{MetadataImage, MirrorStep, MirrorStepKind};
 use headwater_env::Env;
 use headwater_env::time::Backoff;
 use headwater_log::CopyEnd;
 use headwater_mirror::{ABORTED_MAX, Aborted, MirrorPartition, MirrorState, Promotion};
 
 use crate::cluster::Cluster;
-use crate::partition::{LocalPartitions, Partition, WriteError};
+use crate::partition::{LocalPartitions, Partition, PartitionTable, WriteError};
 
 /// The pauses while barriers wait for their followers, or steps fail.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));
@@ -24,6 +24,8 @@ struct Due {
     partition: Arc<Partition>,
     epoch: i32,
     state: MirrorPartition,
+    /// Its end at the recovery point.
+    point_end: i64,
 }
 
 /// Runs until it is dropped.
@@ -51,6 +53,15 @@ pub(crate) async fn follow_mirrors(env: Env, cluster: Arc<Cluster>, partitions: 
     }
 }
 
+/// Tells the logs of mirrors how far they may be compacted.
+pub(super) fn limit_compaction(image: &MetadataImage, table: &PartitionTable) {
+    for mirror in image.mirrors.iter() {
+        for replica in table.topic_by_id(mirror.topic_id).into_iter().flat_map(|topic| topic.online()) {
+            replica.log().set_compaction_limit(mirror.compaction_limit(replica.id().partition as usize));
+        }
+    }
+}
+
 fn find_due(cluster: &Cluster, partitions: &LocalPartitions) -> Vec<Due> {
     let (image, table, mut due) = (cluster.controller.image(), partitions.table(), Vec::new());
     for mirror in image.mirrors.iter() {
@@ -59,12 +70,16 @@ fn find_due(cluster: &Cluster, partitions: &LocalPartitions) -> Vec<Due> {
             let needs_barrier = mirror.state == MirrorState::Promoting && state.promotion.is_none();
             if assigned.leader == cluster.node_id
                 && let Some(partition) = table.replica(mirror.topic_id, index)
-                && (state.is_clearing || needs_barrier || partition.lacks_barrier(state))
+                && (state.truncation.is_some() || needs_barrier || partition.lacks_barrier(state))
             {
                 due.push(Due {
                     partition: partition.clone(),
                     epoch: assigned.leader_epoch,
                     state: state.clone(),
+                    point_end: mirror
+                        .recovery_point
+                        .as_ref()
+                        .map_or(0, |point| point.partition(index as usize).end),
                 });
             }
         }
@@ -75,18 +90,18 @@ fn find_due(cluster: &Cluster, partitions: &LocalPartitions) -> Vec<Due> {
 impl Due {
     /// Returns the step if it is complete. Blocking.
     fn run(self) -> Option<MirrorStep> {
-        let Due { partition, epoch, state } = &self;
-        let outcome = match state.is_clearing {
-            true => partition
-                .clear(*epoch)
-                .map(|is_done| is_done.then_some(MirrorStepKind::Cleared))
+        let Due { partition, epoch, state, .. } = &self;
+        let outcome = match state.truncation {
+            Some(offset) => partition
+                .truncate_copy(*epoch, offset)
+                .map(|is_done| is_done.then_some(MirrorStepKind::Truncated))
                 .map_err(|error| error.to_string()),
-            false => self.promote(),
+            None => self.promote(),
         };
         let id = partition.id();
         let kind = outcome
             .inspect_err(
-                |error| tracing::warn!(partition = %id, %error, "cannot promote or clear a mirror, retrying"),
+                |error| tracing::warn!(partition = %id, %error, "cannot promote or truncate a mirror, retrying"),
             )
             .ok()??;
         Some(MirrorStep {
@@ -98,8 +113,8 @@ impl Due {
     }
 
     fn promote(&self) -> Result<Option<MirrorStepKind>, String> {
-        let Due { partition, epoch, state } = self;
-        let CopyEnd { end, barrier, aborted } = match partition.end_copy(*epoch, state) {
+        let Due { partition, epoch, state, point_end } = self;
+        let CopyEnd { end, barrier, aborted } = match partition.end_copy(*epoch, state, *point_end) {
             Err(WriteError::NotLeader) => return Ok(None),
             ended => ended.map_err(|error| error.to_string())?,
         };

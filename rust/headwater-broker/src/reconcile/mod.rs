@@ -191,6 +191,7 @@ impl Reconciler {
     async fn apply(&mut self, image: Arc<MetadataImage>, mut topics: BTreeSet<Uuid>) {
         let table = self.context.partitions.table_owned();
         self.change_settings(&image, &table);
+        mirrors::limit_compaction(&image, &table);
         for change in image.topics.changed_since(&self.image.topics) {
             match change {
                 (Some(old), None) => drop(topics.insert(old.id)),
@@ -496,7 +497,9 @@ impl Reconciler {
         let is_incomplete =
             |topic: &&Arc<TopicEntry>| (0..).zip(&topic.slots).any(|slot| is_unlisted(topic.id, slot));
         self.incomplete = topics.iter().filter(is_incomplete).map(|topic| topic.id).collect();
-        self.context.partitions.replace_table(Arc::new(PartitionTable::new(topics)));
+        let table = PartitionTable::new(topics);
+        mirrors::limit_compaction(&self.context.cluster.controller.image(), &table);
+        self.context.partitions.replace_table(Arc::new(table));
     }
 }
 

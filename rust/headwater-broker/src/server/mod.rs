@@ -17,7 +17,7 @@ use crate::cluster::failed_brokers::FailedBrokers;
 use crate::cluster::isolation::SessionExpiry;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
-use crate::coordinator::{GroupCoordinator, PendingMarkers, TransactionCoordinator};
+use crate::coordinator::{GroupCoordinator, PendingMarkers, RecoveryPoints, TransactionCoordinator};
 use crate::fetch_sessions::FetchSessions;
 use crate::health::Health;
 use crate::metrics::Metrics;
@@ -56,6 +56,7 @@ pub(crate) struct Server {
     pub(crate) fetch_sessions: FetchSessions,
     /// The sessions and locks of share groups.
     pub(crate) shares: Arc<Shares>,
+    pub(crate) recovery_points: RecoveryPoints,
     pub(crate) limits: Limits,
     pub(crate) quotas: Arc<QuotaUsage>,
     pub(crate) topic_ledger: Arc<TopicLedger>,

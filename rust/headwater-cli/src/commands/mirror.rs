@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use headwater_arrow::parse_duration;
 use headwater_client::mirror::{MirrorState, MirrorStatus};
-use headwater_copier::{Job, Plan, Selection, copy, promote, status, unlock};
+use headwater_copier::{Beyond, Job, Plan, Selection, copy, promote, status, unlock};
 
 use crate::client_flags::{ClientFlags, SourceFlags};
 use crate::copying::{CopyFlags, JobFlags, states, suggest_subcommand, summary};
@@ -19,8 +19,8 @@ use crate::values::RegistryFlags;
 /// Keep read-only copies of another cluster's topics up to date
 ///
 /// Copies like `clone`, and then follows the source until Ctrl-C or the promotion: records, new partitions, new topics
-/// that match a pattern, settings, schemas and group offsets. Outages of either side are retried. The command has no
-/// files, and continues where the last run stopped. A second one for the same topics ends the first.
+/// that match a pattern, settings, schemas and group offsets. Outages of either side are retried. The command keeps no
+/// local state, and continues where the last run stopped. A second one for the same topics ends the first.
 ///
 /// After a planned promotion between Headwater clusters, swap `--source` and `--bootstrap` to reverse the direction.
 #[derive(Debug, Args)]
@@ -88,7 +88,9 @@ impl Mirror {
 /// The lag is that of the copier's last report. If the report is older than a few seconds, the copier is not running or
 /// cannot reach the source.
 ///
-/// Exit code 3: a partition has stopped.
+/// A forced promotion would return to the recovery point.
+///
+/// Exit code 3: the copy of a partition or a group has stopped.
 #[derive(Debug, Args)]
 #[command(after_help = examples!("headwater mirror status", "headwater mirror status orders --json"))]
 struct Status {
@@ -105,8 +107,14 @@ struct Status {
 impl Status {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let mirrors = status(&self.client.admin(session).await?, &Selection::of(&self.topics)).await?;
-        session.print(if self.json { table::json(&mirrors) } else { show(&mirrors) }).await?;
-        if mirrors.iter().any(has_stopped) { Err(Failure::Exit(DEGRADED)) } else { Ok(()) }
+        session
+            .print(if self.json { table::json(&mirrors) } else { show(&mirrors, session.env.wall_ms()) })
+            .await?;
+        if mirrors.iter().any(|one| has_stopped(one) || !one.stopped_groups.is_empty()) {
+            Err(Failure::Exit(DEGRADED))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -114,18 +122,30 @@ fn has_stopped(mirror: &MirrorStatus) -> bool {
     mirror.state == MirrorState::Mirroring && mirror.partitions.iter().any(|one| one.stopped.is_some())
 }
 
-fn show(mirrors: &[MirrorStatus]) -> String {
-    let (mut table, mut notes) =
-        (Table::new(&["TOPIC", "STATE", "LAG", "REPORTED", "SOURCE", "CLUSTER"]), Vec::new());
+fn show(mirrors: &[MirrorStatus], now_ms: i64) -> String {
+    let (mut table, mut notes) = (
+        Table::new(&["TOPIC", "STATE", "LAG", "REPORTED", "RECOVERY POINT", "SOURCE", "CLUSTER"]),
+        Vec::new(),
+    );
     for mirror in mirrors {
         table.row([
             mirror.topic.clone(),
             if has_stopped(mirror) { "stopped" } else { mirror.state.name() }.to_owned(),
             or_dash(mirror.lag),
             or_dash(mirror.report_age_ms.map(|age_ms| format!("{} s ago", age_ms / 1000))),
+            or_dash(mirror.recovery_point.map(|point| {
+                let exact = if point.exact { ", exact" } else { "" };
+                format!("{} s ago{exact}", now_ms.saturating_sub(point.time_ms).max(0) / 1000)
+            })),
             text_or_dash(&mirror.source_topic),
             text_or_dash(&mirror.source_cluster_id),
         ]);
+        notes.extend(mirror.stopped_groups.iter().map(|group| {
+            format!(
+                "stopped: the offsets of the group `{group}` in {} are not copied; if it was only tried here, delete it",
+                mirror.topic
+            )
+        }));
         for one in &mirror.partitions {
             notes.extend(one.stopped.iter().map(|reason| format!("stopped: {reason}")));
             notes.extend(one.gaps.iter().map(|gap| format!("gap: {}", gap.reason)));
@@ -149,13 +169,14 @@ fn show(mirrors: &[MirrorStatus]) -> String {
 /// records, schemas and group offsets, whether or not the mirror is running, and fails if the source still receives
 /// records. A Headwater source becomes read-only.
 ///
-/// `--force` is for a source that is lost. It aborts open transactions, and reports them and what may be missing.
+/// `--force` is for a source that is lost. Groups continue at the last recovery point. The command aborts open
+/// transactions, and reports what may be missing or repeated.
 ///
 /// Retention begins with the promotion. The command is safe to repeat.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater mirror promote orders --source kafka.example:9092",
-    "headwater mirror promote '*' --force --json",
+    "headwater mirror promote '*' --force --beyond discard",
 ))]
 struct Promote {
     /// Names in this cluster, or patterns
@@ -164,6 +185,12 @@ struct Promote {
     /// Promote without the source, and accept that records may be missing
     #[arg(long, conflicts_with_all = ["source", "source_config_file", "source_config", "schema_registry", "observe"])]
     force: bool,
+    /// What to do with records that were copied after the last recovery point: `keep` or `discard`
+    ///
+    /// With `keep`, groups may repeat results. `discard` deletes the records, so that exactly-once pipelines stay exact.
+    /// Required if there are such records and the point is exact. Otherwise they are kept.
+    #[arg(long, value_name = "ACTION", requires = "force", conflicts_with_all = ["source", "source_config_file"])]
+    beyond: Option<Beyond>,
     /// How long a source that cannot be made read-only must receive no records
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     observe: Duration,
@@ -191,7 +218,8 @@ impl Promote {
         }
         let target = session.unless_interrupted(self.client.admin(session)).await?;
         let (topics, job) = (Selection::of(&self.topics), Job::new(&session.env, false));
-        let work = promote(&target, &topics, plan, self.topic_config.iter().cloned().collect(), &job);
+        let work =
+            promote(&target, &topics, plan, self.beyond, self.topic_config.iter().cloned().collect(), &job);
         self.output.run(session, &job, work, |report, _| states(report)).await
     }
 }

@@ -12,6 +12,7 @@ use headwater_protocol::messages::append_to_mirrors::{
     AppendToMirrorsRequest, MirrorAppend, MirrorAppendResult,
 };
 use headwater_protocol::messages::describe_mirrors::{DescribeMirrorsRequest, DescribedMirror};
+use headwater_protocol::messages::take_recovery_point::TakeRecoveryPointRequest;
 use headwater_record::{TopicPartition, Uuid};
 
 use super::{Admin, ItemResults, NewTopic};
@@ -19,7 +20,9 @@ use crate::backoff::Backoff;
 use crate::client::Destination;
 use crate::error::ClientError;
 use crate::leaders;
-use crate::mirror::{Append, Appended, Change, LogStatus, Mirror, MirrorDescription, MirrorState, Start};
+use crate::mirror::{
+    Append, Appended, Change, LogStatus, Mirror, MirrorDescription, MirrorState, PointTopics, Start,
+};
 use crate::net::Lane;
 
 /// How long a description waits for the leaders. It is needed most when one of them hangs.
@@ -75,6 +78,29 @@ impl Admin {
         };
         let operation = || format!("changing the mirror {}", mirror.topic);
         self.client.retrying(self.limit(), &operation, attempt).await
+    }
+
+    /// Returns log ends and group offsets that split no transaction, and the groups that the user may not describe.
+    /// Makes one attempt, which fails with OFFSET_NOT_AVAILABLE if a leader is changing, missing or slow.
+    #[boxed]
+    pub async fn take_recovery_point(
+        &self,
+        topics: &[&str],
+        groups: &[&str],
+    ) -> Result<(PointTopics, Vec<String>), ClientError> {
+        let [topics, groups] =
+            [topics, groups].map(|names| names.iter().map(|name| Str::from(*name)).collect());
+        // Any node could answer, but two nodes would end each other's pauses.
+        let answer =
+            self.client.send(&Destination::Controller, TakeRecoveryPointRequest { topics, groups }).await?;
+        ClientError::check_with(answer.error_code, answer.error_message.as_deref(), || {
+            "recovery point".into()
+        })?;
+        let mut found = PointTopics::new();
+        for topic in answer.topics {
+            found.insert(topic.name.to_string(), (topic.topic_id, decode(&topic.point)?));
+        }
+        Ok((found, answer.denied_groups.iter().map(Str::to_string).collect()))
     }
 
     /// Appends copied batches with one request for each leader, and waits until they are committed.
@@ -145,7 +171,7 @@ impl Admin {
             _ => self.client.call_any(0, |_| request(false)).await?.body,
         };
         for found in answer.mirrors {
-            let mirror = decode(&found.mirror)?;
+            let mirror: Mirror = decode(&found.mirror)?;
             let mut description = MirrorDescription { logs: vec![None; mirror.partitions.len()], mirror };
             add_logs(&mut description, &found);
             described.insert(found.topic.to_string(), description);
@@ -245,10 +271,10 @@ fn named(topic: &str) -> Mirror {
     Mirror { topic: topic.to_owned(), ..Mirror::default() }
 }
 
-fn decode(bytes: &[u8]) -> Result<Mirror, ClientError> {
+fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
     headwater_mirror::decode(bytes).ok_or_else(|| ClientError::Malformed {
         node: "the controller".into(),
-        api: "AlterMirror or DescribeMirrors",
+        api: "AlterMirror, DescribeMirrors or TakeRecoveryPoint",
         reason: "the state of the mirror cannot be decoded".into(),
     })
 }

@@ -3,11 +3,11 @@
 //! A transition that ends somebody's right to write also raises the leader epochs. A leader appends in one epoch at a
 //! time, so once it has the new one, no earlier write can follow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_mirror::{
     Change, Mirror, MirrorPartition, MirrorState, NOTES_BYTES_MAX, Origin, PartitionChange, Promotion,
-    Report, Source, Start,
+    RecoveryPoint, Report, Source, Start,
 };
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,9 @@ use crate::records::{MetadataRecord, MirrorRecord, PartitionChangeRecord};
 const SOURCE_BYTES_MAX: usize = 255;
 /// The maximum size of one mirror, in bytes. It must fit into one entry of the metadata log.
 const MIRROR_BYTES_MAX: usize = 16 << 20;
+
+/// The highest offset in a recovery point. It leaves room for the records after a promotion.
+const OFFSET_MAX: i64 = i64::MAX / 2;
 
 type Records = Vec<MetadataRecord>;
 
@@ -59,8 +62,8 @@ pub struct MirrorStep {
 /// The work of a mirror's leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorStepKind {
-    /// Its log is empty.
-    Cleared,
+    /// Its log is truncated.
+    Truncated,
     /// Its barrier is committed. The report is the last one of a copier.
     Promoted(Promotion, Option<Report>),
 }
@@ -97,13 +100,9 @@ pub(crate) fn alter(
             let source_origins = Origin::updated(&mirror.source_origins, reported);
             vec![store(Mirror { source_origins, ..mirror.clone() })]
         }),
-        (Change::Promote, Some((MirrorState::Mirroring, mirror))) => {
-            let mut mirror = Mirror { state: MirrorState::Promoting, ..mirror.clone() };
-            for (partition, assigned) in mirror.partitions.iter_mut().zip(&topic.partitions) {
-                partition.promotion_epoch = assigned.leader_epoch.wrapping_add(1);
-            }
-            Ok(in_new_epochs(topic, mirror))
-        }
+        (Change::RecoveryPoint(parts), _) => store_recovery_point(image, parts),
+        (Change::PromoteTogether { topics, discards }, _) => promote_together(image, topics, *discards),
+        (Change::Promote, Some((MirrorState::Mirroring, mirror))) => Ok(promote(topic, mirror, false)),
         (Change::Promote, None | Some((MirrorState::ReadOnly, _))) => Err(not_a_mirror()),
         (Change::MakeReadOnly, None | Some((MirrorState::Promoted, _))) => {
             let mirror =
@@ -119,6 +118,47 @@ pub(crate) fn alter(
         }
         (Change::Promote | Change::MakeReadOnly | Change::MakeWritable, _) => Ok(Vec::new()),
     }
+}
+
+fn store_recovery_point(
+    image: &MetadataImage,
+    parts: &[(Uuid, i32, RecoveryPoint)],
+) -> Result<Records, TopicError> {
+    let mut records = Records::new();
+    for (id, generation, point) in parts {
+        let mirror = image.mirrors.get(*id).ok_or(TopicError::UnknownId(*id))?;
+        mirror
+            .check_copier(*generation)
+            .map_err(|reason| TopicError::Mirror(PRODUCER_FENCED, reason.into()))?;
+        if point.partitions.iter().any(|one| !(0..=one.end).contains(&one.stable) || one.end > OFFSET_MAX) {
+            return Err(TopicError::InvalidRequest("the recovery point has an invalid offset".into()));
+        }
+        records.push(store_point(mirror, Some(point)));
+    }
+    Ok(records)
+}
+
+fn promote_together(image: &MetadataImage, topics: &[Uuid], discards: bool) -> Result<Records, TopicError> {
+    let mut records = Records::new();
+    for &id in BTreeSet::from_iter(topics) {
+        let (topic, mirror) =
+            image.topics.by_id(id).zip(image.mirrors.get(id)).ok_or(TopicError::UnknownId(id))?;
+        if mirror.state == MirrorState::Mirroring {
+            records.extend(promote(topic, mirror, discards));
+        }
+    }
+    Ok(records)
+}
+
+fn promote(topic: &TopicImage, mirror: &Mirror, discards: bool) -> Records {
+    let mut mirror = Mirror { state: MirrorState::Promoting, ..mirror.clone() };
+    for (index, (partition, assigned)) in mirror.partitions.iter_mut().zip(&topic.partitions).enumerate() {
+        partition.promotion_epoch = assigned.leader_epoch.wrapping_add(1);
+        if let Some(point) = mirror.recovery_point.as_ref().filter(|_| discards) {
+            partition.truncation.get_or_insert(point.partition(index).end);
+        }
+    }
+    in_new_epochs(topic, mirror)
 }
 
 fn create(
@@ -229,7 +269,9 @@ fn change_partitions(
             .map_err(|reason| TopicError::InvalidRequest(format!("{name}-{index}: {reason}")))?;
     }
     changed.retain(|index, partition| mirror.partition(*index) != Some(&*partition));
-    Ok(changed.into_iter().map(|(index, partition)| store_partition(mirror, index, partition)).collect())
+    let loses_point = changed.values().any(|partition| partition.truncation.is_some());
+    let records = changed.into_iter().map(|(index, partition)| store_partition(mirror, index, partition));
+    Ok(records.chain(loses_point.then(|| store_point(mirror, None))).collect())
 }
 
 /// Returns the records for a leader's report; `None` if it is outdated. The next leader then repeats the step.
@@ -239,8 +281,8 @@ pub(crate) fn complete(image: &MetadataImage, step: &MirrorStep) -> Option<Recor
     let mut partition =
         mirror.partition(index).filter(|_| assigned.leader_epoch == step.leader_epoch)?.clone();
     match &step.kind {
-        MirrorStepKind::Cleared if partition.is_clearing => {
-            partition.is_clearing = false;
+        MirrorStepKind::Truncated if partition.truncation.is_some() => {
+            partition.truncation = None;
             // As after an unclean election, the other replicas give up their records, and cannot lead before that.
             let change = PartitionChangeRecord {
                 leader: Some(assigned.leader),
@@ -277,6 +319,10 @@ fn store(mirror: Mirror) -> MetadataRecord {
 
 fn store_partition(mirror: &Mirror, index: i32, partition: MirrorPartition) -> MetadataRecord {
     MetadataRecord::Mirror(MirrorRecord::Partition(mirror.topic_id, index, Box::new(partition)))
+}
+
+fn store_point(mirror: &Mirror, point: Option<&RecoveryPoint>) -> MetadataRecord {
+    MetadataRecord::Mirror(MirrorRecord::RecoveryPoint(mirror.topic_id, point.cloned().map(Box::new)))
 }
 
 fn in_new_epochs(topic: &TopicImage, mirror: Mirror) -> Records {

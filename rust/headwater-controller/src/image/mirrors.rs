@@ -32,6 +32,11 @@ impl MirrorsImage {
         match record {
             MirrorRecord::Topic(mirror) => drop(self.0.insert(mirror.topic_id, Arc::new((**mirror).clone()))),
             MirrorRecord::Remove(topic_id) => drop(self.0.remove(topic_id)),
+            MirrorRecord::RecoveryPoint(topic_id, point) => {
+                let missing = || RecordError::Mismatch(format!("{topic_id} is not a mirror"));
+                let mirror = self.0.get_mut(topic_id).ok_or_else(missing)?;
+                Arc::make_mut(mirror).recovery_point = point.as_deref().cloned();
+            }
             MirrorRecord::Partition(topic_id, index, partition) => {
                 let mirror = self.0.get_mut(topic_id).map(Arc::make_mut);
                 let slot = mirror.and_then(|mirror| mirror.partitions.get_mut(usize::try_from(*index).ok()?));

@@ -18,7 +18,7 @@ mod tests;
 
 pub(crate) use codec::{Decoder, Encoder};
 use headwater_access::Change;
-use headwater_mirror::{Mirror, MirrorPartition};
+use headwater_mirror::{Mirror, MirrorPartition, RecoveryPoint};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -235,6 +235,8 @@ pub(crate) enum MirrorRecord {
     Partition(Uuid, i32, Box<MirrorPartition>),
     /// Makes the topic an ordinary one.
     Remove(Uuid),
+    /// Sets or removes the recovery point.
+    RecoveryPoint(Uuid, Option<Box<RecoveryPoint>>),
 }
 
 /// All types of metadata records.

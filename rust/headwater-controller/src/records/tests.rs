@@ -3,7 +3,10 @@
 use headwater_access::{
     Acl, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind, Verifier,
 };
-use headwater_mirror::{Aborted, Gap, MirrorState, Origin, Promotion, Report, Source, StopKind, Stopped};
+use headwater_mirror::{
+    Aborted, Gap, MirrorState, Origin, PointGroup, PointPartition, Promotion, Report, Source, StopKind,
+    Stopped,
+};
 use headwater_record::Uuid;
 use proptest::collection::vec;
 use proptest::option;
@@ -260,7 +263,7 @@ fn the_format_of_a_mirror_does_not_change() {
         stopped: Some(Stopped { kind: StopKind::Truncated, message: "s".into(), hint: Some("h".into()) }),
         gaps: vec![Gap { offsets: 8..9, reason: "g".into() }],
         has_merged_gaps: true,
-        is_clearing: false,
+        truncation: None,
         promotion_epoch: 10,
         promotion: Some(Promotion { end: 11, barrier: 12, aborted_count: 13, aborted }),
     };
@@ -281,9 +284,20 @@ fn the_format_of_a_mirror_does_not_change() {
             is_growing: true,
             is_planned: false,
         }],
+        recovery_point: Some(RecoveryPoint {
+            time_ms: 1,
+            is_exact: true,
+            partitions: vec![PointPartition { end: 3, stable: 2 }],
+            groups: vec![PointGroup {
+                name: Some("g".into()),
+                is_share: false,
+                is_stopped: true,
+                offsets: vec![(4, 5, "m".into())],
+            }],
+        }),
     };
     let golden = [
-        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 130, 0, 1, b't'][..],
+        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 147, 0, 1, b't'][..],
         &[7; 16],
         &[1, b'c', 1, b'u'],
         &[8; 16],
@@ -297,6 +311,7 @@ fn the_format_of_a_mirror_does_not_change() {
         &[1, 22],
         &[b'A'; 22],
         &[1, 2, 4, 1, 6, 8, 10, 1, 0],
+        &[1, 2, 1, 1, 6, 4, 1, 1, 1, b'g', 0, 1, 1, 8, 10, 1, b'm'],
     ]
     .concat();
     let batch = [MetadataRecord::Mirror(MirrorRecord::Topic(Box::new(mirror)))];

@@ -9,6 +9,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use headwater_protocol::DecodeError;
 
 use super::records;
+use super::state::TransactionState;
 use super::transaction::Transaction;
 use crate::shard::{Name, ReplayError, SnapshotChunk};
 
@@ -25,6 +26,8 @@ struct StoredTransaction {
 pub(super) struct DurableState {
     /// Boxed, because ascending ids leave the nodes of the map half empty.
     ids: BTreeMap<Name, Box<StoredTransaction>>,
+    /// The number of ids in the state PrepareCommit.
+    committing: usize,
     /// The offset of the first record of an unknown type. Compaction must keep the log from there on.
     foreign_from: Option<i64>,
     /// Uncommitted changes with the previous value, oldest first.
@@ -67,10 +70,21 @@ impl DurableState {
     }
 
     fn put(&mut self, id: &Name, new: Option<Box<StoredTransaction>>) -> Option<Box<StoredTransaction>> {
-        match new {
+        let count = |kept: Option<&StoredTransaction>| {
+            usize::from(kept.is_some_and(|kept| kept.transaction.state == TransactionState::PrepareCommit))
+        };
+        self.committing += count(new.as_deref());
+        let previous = match new {
             Some(new) => self.ids.insert(id.clone(), new),
             None => self.ids.remove(id),
-        }
+        };
+        self.committing -= count(previous.as_deref());
+        previous
+    }
+
+    /// Returns whether a transaction may have its commit marker in some partitions, but not in all.
+    pub(super) fn is_committing(&self) -> bool {
+        self.committing > 0
     }
 
     /// Everything below `offset` is committed: its undo log entries are no longer needed.

@@ -30,6 +30,13 @@ pub enum TransactionRequest {
     List(Arc<ListRequest>),
     /// Lets the open transactions of these principals time out now. Answered with [`TransactionReply::Ended`].
     TimeOut(Arc<[String]>),
+    /// Makes new commits wait, for a pause with this id. Answered with [`TransactionReply::Settled`], as are the next
+    /// two.
+    PauseCommits(u64),
+    /// Asks again whether the commits from before the pause are complete.
+    CheckCommits(u64),
+    /// Ends the pause.
+    ResumeCommits(u64),
 }
 
 /// The answer to a [`TransactionRequest`].
@@ -45,6 +52,8 @@ pub enum TransactionReply {
     Described(Option<DescribedTransaction>),
     /// To [`TransactionRequest::List`].
     Listed(Vec<ListedTransaction>),
+    /// Whether no commit was decided since the pause began, and all earlier ones have all their markers.
+    Settled(bool),
 }
 
 /// A change to the state of a transactional id.

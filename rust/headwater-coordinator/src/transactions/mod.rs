@@ -25,6 +25,7 @@ mod config;
 mod durable;
 mod error;
 mod message;
+mod pause;
 mod records;
 mod state;
 mod transaction;
@@ -37,6 +38,8 @@ use durable::DurableState;
 pub use error::TransactionError;
 use headwater_record::TopicPartition;
 pub use message::*;
+pub use pause::COMMIT_PAUSE_MS_MAX;
+use pause::Pause;
 use records::ID_BYTES_MAX;
 pub use state::TransactionState;
 use transaction::{Step, Transaction};
@@ -77,7 +80,7 @@ enum Timer {
     Expiry,
 }
 
-/// A request that came while a transaction was ending.
+/// A request that came while a transaction was ending, or while commits were paused.
 #[derive(Debug)]
 struct Waiting {
     token: ReplyToken,
@@ -98,6 +101,7 @@ pub struct TransactionShard {
     /// learns it from the producer's next request.
     principals: BTreeMap<Name, Name>,
     waiting: BTreeMap<Name, VecDeque<Waiting>>,
+    pause: Option<Pause>,
     timers: TimerQueue<Timer>,
     /// The time of the last call.
     now_ms: i64,
@@ -114,6 +118,7 @@ impl TransactionShard {
             replaced: BTreeMap::new(),
             principals: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            pause: None,
             timers: TimerQueue::default(),
             now_ms: 0,
             clock_error_ms: 0,
@@ -195,6 +200,12 @@ impl TransactionShard {
         version: TransactionVersion,
     ) -> Result<Step, TransactionError> {
         let step = self.known(&request.id)?.end(producer, commit, version, request.fresh_id, now_ms)?;
+        if matches!(&step, Step::Next(next) if next.state == TransactionState::PrepareCommit) {
+            if self.is_paused() {
+                return Ok(Step::Wait);
+            }
+            self.pause = None;
+        }
         if matches!(step, Step::Next(_)) && version == TransactionVersion::V2 {
             self.replaced.insert(request.id.clone(), producer.epoch);
         }
@@ -242,12 +253,13 @@ impl TransactionShard {
     /// Retries the first request that waited for a transaction to end. Only one at a time: its records must be replayed
     /// before the next request is handled.
     fn retry_first_waiting(&mut self, now_ms: i64, id: Name) -> Decision<Self> {
+        let is_paused = self.is_paused();
         let Some(queue) = self.waiting.get_mut(&id) else { return Decision::default() };
         let first = queue.pop_front();
         match queue.front() {
             Some(next) => {
                 let is_ending = self.durable.get(&id).is_some_and(|current| current.state.is_ending());
-                let look_at = if is_ending { next.until_ms } else { now_ms };
+                let look_at = if is_ending || is_paused { next.until_ms } else { now_ms };
                 self.timers.schedule(Timer::Waiting(id), look_at);
             }
             None => drop(self.waiting.remove(&id)),
@@ -354,6 +366,9 @@ impl Shard for TransactionShard {
             TransactionRequest::List(request) => {
                 Decision::reply(token, TransactionReply::Listed(self.list(now_ms, &request)))
             }
+            TransactionRequest::PauseCommits(id) => Decision::reply(token, self.pause_commits(id)),
+            TransactionRequest::CheckCommits(id) => Decision::reply(token, self.check_commits(id)),
+            TransactionRequest::ResumeCommits(id) => Decision::reply(token, self.resume_commits(id)),
             TransactionRequest::TimeOut(removed) => {
                 for (id, principal) in &self.principals {
                     let timeout = Timer::Timeout(id.clone());
@@ -388,6 +403,9 @@ impl Shard for TransactionShard {
 
     fn clock_moved(&mut self, by_ms: i64) {
         self.timers.shift(by_ms);
+        if let Some(pause) = &mut self.pause {
+            pause.until_ms = pause.until_ms.saturating_add(by_ms);
+        }
         for waiting in self.waiting.values_mut().flatten() {
             waiting.until_ms = waiting.until_ms.saturating_add(by_ms);
         }

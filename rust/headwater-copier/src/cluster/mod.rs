@@ -1,6 +1,7 @@
 //! A Kafka cluster as a source. It is only read, and only the records need a permission.
 
 mod fetch;
+mod recovery_point;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,7 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_client::admin::{ConfigEntry, ConfigResource, OffsetSpec};
+use headwater_client::mirror::PointTopics;
 use headwater_client::{Admin, ClientError, ErrorCode, IsolationLevel};
+use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use headwater_registry::Registry;
@@ -36,22 +39,29 @@ pub(crate) struct ClusterSource {
     registry: Registry,
     job: Job,
     is_headwater: OnceCell<bool>,
+    /// The next recovery point, while it waits for open transactions.
+    unsettled: Mutex<Option<recovery_point::Unsettled>>,
 }
 
 impl ClusterSource {
     /// Without a `registry`, the schemas come from the cluster's topic `_schemas`.
     pub(crate) fn new(admin: Admin, registry: Option<Registry>, job: &Job) -> Self {
         let registry = registry.unwrap_or_else(|| Registry::in_cluster(admin.clone()));
-        Self { admin, registry, job: job.clone(), is_headwater: OnceCell::new() }
+        Self { admin, registry, job: job.clone(), is_headwater: OnceCell::new(), unsettled: Mutex::default() }
     }
 
-    async fn find_topics(&self, selection: &Selection) -> Result<Vec<SourceTopic>> {
+    async fn topic_names(&self, selection: &Selection) -> Result<BTreeSet<String>> {
         let mut names = BTreeSet::from_iter(selection.names().map(str::to_owned));
         if selection.has_patterns() {
             let all = self.admin.list_topics(false).await.map_err(Error::Source)?;
             names.extend(all.into_iter().map(|topic| topic.name).filter(|name| selection.matches(name)));
         }
         names.remove(headwater_registry::TOPIC);
+        Ok(names)
+    }
+
+    async fn find_topics(&self, selection: &Selection) -> Result<Vec<SourceTopic>> {
+        let names = self.topic_names(selection).await?;
         let names = Vec::from_iter(names.iter().map(String::as_str));
         let image =
             self.admin.client().refresh_metadata(&names, METADATA_WAIT).await.map_err(Error::Source)?;
@@ -92,38 +102,49 @@ impl ClusterSource {
     }
 
     async fn find_groups(&self, selection: &Selection) -> Result<BTreeMap<String, SourceGroup>> {
-        let mut found = BTreeMap::new();
+        self.read_groups(self.group_names(selection).await?).await
+    }
+
+    /// Returns the selected groups, each with whether it is a share group.
+    async fn group_names(&self, selection: &Selection) -> Result<BTreeMap<String, bool>> {
+        let mut names = BTreeMap::from_iter(selection.names().map(|name| (name.to_owned(), false)));
         if selection.include.is_empty() {
-            return Ok(found);
+            return Ok(names);
         }
-        let mut names = BTreeSet::from_iter(selection.names().map(str::to_owned));
         let listed = match self.admin.list_groups().await {
             Err(error) if error.is_authorization() => Vec::new(),
             listed => listed.map_err(Error::Source)?,
         };
-        let shared = BTreeSet::from_iter(
-            listed.iter().filter(|group| group.is_share()).map(|group| group.group_id.clone()),
+        let selected = listed.iter().filter(|group| selection.matches(&group.group_id));
+        names.extend(selected.map(|group| (group.group_id.clone(), group.is_share())));
+        Ok(names)
+    }
+
+    fn warn_of_denied(&self, group: &str) {
+        self.job.warn(
+            format!("the source denies reading the offsets of the group `{group}`")
+                .with_hint("allow Describe on the group"),
         );
-        names.extend(listed.into_iter().map(|group| group.group_id).filter(|name| selection.matches(name)));
+    }
+
+    async fn read_groups(&self, names: BTreeMap<String, bool>) -> Result<BTreeMap<String, SourceGroup>> {
+        let mut found = BTreeMap::new();
         for names in Vec::from_iter(names).chunks(GROUPS_IN_FLIGHT_MAX) {
-            let calls = Vec::from_iter(names.iter().map(|name| self.admin.list_group_offsets(name, None)));
-            for (outcome, name) in join_all(calls).await.into_iter().zip(names) {
+            let calls =
+                Vec::from_iter(names.iter().map(|(name, _)| self.admin.list_group_offsets(name, None)));
+            for (outcome, (name, is_share)) in join_all(calls).await.into_iter().zip(names) {
                 match outcome {
                     Ok(offsets) => {
                         let committed =
                             offsets.into_iter().filter_map(|(partition, one)| Some((partition, one?)));
-                        let mut group =
-                            SourceGroup { is_share: shared.contains(name), offsets: committed.collect() };
+                        let mut group = SourceGroup { is_share: *is_share, offsets: committed.collect() };
                         if group.is_share {
                             // Without the lag, the group only gets more records again.
                             Box::pin(self.skip_finished(name, &mut group.offsets)).await.ok();
                         }
                         found.insert(name.clone(), group);
                     }
-                    Err(error) if error.is_authorization() => self.job.warn(
-                        format!("the source denies reading the offsets of the group `{name}`")
-                            .with_hint("allow Describe on the group"),
-                    ),
+                    Err(error) if error.is_authorization() => self.warn_of_denied(name),
                     Err(error) if error.is(ErrorCode::GroupIdNotFound) => {}
                     Err(error) => return Err(Error::Source(error)),
                 }
@@ -199,6 +220,14 @@ impl Source for ClusterSource {
 
     fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>> {
         Box::pin(self.find_groups(selection))
+    }
+
+    fn recovery_point<'a>(
+        &'a self,
+        topics: &'a Selection,
+        groups: &'a Selection,
+    ) -> Answer<'a, Option<PointTopics>> {
+        Box::pin(self.take_point(topics, groups))
     }
 
     fn registry(&self) -> Registry {

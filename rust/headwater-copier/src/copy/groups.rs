@@ -1,8 +1,6 @@
-//! Copies the committed offsets of groups.
+//! Commits the group offsets of a recovery point in the target.
 //!
-//! An offset beyond the end of the log would make a consumer reset its position. So offsets are limited to what the
-//! target has committed, and are written again as that grows. They get no leader epoch, because the target has other
-//! epochs and a consumer would assume a truncation.
+//! They get no leader epoch, because the target has other epochs and a consumer would assume a truncation.
 //!
 //! Of a share group, only the start offsets are copied. Writing one also forgets which later records are finished.
 
@@ -10,12 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_client::admin::GroupType;
-use headwater_client::{ClientError, ErrorCode, OffsetAndMetadata};
+use headwater_client::mirror::{PointGroup, RecoveryPoint};
+use headwater_client::{Admin, ClientError, ErrorCode, OffsetAndMetadata};
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
-use super::topic::Memo;
+use super::points::Parts;
+use super::topic::Topic;
 use super::{Context, Role};
 use crate::error::{Error, Result};
 use crate::selection::matches;
@@ -23,6 +23,8 @@ use crate::source::{GroupOffsets, SourceGroup};
 
 /// How often unchanged offsets are written again. They would expire in the target, where their group has no members.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
+/// How often a group with unchanged offsets is checked for consumers in the target.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Groups(BTreeMap<String, Group>);
@@ -32,9 +34,12 @@ struct Group {
     /// What this run has written. Any other offset in these partitions comes from a consumer.
     written: GroupOffsets,
     written_at: Option<Instant>,
+    checked_at: Option<Instant>,
     /// Whether a commit has failed, which may still have been applied.
     is_uncertain: bool,
     is_in_use: bool,
+    /// Whether the target has rejected offsets, or has higher ones.
+    is_incomplete: bool,
     is_share: bool,
 }
 
@@ -44,12 +49,26 @@ impl Groups {
         copied.map(|(name, _)| name.clone()).collect()
     }
 
-    /// `reversed` are the target topics that were the source before. Their groups have had members, but have moved.
-    pub(super) async fn copy(&mut self, context: &Context<'_>, reversed: &BTreeSet<String>) -> Result<()> {
+    pub(super) fn is_stopped(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|group| group.is_in_use || group.is_incomplete)
+    }
+
+    /// Makes the next copy look at the groups in the target, even if their offsets have not changed.
+    pub(super) fn check_again(&mut self) {
+        self.0.values_mut().for_each(|group| group.checked_at = None);
+    }
+
+    pub(super) async fn copy(
+        &mut self,
+        context: &Context<'_>,
+        topics: &BTreeMap<String, Topic>,
+        parts: &Parts,
+    ) -> Result<()> {
         let Context { source, options, job, .. } = context;
-        let mut found = source.groups(&options.groups).await?;
-        found
-            .retain(|_, group| group.offsets.keys().any(|name| context.partitions.lock().contains_key(name)));
+        let found = by_name(&mut parts.iter().map(|(name, part)| (topics[name].mirror.topic.as_str(), part)));
+        // The groups of a topic that was the source before have had members, but have moved.
+        let reversed = topics.values().filter(|topic| topic.memo.is_reversed);
+        let reversed = &reversed.map(|topic| topic.mirror.topic.clone()).collect();
         // A cluster does not list the groups that the user may not describe.
         let may_be_hidden = source.admin().is_some() && context.role != Role::Promoter;
         for pattern in &options.groups.include {
@@ -59,31 +78,29 @@ impl Groups {
         }
         self.0.retain(|name, _| found.contains_key(name));
         let mut outcome = Ok(());
-        for (name, SourceGroup { is_share, mut offsets }) in found {
+        for (name, SourceGroup { is_share, offsets: wanted }) in found {
             if is_share {
-                add_unread_partitions(context, &mut offsets);
                 let settings =
                     if source.admin().is_some() { ", and its settings are not copied" } else { "" };
                 job.warn(format!(
                     "the share group `{name}` gets all records after its start offsets, even finished ones{settings}"
                 ));
             }
-            let (wanted, group) = (limited(context, &name, offsets), self.0.entry(name.clone()).or_default());
+            let group = self.0.entry(name.clone()).or_default();
             group.is_share = is_share;
-            let is_current =
-                wanted.iter().all(|(partition, offset)| group.written.get(partition) == Some(offset));
-            let is_due = group.written_at.is_some_and(|time| job.env().now() - time >= RENEWAL_INTERVAL);
-            if (is_current && !is_due) || (group.is_in_use && reversed.is_empty()) {
+            let is_checked = group.checked_at.is_some_and(|time| job.env().now() - time < CHECK_INTERVAL);
+            if is_checked && group.has_written(&wanted) {
                 continue;
             }
             match group.commit(context, &name, wanted, reversed).await {
                 Err(error) if error.retriable() => outcome = Err(Error::Target(error)),
                 Err(error) => {
+                    group.is_incomplete = true;
                     job.warn(error.context(&format!("the offsets of the group `{name}` are not copied")))
                 }
                 Ok(()) if group.is_in_use => job.warn(
                     format!("the group `{name}` has been used in the target, so its offsets are not copied")
-                        .with_hint("to copy them, delete it there and start again"),
+                        .with_hint("to copy them, delete it there"),
                 ),
                 Ok(()) => {}
             }
@@ -93,6 +110,10 @@ impl Groups {
 }
 
 impl Group {
+    fn has_written(&self, offsets: &GroupOffsets) -> bool {
+        offsets.iter().all(|(partition, offset)| self.written.get(partition) == Some(offset))
+    }
+
     async fn commit(
         &mut self,
         context: &Context<'_>,
@@ -100,7 +121,7 @@ impl Group {
         mut wanted: GroupOffsets,
         reversed: &BTreeSet<String>,
     ) -> std::result::Result<(), ClientError> {
-        let target = context.target;
+        let (target, now) = (context.target, context.job.env().now());
         let (has_members, had_members) = match target.describe_groups(&[name]).await?.remove(name) {
             Some(Ok(group))
                 if group.state != "Dead" && (group.group_type == GroupType::Share) != self.is_share =>
@@ -116,7 +137,12 @@ impl Group {
             _ => (false, false),
         };
         let stored = target.list_group_offsets(name, None).await?;
-        self.is_in_use = has_members;
+        self.checked_at = Some(now);
+        // A group that was deleted in the target gets its offsets again.
+        let is_stored = |partition: &TopicPartition| stored.get(partition).is_some_and(Option::is_some);
+        self.written.retain(|partition, _| is_stored(partition));
+        self.is_in_use =
+            has_members || (self.is_in_use && reversed.is_empty() && wanted.keys().any(is_stored));
         let mut ahead = BTreeSet::new();
         for (partition, offset) in &wanted {
             let Some(Some(stored)) = stored.get(partition) else { continue };
@@ -140,7 +166,8 @@ impl Group {
             return Ok(());
         }
         // Either a consumer has committed in the target, or the group was reset in the source since the last run.
-        if !ahead.is_empty() {
+        self.is_incomplete = !ahead.is_empty();
+        if self.is_incomplete {
             wanted.retain(|partition, _| !ahead.contains(partition));
             context.job.warn(
                 format!(
@@ -150,18 +177,18 @@ impl Group {
                 .with_hint("to copy the lower ones, delete the group in the target"),
             );
         }
+        if self.has_written(&wanted) && self.written_at.is_some_and(|time| now - time < RENEWAL_INTERVAL) {
+            return Ok(());
+        }
         self.is_uncertain = true;
-        let outcomes = if self.is_share {
-            let mut changed = wanted.clone();
+        let mut changed = wanted.clone();
+        if self.is_share {
             changed
                 .retain(|partition, offset| stored.get(partition).and_then(Option::as_ref) != Some(offset));
-            target.alter_share_group_offsets(name, &changed).await
-        } else {
-            target.alter_group_offsets(name, &wanted).await
-        };
-        outcomes?.into_values().try_for_each(|outcome| outcome)?;
+        }
+        write_offsets(target, name, self.is_share, &changed).await?;
         (self.written, self.is_uncertain) = (wanted, false);
-        self.written_at = Some(context.job.env().now());
+        self.written_at = Some(now);
         Ok(())
     }
 }
@@ -174,33 +201,62 @@ fn is_copied(context: &Context<'_>, target: &TopicPartition, offset: i64) -> boo
         .any(|one| one.target == *target && one.log.is_some_and(|log| offset <= log.high_watermark))
 }
 
-/// Starts a share group at the beginning of the other partitions of its topics. Without a start offset, it would skip
-/// the records that are waiting there.
-fn add_unread_partitions(context: &Context<'_>, offsets: &mut GroupOffsets) {
-    for topic in BTreeSet::from_iter(offsets.keys().map(|name| name.topic.clone())) {
-        for (name, partition) in context.partitions_where(Some(&topic), &|_| true) {
-            if let Some(log) = partition.log {
-                offsets.entry(name).or_insert(log.start.into());
+pub(crate) async fn write_offsets(
+    target: &Admin,
+    group: &str,
+    is_share: bool,
+    offsets: &GroupOffsets,
+) -> std::result::Result<(), ClientError> {
+    let outcomes = match is_share {
+        true => target.alter_share_group_offsets(group, offsets).await?,
+        false => target.alter_group_offsets(group, offsets).await?,
+    };
+    outcomes.into_values().collect()
+}
+
+/// Returns the groups in the parts of a recovery point, which are given with the names of their topics.
+pub(crate) fn by_name(
+    parts: &mut dyn Iterator<Item = (&str, &RecoveryPoint)>,
+) -> BTreeMap<String, SourceGroup> {
+    let mut groups = BTreeMap::<String, SourceGroup>::new();
+    for (topic, part) in parts {
+        for PointGroup { name, is_share, offsets, .. } in part.groups.iter().cloned() {
+            let Some(name) = name.filter(|_| !offsets.is_empty()) else { continue };
+            let group = groups.entry(name).or_default();
+            group.is_share = is_share;
+            group.offsets.extend(offsets.into_iter().map(|(index, offset, metadata)| {
+                (
+                    TopicPartition::new(topic, index),
+                    OffsetAndMetadata { offset, leader_epoch: None, metadata },
+                )
+            }));
+        }
+    }
+    groups
+}
+
+/// Limits the offsets of groups to the copied logs, which begin at `starts`. An offset outside would make a consumer
+/// reset its position.
+pub(super) fn limit(context: &Context<'_>, topic: &Topic, starts: &[i64], part: &mut RecoveryPoint) {
+    for PointGroup { name, is_share, offsets, .. } in &mut part.groups {
+        offsets.retain(|(index, ..)| (*index as usize) < starts.len());
+        if *is_share {
+            // Without a start offset, a share group would skip the records that are waiting in a partition.
+            let known = BTreeSet::from_iter(offsets.iter().map(|one| one.0));
+            let unread = (0..).zip(starts).filter(|(index, _)| !known.contains(index));
+            offsets.extend(unread.map(|(index, start)| (index, *start, String::new())));
+        }
+        for (index, offset, _) in offsets {
+            let (start, end) = (starts[*index as usize], part.partitions[*index as usize].end);
+            *offset = end.min(*offset);
+            if *offset < start && topic.memo.has_start {
+                *offset = start;
+                context.job.warn(format!(
+                    "the group `{}` has not read all records of `{}` before the start of the copy, and skips them",
+                    name.as_deref().unwrap_or_default(),
+                    topic.source.name
+                ));
             }
         }
     }
-}
-
-/// Returns the offsets for the target's partitions.
-fn limited(context: &Context<'_>, group: &str, offsets: GroupOffsets) -> GroupOffsets {
-    let (partitions, mut limited) = (context.partitions.lock(), GroupOffsets::new());
-    for (name, OffsetAndMetadata { mut offset, metadata, .. }) in offsets {
-        let Some(partition) = partitions.get(&name) else { continue };
-        let Some(log) = partition.log else { continue };
-        if offset < log.start && Memo::of(&partition.mirror).is_some_and(|memo| memo.has_start) {
-            offset = log.start;
-            context.job.warn(format!(
-                "the group `{group}` has not read all records of `{}` before the start of the copy, and skips them",
-                name.topic
-            ));
-        }
-        let offset = offset.min(log.high_watermark);
-        limited.insert(partition.target.clone(), OffsetAndMetadata { offset, leader_epoch: None, metadata });
-    }
-    limited
 }

@@ -4,8 +4,9 @@
 //! - Rounds do everything else: they find topics, copy schemas, settings and group offsets, and give the pump its
 //!   partitions. Each step can be repeated, so the next round makes up for one that has failed.
 
-mod groups;
+pub(crate) mod groups;
 mod partition;
+mod points;
 mod pump;
 pub(crate) mod subjects;
 pub(crate) mod topic;
@@ -14,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use groups::Groups;
 use headwater_client::mirror::{Change, MirrorDescription, MirrorState};
 use headwater_client::{Admin, ErrorCode, Origin};
 use headwater_env::sync::Mutex;
@@ -23,6 +23,7 @@ use headwater_macros::boxed;
 use headwater_record::TopicPartition;
 use headwater_registry::Registry;
 use partition::{Goal, Partition, Phase};
+use points::Points;
 use subjects::Subjects;
 use tokio::sync::watch;
 use topic::{ClusterIds, Topic};
@@ -30,7 +31,7 @@ use topic::{ClusterIds, Topic};
 use crate::cluster::{ClusterSource, check_found, cluster_id};
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::options::Options;
+use crate::options::{Beyond, Options};
 use crate::promotion::make_writable;
 use crate::source::{Answer, Source, SourceTopic};
 use crate::status::{Report, describe};
@@ -195,7 +196,7 @@ struct Rounds<'a> {
     /// Topics that a following job cannot copy, with the reason. They must not end the copy of the others.
     refused: BTreeMap<String, Explanation>,
     subjects: Subjects,
-    groups: Groups,
+    points: Points,
     registry: Registry,
 }
 
@@ -209,7 +210,7 @@ impl<'a> Rounds<'a> {
             promoted: BTreeSet::new(),
             refused: BTreeMap::new(),
             subjects: Subjects::new(context.source.registry(), registry.clone()),
-            groups: Groups::default(),
+            points: Points::default(),
             registry,
         }
     }
@@ -220,14 +221,15 @@ impl<'a> Rounds<'a> {
             let began = job.env().now();
             if let Some(goal) = job.open_goal().filter(|goal| job.follows() && pursued != Some(*goal)) {
                 pursued = Some(goal);
+                self.points.renew_goal();
                 context.partitions.lock().values_mut().for_each(|partition| partition.goal = Goal::Unknown);
             }
             let mut is_complete = Box::pin(self.prepare()).await?;
-            // Read before the schemas and the groups, so that these are at least as new as the records.
+            // Read before the schemas, so that these are at least as new as the records.
             let has_caught_up = is_complete && context.has_caught_up();
             if !self.topics.is_empty() && (has_caught_up || job.follows()) {
                 is_complete &= context.succeeded("schemas", Box::pin(self.copy_schemas()).await)?;
-                is_complete &= context.succeeded("groups", Box::pin(self.copy_groups()).await)?;
+                is_complete &= self.advance_point().await? && (!has_caught_up || self.points.has_caught_up());
             }
             let is_over = !job.follows() || self.is_all_promoted();
             is_complete &=
@@ -242,7 +244,11 @@ impl<'a> Rounds<'a> {
             let is_waiting = |one: &Partition| one.phase == Phase::Detached || one.goal == Goal::Unknown;
             is_complete &=
                 !context.partitions.lock().values().any(|one| is_waiting(one) && !one.is_stopped());
-            job.pause(if is_complete { ROUND_INTERVAL } else { RETRY_INTERVAL }).await;
+            if is_complete {
+                self.pause().await?
+            } else {
+                job.pause(RETRY_INTERVAL).await
+            }
             tokio::time::sleep_until(began + ROUND_INTERVAL_MIN).await;
         }
     }
@@ -264,7 +270,10 @@ impl<'a> Rounds<'a> {
                 topic.update(context).await?;
                 topic.add_partitions(context).await?;
             }
-            partition::set_goals(context, &self.topics).await
+            if !context.job.follows() && !self.topics.is_empty() {
+                self.points.take(context).await?;
+            }
+            partition::set_goals(context, &self.topics, &self.points).await
         };
         is_complete &= context.succeeded("partitions", Box::pin(updated).await)?;
         // After the goals, so that the origins cover them, and before the first record is copied.
@@ -393,6 +402,7 @@ impl<'a> Rounds<'a> {
             }
             job.update(|progress| progress.state = "running");
         }
+        self.points.note_search();
         self.ids = Some(ids);
         Ok(())
     }
@@ -423,14 +433,24 @@ impl<'a> Rounds<'a> {
         self.subjects.copy(&names, &options.subjects, job).await
     }
 
-    async fn copy_groups(&mut self) -> Result<()> {
-        let reversed = self
-            .topics
-            .values()
-            .filter(|topic| topic.memo.is_reversed)
-            .map(|topic| topic.mirror.topic.clone())
-            .collect();
-        self.groups.copy(self.context, &reversed).await
+    /// Returns whether every step has succeeded.
+    async fn advance_point(&mut self) -> Result<bool> {
+        let context = self.context;
+        // While the source gives no new point, the copy can still reach an earlier one.
+        let is_taken = context.succeeded("recovery point", Box::pin(self.points.take(context)).await)?;
+        Ok(context.succeeded("groups", Box::pin(self.points.store(context, &self.topics)).await)? && is_taken)
+    }
+
+    /// Waits for the next round. Recovery points are more frequent, because they limit what a disaster costs.
+    async fn pause(&mut self) -> Result<()> {
+        let job = self.context.job;
+        if tokio::time::timeout(points::INTERVAL, job.pause(ROUND_INTERVAL)).await.is_err() {
+            if job.follows() && !self.topics.is_empty() {
+                self.advance_point().await?;
+            }
+            job.pause(ROUND_INTERVAL - points::INTERVAL).await;
+        }
+        Ok(())
     }
 
     async fn store_progress(&mut self, is_last: bool) -> Result<()> {
@@ -474,14 +494,18 @@ impl<'a> Rounds<'a> {
         if self.context.promotes() {
             self.promoted.extend(std::mem::take(&mut self.topics).into_keys());
             let mirrors = self.mirrors_of(self.promoted.iter().collect()).await?;
-            make_writable(target, &mirrors, false, options, job).await?;
+            make_writable(target, &mirrors, Some(Beyond::Keep), options, job).await?;
         }
         self.report().await
     }
 
     async fn report(&self) -> Result<Report> {
         let mirrors = self.mirrors_of(self.topics.keys().chain(&self.promoted).collect()).await?;
-        Ok(Report { groups: self.groups.copied(), schemas: self.subjects.count(), ..Report::of(&mirrors) })
+        Ok(Report {
+            groups: self.points.groups.copied(),
+            schemas: self.subjects.count(),
+            ..Report::of(&mirrors)
+        })
     }
 }
 

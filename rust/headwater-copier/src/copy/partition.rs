@@ -18,6 +18,7 @@ use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
 use super::Context;
+use super::points::Points;
 use super::topic::Topic;
 use crate::error::{Cause, Error, Result, Stop, stop_reason};
 use crate::options::Bound;
@@ -56,7 +57,10 @@ pub(super) struct Partition {
     pub(super) log: Option<Appended>,
     /// The position after what the target has committed.
     pub(super) copied: Option<Position>,
+    pub(super) source_start: i64,
     pub(super) source_end: Option<i64>,
+    /// The first offset that a group needs at the recovery point, and until when the target keeps it for that.
+    pub(super) kept: Option<(i64, Instant)>,
     /// The source's end at the last read that lacked records. Those that have replaced them are below it.
     pub(super) replacements_end: i64,
     /// When the target last received the source's end.
@@ -80,7 +84,9 @@ impl Partition {
             start: None,
             log: None,
             copied: None,
+            source_start: 0,
             source_end: None,
+            kept: None,
             replacements_end: 0,
             reported: None,
         }
@@ -124,7 +130,11 @@ pub(super) fn progress(position: &Position, source_end: Option<i64>) -> Partitio
 }
 
 /// Looks up the start and the end of the partitions whose goal is unknown.
-pub(super) async fn set_goals(context: &Context<'_>, topics: &BTreeMap<String, Topic>) -> Result<()> {
+pub(super) async fn set_goals(
+    context: &Context<'_>,
+    topics: &BTreeMap<String, Topic>,
+    points: &Points,
+) -> Result<()> {
     let Context { source, options, job, .. } = context;
     let unknown = context.partitions_where(None, &|one| one.goal == Goal::Unknown && !one.is_stopped());
     let names = Vec::from_iter(unknown.into_keys());
@@ -155,7 +165,9 @@ pub(super) async fn set_goals(context: &Context<'_>, topics: &BTreeMap<String, T
             }
             _ => log.start,
         };
+        let end = end.or(points.end_of(&name).filter(|_| !job.follows()).map(|end| end.max(start)));
         context.change(&name, &mut |partition| {
+            partition.source_start = log.start;
             partition.goal = Goal::Offset(end.unwrap_or(log.end).min(log.end));
             (partition.start, partition.source_end) = (partition.start.or(Some(start)), Some(log.end));
         });

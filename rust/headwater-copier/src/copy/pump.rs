@@ -16,6 +16,7 @@ use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange, S
 use headwater_client::{ClientError, ErrorCode};
 use headwater_error::{Explain, Explanation};
 use headwater_record::{BatchHeader, TopicPartition, batches};
+use tokio::time::Instant;
 
 use super::Context;
 use super::partition::{Goal, Partition, Phase, progress};
@@ -124,7 +125,10 @@ impl Pump<'_> {
                         context.change(&name, &mut |partition| partition.copied = Some(read.next));
                     }
                     (_, Event::Read(read)) => {
-                        appends.insert(partition.target.clone(), append(&partition, &read));
+                        appends.insert(
+                            partition.target.clone(),
+                            append(&partition, &read, context.job.env().now()),
+                        );
                         reads.push((name, partition.target, read));
                     }
                 }
@@ -206,14 +210,14 @@ impl Pump<'_> {
     /// that the source has had all the time.
     fn include_replacements(&mut self, name: &TopicPartition, read: &Read) {
         let Context { source, options, job, .. } = self.context;
-        if job.follows() || source.admin().is_none() {
+        if source.admin().is_none() {
             return;
         }
         if lacks_records(read) {
             self.context.change(name, &mut |partition| partition.replacements_end = read.log.end);
         }
         let end = self.context.partition(name).map_or(0, |partition| partition.replacements_end);
-        if !(read.next.end..end).contains(&read.next.offset) {
+        if job.follows() || !(read.next.end..end).contains(&read.next.offset) {
             return;
         }
         if options.end.offset.is_some() || options.end.time_ms.is_some() {
@@ -231,6 +235,7 @@ impl Pump<'_> {
         let job = self.context.job;
         self.context.change(name, &mut |partition| {
             (partition.log, partition.copied) = (Some(log), Some(read.next));
+            partition.source_start = read.log.start;
             (partition.source_end, partition.reported) = (Some(read.log.end), Some(job.env().now()));
             if matches!(partition.goal, Goal::Offset(goal) if goal <= read.next.offset) {
                 partition.goal = Goal::Reached;
@@ -318,12 +323,15 @@ fn lacks_records(read: &Read) -> bool {
     count < read.next.offset - first
 }
 
-fn append(partition: &Partition, read: &Read) -> Append {
+fn append(partition: &Partition, read: &Read, now: Instant) -> Append {
+    let expected_end = partition.log.map_or(0, |log| log.end);
+    // Stream processors delete records as soon as they have committed them, which may be after the recovery point.
+    let kept = partition.kept.filter(|(_, until)| now < *until && read.log.start <= expected_end);
     Append {
-        expected_end: partition.log.map_or(0, |log| log.end),
+        expected_end,
         batches: read.batches.clone(),
         next_offset: read.next.offset,
-        source_start: read.log.start,
+        source_start: kept.map_or(i64::MAX, |(offset, _)| offset).min(read.log.start),
         source_end: read.log.end,
         ..partition.probe()
     }

@@ -1,5 +1,6 @@
 //! Makes mirrors writable. The target does the promotion itself; this module decides when, and reports what it costs.
 
+mod forced;
 mod planned;
 mod retention;
 
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headwater_client::admin::ConfigChange;
-use headwater_client::mirror::{Change, Mirror, MirrorState, MirrorStatus, PLANNED_NOTE};
+use headwater_client::mirror::{Change, Mirror, MirrorState, PLANNED_NOTE};
 use headwater_client::{Admin, counted};
 use headwater_error::Explain;
 use headwater_macros::boxed;
@@ -15,9 +16,9 @@ use headwater_registry::Registry;
 
 use crate::copy::subjects;
 use crate::copy::topic::{Memo, change_settings};
-use crate::error::{Error, Result, offsets_text};
+use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::options::Options;
+use crate::options::{Beyond, Options};
 use crate::selection::Selection;
 use crate::status::{Mirrors, Report, describe, select};
 
@@ -36,13 +37,15 @@ pub struct Plan {
 
 /// Makes the selected mirrors writable, after it has changed the settings in `topic_config`. Safe to repeat.
 ///
-/// With a plan, it first copies all that remains, and fails if the source still receives records. Without one, it warns
-/// of what may be missing.
+/// With a plan, it first copies all that remains, and fails if the source still receives records. Without one, groups
+/// continue at the last recovery point, and warnings say what may be missing. If that point is exact and later records
+/// were copied, `beyond` must say what happens to them.
 #[boxed]
 pub async fn promote(
     target: &Admin,
     topics: &Selection,
     plan: Option<Plan>,
+    beyond: Option<Beyond>,
     topic_config: BTreeMap<String, String>,
     job: &Job,
 ) -> Result<Report> {
@@ -57,6 +60,7 @@ pub async fn promote(
         Vec::from_iter(topic_config.clone().into_iter().map(|(key, value)| ConfigChange::Set(key, value)));
     let mut pending = mirrors.clone();
     pending.retain(|_, one| one.mirror.state == MirrorState::Mirroring);
+    let beyond = if plan.is_none() { Some(forced::decide(&pending, beyond, job)?) } else { None };
     if !changes.is_empty() {
         for name in pending.keys() {
             change_settings(target, name, changes.clone()).await.map_err(Error::Target)?;
@@ -68,20 +72,25 @@ pub async fn promote(
             Box::pin(planned::warn_of_uncopied(&plan.source, target, topics, &mirrors, job)).await?;
             Box::pin(planned::drain(plan, target, &pending, &options, job)).await?
         }
-        _ => Report::default(),
+        _ => Report {
+            groups: Box::pin(forced::complete_groups(target, &pending, job)).await?,
+            ..Report::default()
+        },
     };
-    make_writable(target, &mirrors, plan.is_some(), &options, job).await?;
+    make_writable(target, &mirrors, beyond, &options, job).await?;
     if plan.is_none() {
         subjects::warn_of_missing(&Registry::in_cluster(target.clone()), pending.keys(), job).await;
     }
-    let promoted = describe(target, &Vec::from_iter(mirrors.into_keys())).await?;
-    let report = Report { topics: Report::of(&promoted).topics, ..copied };
+    let mut promoted = describe(target, &Vec::from_iter(mirrors.keys().cloned())).await?;
+    let mut report = Report { topics: Report::of(&promoted).topics, ..copied };
     if plan.is_none() {
-        report
-            .topics
-            .iter()
-            .filter(|one| pending.contains_key(&one.topic))
-            .for_each(|one| warn_of_missing(one, job));
+        promoted.retain(|name, _| mirrors[name].mirror.state.is_copy());
+        // A copier that still reaches the source may have stored another point meanwhile.
+        if promoted.iter().any(|(name, one)| one.mirror.recovery_point != mirrors[name].mirror.recovery_point)
+        {
+            report.groups = Box::pin(forced::complete_groups(target, &promoted, job)).await?;
+        }
+        forced::report(&pending, &promoted, job);
     }
     Ok(report)
 }
@@ -103,11 +112,11 @@ pub async fn unlock(admin: &Admin, topics: &Selection) -> Result<Vec<String>> {
     Ok(locked.into_keys().collect())
 }
 
-/// Promotes mirrors as they are.
+/// Promotes mirrors. `beyond` is `None` if a planned promotion has proved that no record is missing.
 pub(crate) async fn make_writable(
     target: &Admin,
     mirrors: &Mirrors,
-    is_planned: bool,
+    beyond: Option<Beyond>,
     options: &Options,
     job: &Job,
 ) -> Result<()> {
@@ -117,8 +126,8 @@ pub(crate) async fn make_writable(
             Box::pin(retention::check(target, &description.mirror, options, job)).await?;
         }
     }
-    let registry = Registry::in_cluster(target.clone());
-    for (name, description) in mirrors {
+    let is_planned = beyond.is_none();
+    for description in mirrors.values() {
         if job.stopping().is_cancelled() {
             return Err(Error::Interrupted);
         }
@@ -128,6 +137,14 @@ pub(crate) async fn make_writable(
             let note = Change::Note { key: PLANNED_NOTE.into(), value: is_planned.then(String::new) };
             target.alter_mirror(mirror, note).await.map_err(Error::Target)?;
         }
+    }
+    if let Some(first) = mirrors.values().next() {
+        let topics = mirrors.values().map(|one| one.mirror.topic_id).collect();
+        let change = Change::PromoteTogether { topics, discards: beyond == Some(Beyond::Discard) };
+        target.alter_mirror(&first.mirror, change).await.map_err(Error::Target)?;
+    }
+    let registry = Registry::in_cluster(target.clone());
+    for (name, description) in mirrors {
         warn_of_aborted(&target.promote_mirror(name).await.map_err(Error::Target)?, job);
         if !Memo::of(&description.mirror).is_some_and(|memo| memo.skips_schemas) {
             subjects::release(&registry, name, job).await?;
@@ -137,6 +154,7 @@ pub(crate) async fn make_writable(
 }
 
 fn warn_of_aborted(mirror: &Mirror, job: &Job) {
+    let split = if mirror.is_exact() { "" } else { " and in other partitions" };
     for (index, partition) in mirror.partitions.iter().enumerate() {
         let Some(promotion) = partition.promotion.as_ref().filter(|one| one.aborted_count > 0) else {
             continue;
@@ -144,29 +162,10 @@ fn warn_of_aborted(mirror: &Mirror, job: &Job) {
         let named = promotion.aborted.iter().take(NAMED_TRANSACTIONS_MAX);
         let named = named.map(|one| format!("producer {} from offset {}", one.producer_id, one.first_offset));
         job.warn(format!(
-            "{}-{index}: aborted {} ({}), which may be committed in the source and in other partitions",
+            "{}-{index}: aborted {} ({}), which may be committed in the source{split}",
             mirror.topic,
             counted(promotion.aborted_count, "open transaction"),
             Vec::from_iter(named).join(", ")
         ));
     }
-}
-
-fn warn_of_missing(MirrorStatus { topic, partitions, .. }: &MirrorStatus, job: &Job) {
-    for partition in partitions {
-        if let Some((end, source_end)) =
-            partition.end.zip(partition.source_end).filter(|(own, other)| own < other)
-        {
-            job.warn(format!(
-                "{topic}-{} lacks {} of the source",
-                partition.partition,
-                offsets_text(&(end..source_end))
-            ));
-        }
-    }
-    let age_ms = partitions.iter().try_fold(0, |oldest: i64, one| Some(oldest.max(one.report_age_ms?)));
-    let age = age_ms.map(|age_ms| format!(", {} s ago", age_ms / 1000)).unwrap_or_default();
-    job.warn(format!(
-        "`{topic}` lacks any records that the source received after the copier's last report{age}"
-    ));
 }

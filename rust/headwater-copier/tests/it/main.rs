@@ -3,4 +3,5 @@
 mod backup;
 mod mirror;
 mod origins;
+mod recovery;
 mod support;

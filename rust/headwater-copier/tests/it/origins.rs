@@ -31,7 +31,16 @@ async fn mirror(env: &SimEnv, source: &Cluster, target: &Cluster) {
 async fn switch(env: &SimEnv, source: Option<&Cluster>, target: &Cluster) {
     let plan =
         source.map(|source| Plan { source: source.admin.clone(), registry: None, observe: Duration::ZERO });
-    promote(&target.admin, &options().topics, plan, [].into(), &Job::new(env, false)).await.unwrap();
+    promote(
+        &target.admin,
+        &options().topics,
+        plan,
+        Some(headwater_copier::Beyond::Keep),
+        [].into(),
+        &Job::new(env, false),
+    )
+    .await
+    .unwrap();
 }
 
 /// Returns the topic of `cluster` as an origin.

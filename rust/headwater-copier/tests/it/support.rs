@@ -1,6 +1,6 @@
 //! Simulated clusters, records to fill them with, and ways to read and compare their logs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,11 +16,12 @@ use headwater_record::{AbortedFilter, DecompressBuffer, TopicPartition, batches}
 use tokio::time::sleep;
 
 const PORT: u16 = 9092;
+const COMMIT_KEY: &[u8] = &[0, 0, 0, 1];
 const SETTINGS: [(&str, &str); 4] = [
     ("log.cleaner.backoff.ms", "1000"),
     ("log.retention.check.interval.ms", "1000"),
     ("offsets.topic.num.partitions", "1"),
-    ("transaction.state.log.num.partitions", "1"),
+    ("transaction.state.log.num.partitions", "2"),
 ];
 /// The settings of a topic that is compacted within seconds, and soon forgets its tombstones.
 pub(crate) const COMPACTED: &[(&str, &str)] = &[
@@ -38,7 +39,7 @@ pub(crate) struct Cluster {
     env: SimEnv,
     pub(crate) machines: Vec<SimEnv>,
     brokers: BTreeMap<usize, BrokerHandle>,
-    addresses: String,
+    pub(crate) addresses: String,
     pub(crate) admin: Admin,
 }
 
@@ -80,8 +81,7 @@ impl Cluster {
     }
 
     pub(crate) fn producer(&self, settings: &[(&str, &str)]) -> Producer {
-        let config = ProducerConfig::from_pairs(settings.iter().copied()).unwrap();
-        Producer::new(self.env.clone().into(), Bootstrap::parse(&self.addresses).unwrap(), config).unwrap()
+        producer(&self.env, &self.addresses, settings)
     }
 
     /// Returns a producer that has begun a transaction.
@@ -161,6 +161,27 @@ impl Cluster {
             .collect()
     }
 
+    /// Returns the offsets of the markers that commit records. A new coordinator can write a marker again.
+    pub(crate) async fn commit_markers(&self, topic: &str, partition: i32) -> Vec<i64> {
+        let Range { start: mut offset, end } = self.range(topic, partition).await;
+        let (mut open, mut commits, mut buffer) = (BTreeSet::new(), Vec::new(), DecompressBuffer::new());
+        while offset < end {
+            let wanted = [(TopicPartition::new(topic, partition), offset)].into();
+            let fetched = only(self.admin.fetch(&wanted, 1 << 20, IsolationLevel::ReadUncommitted).await);
+            for batch in batches(&fetched.bytes).map(Result::unwrap) {
+                let header = batch.header();
+                let first = batch.records(&mut buffer, 1 << 26).unwrap().next().unwrap().unwrap();
+                if !header.is_control() {
+                    open.insert(header.producer_id);
+                } else if open.remove(&header.producer_id) && first.key == Some(COMMIT_KEY) {
+                    commits.push(header.base_offset);
+                }
+            }
+            offset = fetched.end_offset;
+        }
+        commits
+    }
+
     /// Also returns the base offset and the checksum of each batch with such records.
     async fn read_log(
         &self,
@@ -238,6 +259,11 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 #[track_caller]
 pub(crate) fn only<K: Ord, T, E: std::fmt::Debug>(results: Result<BTreeMap<K, Result<T, E>>, E>) -> T {
     results.unwrap().pop_first().unwrap().1.unwrap()
+}
+
+pub(crate) fn producer(machine: &SimEnv, addresses: &str, settings: &[(&str, &str)]) -> Producer {
+    let config = ProducerConfig::from_pairs(settings.iter().copied()).unwrap();
+    Producer::new(machine.clone().into(), Bootstrap::parse(addresses).unwrap(), config).unwrap()
 }
 
 fn admin(machine: &SimEnv, addresses: &str) -> Admin {

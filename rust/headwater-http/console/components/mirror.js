@@ -42,11 +42,14 @@ export function Mirror({ mirror }) {
   return html`
     <${Warnings} tone="bad"
       texts=${stops.slice(0, 10).map(({ partition, stopped }) => `Partition ${partition} has stopped: ${stopped}`)} />
+    <${Warnings}
+      texts=${mirror.stopped_groups.slice(0, 10).map((name) => `The offsets of the group ${name} are not copied.`)} />
     <${Figures} small values=${{
       "Source topic": mirror.source_topic,
       "Source cluster": mirror.source_cluster_id,
       [lag]: number(mirror.lag),
       "Last report": ago(mirror.report_age_ms),
+      "Recovery point": ago(mirror.recovery_point && Math.max(0, Date.now() - mirror.recovery_point.time_ms)),
     }} />
     <${Table} label="copied partitions" columns=${columns} rows=${mirror.partitions} filterable=${false} />`;
 }

@@ -88,6 +88,8 @@ pub(crate) struct Inner {
     reloaded_to: AtomicI64,
     /// See [`Log::set_replicated_offset`].
     replicated: AtomicI64,
+    /// See [`Log::set_compaction_limit`].
+    compaction_limit: AtomicI64,
     /// See [`Log::forgotten`].
     forgotten: AtomicI64,
     watch: watch::Sender<Progress>,
@@ -265,6 +267,7 @@ impl Log {
             cleaned: AtomicI64::new(hints.cleaned.min(loaded.log_end)),
             reloaded_to: AtomicI64::new(loaded.log_end),
             replicated: AtomicI64::new(0),
+            compaction_limit: AtomicI64::new(i64::MAX),
             forgotten: AtomicI64::new(hints.forgotten.min(loaded.log_end)),
             watch: watch::Sender::new(published.progress()),
             listener: OnceLock::new(),

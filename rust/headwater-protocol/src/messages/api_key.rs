@@ -166,11 +166,13 @@ pub enum ApiKey {
     AlterMirror = 9095,
     /// Version 0.
     DescribeMirrors = 9096,
+    /// Version 0.
+    TakeRecoveryPoint = 9097,
 }
 
 impl ApiKey {
     /// All APIs, in numeric order.
-    pub const ALL: [ApiKey; 79] = [
+    pub const ALL: [ApiKey; 80] = [
         ApiKey::Produce,
         ApiKey::Fetch,
         ApiKey::ListOffsets,
@@ -250,6 +252,7 @@ impl ApiKey {
         ApiKey::AppendToMirrors,
         ApiKey::AlterMirror,
         ApiKey::DescribeMirrors,
+        ApiKey::TakeRecoveryPoint,
     ];
 
     /// Returns the API with this number.
@@ -334,6 +337,7 @@ impl ApiKey {
             9094 => ApiKey::AppendToMirrors,
             9095 => ApiKey::AlterMirror,
             9096 => ApiKey::DescribeMirrors,
+            9097 => ApiKey::TakeRecoveryPoint,
             _ => return None,
         })
     }
@@ -420,6 +424,7 @@ impl ApiKey {
             ApiKey::AppendToMirrors => "AppendToMirrors",
             ApiKey::AlterMirror => "AlterMirror",
             ApiKey::DescribeMirrors => "DescribeMirrors",
+            ApiKey::TakeRecoveryPoint => "TakeRecoveryPoint",
         }
     }
 
@@ -505,6 +510,7 @@ impl ApiKey {
             ApiKey::AppendToMirrors => 0..=0,
             ApiKey::AlterMirror => 0..=0,
             ApiKey::DescribeMirrors => 0..=0,
+            ApiKey::TakeRecoveryPoint => 0..=0,
         }
     }
 
@@ -590,6 +596,7 @@ impl ApiKey {
             ApiKey::AppendToMirrors => Some(0),
             ApiKey::AlterMirror => Some(0),
             ApiKey::DescribeMirrors => Some(0),
+            ApiKey::TakeRecoveryPoint => Some(0),
         }
     }
 

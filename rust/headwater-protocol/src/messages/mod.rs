@@ -80,6 +80,7 @@ pub mod streams_group_describe;
 pub mod streams_group_heartbeat;
 pub mod streams_group_topology_description_update;
 pub mod sync_group;
+pub mod take_recovery_point;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod unregister_controller;
@@ -168,6 +169,7 @@ pub use streams_group_topology_description_update::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
+pub use take_recovery_point::{TakeRecoveryPointRequest, TakeRecoveryPointResponse};
 pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 pub use unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};

@@ -68,7 +68,7 @@ const OURS: [(&str, &str); 7] = [
 ];
 
 /// Messages that only Headwater has, between the nodes of a cluster.
-const OUR_MESSAGES: [&str; 10] = [
+const OUR_MESSAGES: [&str; 12] = [
     "AlterMirrorRequest",
     "AlterMirrorResponse",
     "AppendToMirrorsRequest",
@@ -79,6 +79,8 @@ const OUR_MESSAGES: [&str; 10] = [
     "PeerResponse",
     "SchemaRegistryRequest",
     "SchemaRegistryResponse",
+    "TakeRecoveryPointRequest",
+    "TakeRecoveryPointResponse",
 ];
 
 /// The definitions to use from `kafka-storage`; the others belong to tiered storage.

@@ -158,6 +158,8 @@ pub(crate) const MESSAGES: &[Entry] = &[
     ),
     entry!(messages::sync_group::SyncGroupRequest),
     entry!(messages::sync_group::SyncGroupResponse),
+    entry!(messages::take_recovery_point::TakeRecoveryPointRequest),
+    entry!(messages::take_recovery_point::TakeRecoveryPointResponse),
     entry!(messages::txn_offset_commit::TxnOffsetCommitRequest),
     entry!(messages::txn_offset_commit::TxnOffsetCommitResponse),
     entry!(messages::unregister_broker::UnregisterBrokerRequest),

@@ -517,6 +517,17 @@ impl Admin {
         })
     }
 
+    /// Returns the time of the exact recovery point at which a copy was promoted, if it was.
+    fn _recovered_at(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+        call(slf, async move |py, this| {
+            let found =
+                this.style.wait(py, this.inner.describe_mirrors(Some(&[&topic]))).await?.remove(&topic);
+            Ok(found
+                .filter(|one| one.mirror.is_exact())
+                .and_then(|one| Some(one.mirror.recovery_point?.time_ms)))
+        })
+    }
+
     #[pyo3(signature = (levels, *, downgrade=None, validate_only=false))]
     fn update_features(
         slf: &Bound<'_, Self>,

@@ -1,10 +1,13 @@
 //! AlterMirror: creates, changes or promotes a mirror, or makes a topic read-only. The controller decides.
 
+use std::collections::BTreeSet;
+
 use headwater_controller::{AlterMirror, Controller, METADATA_LEVEL_MIRRORS, MetadataImage};
 use headwater_env::Env;
-use headwater_mirror::{Change, Mirror, MirrorPartition, PartitionChange};
+use headwater_mirror::{Change, Mirror, MirrorPartition, PartitionChange, RecoveryPoint};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::alter_mirror::{AlterMirrorRequest, AlterMirrorResponse};
+use headwater_record::Uuid;
 use headwater_security::{AUDIT, Actor};
 
 use super::{Rejection, authorize_copier};
@@ -56,7 +59,13 @@ async fn alter(
     let mut change =
         change.ok_or_else(|| (ErrorCode::InvalidRequest, "the change is invalid or too large".to_owned()))?;
     let existing = image.topics.by_name(name);
-    check(&call.context, &image, name, &change)?;
+    let mut names = BTreeSet::from([name]);
+    for id in change.topic_ids() {
+        let topic = image.topics.by_id(id).ok_or_else(|| super::rejection(ErrorCode::UnknownTopicId))?;
+        authorize_copier(&call.context, &topic.name)?;
+        names.insert(&topic.name);
+    }
+    names.iter().try_for_each(|name| check(&call.context, &image, name, &change))?;
     if let Change::Start { replication_factor: factor @ -1, .. } = &mut change {
         *factor = i16::try_from(parts.config.int("default.replication.factor")).unwrap_or(i16::MAX);
     }
@@ -67,24 +76,24 @@ async fn alter(
             (added, TopicLedger::partitions_bytes(added) + request.change.len())
         }
         Change::Partitions(_) | Change::Note { .. } | Change::Origins(_) => (0, request.change.len()),
+        Change::RecoveryPoint(ref parts) => (0, growth(&image, parts)),
         Change::MakeReadOnly => (0, count * size_of::<MirrorPartition>()),
         // A full budget must not keep a topic read-only.
-        Change::Promote | Change::MakeWritable => (0, 0),
+        Change::Promote | Change::PromoteTogether { .. } | Change::MakeWritable => (0, 0),
     };
     if bytes > 0 {
         let paid = parts.topic_ledger.pay(call.user(), name, bytes);
         paid.map_err(|error| (ErrorCode::PolicyViolation, error.to_string()))?;
     }
     // With its id, a topic that is deleted meanwhile is not created again without the permission for that.
-    let topic_id = existing
-        .filter(|_| request.topic_id == headwater_record::Uuid::ZERO)
-        .map_or(request.topic_id, |topic| topic.id);
+    let topic_id =
+        existing.filter(|_| request.topic_id == Uuid::ZERO).map_or(request.topic_id, |topic| topic.id);
     let (generation, now_ms) = (request.generation, parts.env.wall_ms());
     let command =
         AlterMirror { topic: name.to_owned(), topic_id, generation, change: change.clone(), now_ms };
     let altered = parts.controller.alter_mirror(command).await;
     altered.map_err(|error| (ErrorCode::from_wire(error.kafka_code()), error.to_string()))?;
-    audit(&call.context, name, &change);
+    names.iter().for_each(|name| audit(&call.context, name, &change));
     if added > 0 {
         let mut mutations = parts.quotas.mutations(&call.context, false);
         mutations.admit(added);
@@ -97,7 +106,13 @@ async fn alter(
         image.topics.by_name(name).ok_or_else(|| super::rejection(ErrorCode::UnknownTopicOrPartition))?;
     let Some(mirror) = image.mirrors.get(topic.id) else { return Ok(Vec::new()) };
     check_still_copier(mirror, &change, generation).map_err(|reason| (ErrorCode::ProducerFenced, reason))?;
-    Ok(headwater_mirror::encode(&**mirror))
+    Ok(super::encode_visible(mirror, &|_| false))
+}
+
+/// Returns how much more memory the parts of a recovery point need than those that they replace.
+fn growth(image: &MetadataImage, parts: &[(Uuid, i32, RecoveryPoint)]) -> usize {
+    let stored = |id| Some(image.mirrors.get(id)?.recovery_point.as_ref()?.bytes_in_memory());
+    parts.iter().map(|(id, _, point)| point.bytes_in_memory().saturating_sub(stored(*id).unwrap_or(0))).sum()
 }
 
 fn check(
@@ -119,6 +134,7 @@ fn check(
             start.reverses && existing.is_some_and(|topic| !image.mirrors.is_copy(topic.id))
         }
         Change::Partitions(changes) => changes.iter().any(|(_, change)| *change == PartitionChange::Clear),
+        Change::PromoteTogether { discards, .. } => *discards,
         _ => false,
     };
     if can_delete_records && !authorize(context, Operation::Delete, Resource::Topic(name)) {
@@ -140,10 +156,14 @@ fn check_still_copier(mirror: &Mirror, change: &Change, generation: i32) -> Resu
     match change {
         Change::Start { copier, .. } if *copier == mirror.copier => Ok(()),
         Change::Start { .. } => mirror.check_copier(mirror.generation.wrapping_sub(1)).map_err(String::from),
-        Change::Partitions(_) | Change::Grow { .. } | Change::Note { .. } | Change::Origins(_) => {
-            mirror.check_copier(generation).map_err(String::from)
+        Change::Partitions(_)
+        | Change::Grow { .. }
+        | Change::Note { .. }
+        | Change::Origins(_)
+        | Change::RecoveryPoint(_) => mirror.check_copier(generation).map_err(String::from),
+        Change::Promote | Change::PromoteTogether { .. } | Change::MakeReadOnly | Change::MakeWritable => {
+            Ok(())
         }
-        Change::Promote | Change::MakeReadOnly | Change::MakeWritable => Ok(()),
     }
 }
 
@@ -156,11 +176,12 @@ fn audit(context: &RequestContext, topic: &str, change: &Change) {
     };
     let action = match change {
         Change::Start { .. } => Some("start"),
-        Change::Promote => Some("promote"),
+        Change::PromoteTogether { discards: true, .. } => Some("promote and discard"),
+        Change::Promote | Change::PromoteTogether { .. } => Some("promote"),
         Change::MakeReadOnly => Some("make read-only"),
         Change::MakeWritable => Some("make writable"),
         Change::Partitions(changes) => changes.iter().find_map(loss),
-        Change::Grow { .. } | Change::Note { .. } | Change::Origins(_) => None,
+        Change::Grow { .. } | Change::Note { .. } | Change::Origins(_) | Change::RecoveryPoint(_) => None,
     };
     let (principal, peer) = (context.connection.principal(), context.connection.peer);
     if let Some(action) = action

@@ -177,7 +177,7 @@ fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Targ
         .led(&topic.name, index)
         .map_err(|error| rejection(error_codes::unavailable(error)))?;
     let (assigned, state) = topic.partition(index).zip(mirror.partition(index)).ok_or_else(retry)?;
-    if state.is_clearing || partition.topic_id() != topic.id {
+    if state.truncation.is_some() || partition.topic_id() != topic.id {
         return Err(retry());
     }
     if requested.source_end >= 0 {

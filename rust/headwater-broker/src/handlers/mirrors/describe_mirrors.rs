@@ -39,17 +39,20 @@ pub(crate) async fn handle(
             // In an earlier epoch, a write that the state forbids could still arrive.
             let is_current = replica.leader_epoch() == image.topics.partition(name, index)?.leader_epoch;
             let (progress, report) = (replica.log().progress(), replica.report(state));
-            (is_current && !state.is_clearing && session_expiry.still_leads(name, index)).then(|| MirrorLog {
-                partition: index,
-                log_start: progress.log_start,
-                log_end: progress.log_end,
-                high_watermark: progress.high_watermark,
-                last_stable: progress.last_stable,
-                source_end: report.map_or(-1, |report| report.source_end),
-                report_age_ms: report.map_or(-1, |report| now_ms.saturating_sub(report.time_ms).max(0)),
+            (is_current && state.truncation.is_none() && session_expiry.still_leads(name, index)).then(|| {
+                MirrorLog {
+                    partition: index,
+                    log_start: progress.log_start,
+                    log_end: progress.log_end,
+                    high_watermark: progress.high_watermark,
+                    last_stable: progress.last_stable,
+                    source_end: report.map_or(-1, |report| report.source_end),
+                    report_age_ms: report.map_or(-1, |report| now_ms.saturating_sub(report.time_ms).max(0)),
+                }
             })
         });
-        let encoded = if request.only_logs { Vec::new() } else { headwater_mirror::encode(&**mirror) };
+        let is_visible = |group: &str| is_allowed(&call.context, Operation::Describe, Resource::Group(group));
+        let encoded = if request.only_logs { Vec::new() } else { super::encode_visible(mirror, &is_visible) };
         let (topic, state) = (name.into(), mirror.state.name().into());
         mirrors.push(DescribedMirror { topic, state, mirror: encoded.into(), logs: logs.collect() });
     }

@@ -3,8 +3,9 @@
 pub(super) mod alter_mirror;
 pub(super) mod append_to_mirrors;
 pub(super) mod describe_mirrors;
+pub(super) mod take_recovery_point;
 
-use headwater_mirror::MirrorState;
+use headwater_mirror::{Mirror, MirrorState};
 use headwater_protocol::ErrorCode;
 
 use crate::partition::{LocalPartitions, Partition};
@@ -25,6 +26,17 @@ fn authorize_copier(context: &RequestContext, topic: &str) -> Result<(), Rejecti
         true => Ok(()),
         false => Err((ErrorCode::TopicAuthorizationFailed, "this needs Write and Alter on the topic".into())),
     }
+}
+
+/// Encodes a mirror for a client, without the names and offsets of the groups that it may not see.
+fn encode_visible(mirror: &Mirror, is_visible: &dyn Fn(&str) -> bool) -> Vec<u8> {
+    let mut mirror = mirror.clone();
+    for group in mirror.recovery_point.iter_mut().flat_map(|point| &mut point.groups) {
+        if group.name.take_if(|name| !is_visible(name)).is_some() {
+            group.offsets.clear();
+        }
+    }
+    headwater_mirror::encode(&mirror)
 }
 
 /// Returns the leader epoch in which ordinary clients may change a partition.

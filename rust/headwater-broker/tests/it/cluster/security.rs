@@ -1,7 +1,7 @@
 //! Clusters with logins, ACLs and quotas. The simulated network has no TLS.
 
 use bytes::Bytes;
-use headwater_mirror::{Change, PartitionChange};
+use headwater_mirror::{Change, PartitionChange, PointGroup, RecoveryPoint};
 use headwater_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, EntityData, OpData, RequestEntryData,
 };
@@ -13,7 +13,7 @@ use headwater_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use headwater_protocol::messages::peer::PeerRequest;
 use headwater_protocol::messages::{
     AlterMirrorRequest, ApiVersionsRequest, DescribeMirrorsRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest,
+    SaslHandshakeRequest, TakeRecoveryPointRequest,
 };
 
 use super::*;
@@ -292,6 +292,22 @@ fn a_copier_needs_its_permissions_and_is_throttled() {
         assert_eq!(alice.call(&alter("new", &start), 0).await.error_code, denied);
         let clear = Change::Partitions(vec![(0, PartitionChange::Clear)]);
         assert_eq!(alice.call(&alter(TOPIC, &clear), 0).await.error_code, denied);
+        let discard = Change::PromoteTogether { topics: vec![topic_id], discards: true };
+        assert_eq!(alice.call(&alter(TOPIC, &discard), 0).await.error_code, denied);
+        assert_eq!(admin.call(&alter("other", &start), 0).await.error_code, 0);
+        let other = cluster.broker(0).metadata().topics.by_name("other").unwrap().id;
+        let groups = vec![PointGroup { name: Some("secret".into()), ..Default::default() }];
+        let point = RecoveryPoint { groups, ..Default::default() };
+        let point = Change::RecoveryPoint(vec![(topic_id, 1, point.clone()), (other, 1, point)]);
+        assert_eq!(alice.call(&alter(TOPIC, &point), 0).await.error_code, denied);
+        assert_eq!(admin.call(&alter(TOPIC, &point), 0).await.error_code, 0);
+        for (user, sees_group) in [(&mut admin, true), (&mut alice, false)] {
+            let described = user.call(&DescribeMirrorsRequest::default(), 0).await;
+            assert_eq!(String::from_utf8_lossy(&described.mirrors[0].mirror).contains("secret"), sees_group);
+        }
+        let take = TakeRecoveryPointRequest { topics: vec![TOPIC.into()], groups: vec!["secret".into()] };
+        let answer = alice.call(&take, 0).await;
+        assert_eq!((answer.error_code, answer.denied_groups), (denied, take.groups));
         set_default_quota(&cluster, "user", "producer_byte_rate", 1000.0).await;
         let answer = alice.call(&append, 0).await;
         assert!(answer.results[0].is_accepted && answer.throttle_time_ms > 0, "{answer:?}");

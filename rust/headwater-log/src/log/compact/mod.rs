@@ -123,6 +123,12 @@ impl Log {
         self.0.replicated.store(offset, Ordering::Relaxed);
     }
 
+    /// Makes compaction ignore the records from `offset` on, so that they replace no earlier ones. A log has no limit
+    /// when it is opened.
+    pub fn set_compaction_limit(&self, offset: i64) {
+        self.0.compaction_limit.store(offset, Ordering::Relaxed);
+    }
+
     /// Returns the disk space that compaction may need for the copy of one segment.
     pub(crate) fn space_to_compact(&self) -> u64 {
         if !self.config().cleanup_policy.compact {
@@ -214,7 +220,8 @@ impl Log {
         let unwritten = state.unsynced_snapshots.first().map(|(offset, _)| *offset);
         let is_stable_known = published.high_watermark >= self.0.reloaded_to.load(Ordering::Relaxed);
         drop(state);
-        let decided = published.progress().last_stable.min(published.synced);
+        let limit = self.0.compaction_limit.load(Ordering::Relaxed);
+        let decided = published.progress().last_stable.min(published.synced).min(limit);
         let end = [promised, unsynced, unwritten].into_iter().flatten().fold(decided, i64::min);
         let is_eligible = |pair: &&[Arc<Segment>]| {
             pair[1].base_offset() <= end

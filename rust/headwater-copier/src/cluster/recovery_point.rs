@@ -1,0 +1,170 @@
+//! Takes recovery points of a cluster. `docs/explanations/recovery-points.md` has the argument.
+//!
+//! Headwater takes an exact point itself. Any other cluster is read in an order that keeps groups behind their results:
+//!
+//! ```text
+//!   group offsets ─▶ log ends ─▶ wait until the transactions below them have ended ─▶ log ends again
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headwater_client::admin::OffsetSpec;
+use headwater_client::mirror::{PointPartition, PointTopics, RecoveryPoint};
+use headwater_client::{ClientError, ErrorCode, IsolationLevel};
+use headwater_env::time::Backoff;
+use headwater_error::Explain;
+use headwater_record::TopicPartition;
+
+use super::ClusterSource;
+use crate::error::{Error, Result};
+use crate::selection::Selection;
+use crate::source::{SourceGroup, add_groups};
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+/// How long a job that follows its source waits for a point. It tries again later.
+const FOLLOWING_WAIT: Duration = Duration::from_secs(1);
+/// How long any other job waits, before it accepts a weaker point with a warning.
+const SINGLE_WAIT: Duration = Duration::from_secs(5);
+
+type Ends = BTreeMap<TopicPartition, i64>;
+
+/// Group offsets whose results may be in transactions that still lack a commit marker.
+pub(super) struct Unsettled {
+    time_ms: i64,
+    groups: BTreeMap<String, SourceGroup>,
+    /// All those results are below these offsets.
+    ends: Ends,
+}
+
+impl ClusterSource {
+    pub(super) async fn take_point(
+        &self,
+        topics: &Selection,
+        groups: &Selection,
+    ) -> Result<Option<PointTopics>> {
+        let (began, mut backoff) = (self.job.env().now(), BACKOFF);
+        while self.admin.has_mirrors().await.map_err(Error::Source)? {
+            let error = match Box::pin(self.take_exact(topics, groups)).await {
+                Err(Error::Source(error)) => error,
+                outcome => return outcome.map(Some),
+            };
+            if error.retriable() && self.job.env().now() - began < self.point_wait() {
+                backoff.sleep().await;
+            } else if error.is_authorization() {
+                // No topic can be read, which the reader reports.
+                break;
+            } else if self.job.follows() || !error.is(ErrorCode::OffsetNotAvailable) {
+                // An older exact point is worth more than a newer one that splits transactions.
+                return Err(Error::Source(error));
+            } else {
+                self.job.warn(error.context("the copy may split transactions"));
+                break;
+            }
+        }
+        Box::pin(self.take_in_order(topics, groups)).await
+    }
+
+    fn point_wait(&self) -> Duration {
+        if self.job.follows() { FOLLOWING_WAIT } else { SINGLE_WAIT }
+    }
+
+    async fn take_exact(&self, topics: &Selection, groups: &Selection) -> Result<PointTopics> {
+        let time_ms = self.job.env().wall_ms();
+        let (topic_names, group_names) = (self.topic_names(topics).await?, self.group_names(groups).await?);
+        // Share groups take no part in transactions, so it is enough to read them first.
+        let (shared, others): (BTreeMap<_, _>, _) = group_names.clone().into_iter().partition(|one| one.1);
+        let shared = self.read_groups(shared).await?;
+        let names = Vec::from_iter(topic_names.iter().map(String::as_str));
+        let others = Vec::from_iter(others.keys().map(String::as_str));
+        let (mut point, denied) =
+            self.admin.take_recovery_point(&names, &others).await.map_err(Error::Source)?;
+        denied.iter().for_each(|name| self.warn_of_denied(name));
+        // A new topic or group may have a part of a transaction in the point.
+        if !self.topic_names(topics).await?.is_subset(&topic_names)
+            || self.group_names(groups).await?.keys().any(|name| !group_names.contains_key(name))
+        {
+            return Err(Error::Source(ClientError::Rejected {
+                code: ErrorCode::OffsetNotAvailable,
+                subject: "recovery point".into(),
+                message: Some("a topic or a group was created meanwhile".into()),
+            }));
+        }
+        // The age of a point is read at the target's site, where the copier runs.
+        point.values_mut().for_each(|(_, part)| part.time_ms = time_ms);
+        add_groups(&mut point, shared);
+        Ok(point)
+    }
+
+    async fn take_in_order(&self, topics: &Selection, groups: &Selection) -> Result<Option<PointTopics>> {
+        let (began, mut backoff, earlier) = (self.job.env().now(), BACKOFF, self.unsettled.lock().take());
+        let unsettled = match earlier {
+            Some(unsettled) => unsettled,
+            None => {
+                let (time_ms, groups) = (self.job.env().wall_ms(), self.find_groups(groups).await?);
+                let ends =
+                    self.ends(&self.blank_point(topics).await?, IsolationLevel::ReadUncommitted).await?;
+                Unsettled { time_ms, groups, ends }
+            }
+        };
+        let mut point = self.blank_point(topics).await?;
+        let has_offsets = unsettled.groups.values().any(|group| !group.offsets.is_empty());
+        let (stable, ends) = loop {
+            let stable = self.ends(&point, IsolationLevel::ReadCommitted).await?;
+            let ends = self.ends(&point, IsolationLevel::ReadUncommitted).await?;
+            // The minimum matters if the log was truncated or recreated.
+            let open =
+                stable.iter().find(|(name, at)| Some(*at) < unsettled.ends.get(name).min(ends.get(name)));
+            let Some((name, offset)) = open.filter(|_| has_offsets) else { break (stable, ends) };
+            if self.job.env().now() - began < self.point_wait() {
+                backoff.sleep().await;
+            } else if self.job.follows() {
+                *self.unsettled.lock() = Some(unsettled);
+                return Ok(None);
+            } else {
+                self.job.warn(format!(
+                    "{name} has an open transaction at offset {offset}; if the source is just committing it, its \
+                     group is ahead of its results in the copy"
+                ));
+                break (stable, ends);
+            }
+        };
+        for (name, end) in ends {
+            if let Some((_, part)) = point.get_mut(&*name.topic) {
+                let stable = stable.get(&name).map_or(0, |stable| end.min(*stable));
+                part.time_ms = unsettled.time_ms;
+                part.partitions[name.partition as usize] = PointPartition { end, stable };
+            }
+        }
+        add_groups(&mut point, unsettled.groups);
+        Ok(Some(point))
+    }
+
+    /// Returns a point with the current topics and partitions, and no offsets.
+    async fn blank_point(&self, topics: &Selection) -> Result<PointTopics> {
+        let (names, mut point) = (self.topic_names(topics).await?, PointTopics::new());
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        for (name, topic) in self.admin.describe_topics(&names).await.map_err(Error::Source)? {
+            let topic = match topic {
+                Err(error) if error.is(ErrorCode::UnknownTopicOrPartition) => continue,
+                topic => topic.map_err(Error::Source)?,
+            };
+            let partitions = vec![PointPartition::default(); topic.partitions.len()];
+            point.insert(name, (topic.topic_id, RecoveryPoint { partitions, ..RecoveryPoint::default() }));
+        }
+        Ok(point)
+    }
+
+    async fn ends(&self, point: &PointTopics, isolation: IsolationLevel) -> Result<Ends> {
+        let (mut specs, mut ends) = (BTreeMap::new(), Ends::new());
+        for (name, (_, part)) in point {
+            for index in 0..part.partitions.len() as i32 {
+                specs.insert(TopicPartition::new(name.as_str(), index), OffsetSpec::Latest);
+            }
+        }
+        for (name, found) in self.admin.list_offsets(&specs, isolation).await.map_err(Error::Source)? {
+            ends.insert(name, found.map_err(Error::Source)?.map_or(0, |found| found.offset));
+        }
+        Ok(ends)
+    }
+}
