@@ -1063,6 +1063,7 @@ components:
         topic: {type: string}
         source_topic: {type: string, description: Empty for a read-only topic that is no copy.}
         source_cluster_id: {type: string}
+        schema_problems: {type: array, items: {type: string}, description: How the registry differs from that of the source.}
         state: {enum: [mirroring, promoting, promoted, read_only]}
         continuous: {type: boolean, description: Whether a copier should be running at all times.}
         lag: {type: [integer, "null"], description: "Offsets of the source that are not copied, as of the copier's last report."}

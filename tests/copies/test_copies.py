@@ -58,18 +58,6 @@ def setting(broker: Broker, name: str, topic: str = "orders") -> str | None:
     return Admin(broker).describe_config(topic)[name].value
 
 
-def registry(broker: Broker, method: str, path: str, **body: Any) -> Any:
-    data, headers = json.dumps(body).encode() if body else None, {"content-type": "application/json"}
-    with urllib.request.urlopen(
-        urllib.request.Request(broker.console().url + path, data, headers, method=method)
-    ) as got:
-        return json.load(got)
-
-
-def register(broker: Broker, subject: str, schema: object, **more: Any) -> Any:
-    return registry(broker, "POST", f"/subjects/{subject}/versions", schema=json.dumps(schema), **more)["id"]
-
-
 def test_a_clone_is_exact_and_writable_and_leaves_the_source_alone(source: Broker, target: Broker) -> None:
     Admin(source).alter_config("orders", {"message.timestamp.type": "LogAppendTime"})
     write(source, 5)
@@ -199,46 +187,6 @@ def test_a_queue_continues_in_the_target_and_is_not_rewound(source: Broker, targ
     assert work(target) == 2
 
 
-def test_a_forced_promotion_says_that_schemas_may_be_missing(source: Broker, target: Broker) -> None:
-    write(source, 1, "plain")
-    register(source, "orders-value", "string")
-    headwater.Mirror("*", target, source=source).catch_up()
-    [warning] = [text for text in copies.promote("*", target, force=True).warnings if "schemas" in text]
-    assert warning.startswith("`orders` may lack schemas")
-
-
-@pytest.mark.parametrize("is_external", [False, True])
-def test_schemas_keep_their_ids(source: Broker, target: Broker, is_external: bool) -> None:
-    with Broker() as other:
-        home = other if is_external else source
-        url = home.console().url if is_external else None
-        register(home, "unrelated", "long")
-        register(home, "z-money", {"type": "fixed", "name": "Money", "size": 8})
-        registry(home, "PUT", "/config/orders-value", compatibility="NONE")
-        ids = [register(home, "orders-value", "string")]
-        references = [{"name": "Money", "subject": "z-money", "version": 1}]
-        ids.append(register(home, "orders-value", ["null", "Money"], references=references))
-        registry(home, "DELETE", "/subjects/orders-value/versions/1")
-        mirror = headwater.Mirror("orders", target, source=source, rename={"orders": "sales"}, schema_registry=url)
-        assert (mirror.catch_up().schemas, mirror.progress.warnings) == (3, ())
-        assert registry(target, "GET", "/mode/sales-value") == {"mode": "IMPORT"}
-        ids.append(register(home, "orders-value", "int"))
-        copies.promote("sales", target, source=source, schema_registry=url)
-        for number in ids:
-            assert registry(target, "GET", f"/schemas/ids/{number}") == registry(home, "GET", f"/schemas/ids/{number}")
-    assert registry(target, "GET", "/subjects") == ["sales-value", "z-money"]
-    assert registry(target, "GET", "/subjects/sales-value/versions") == [2, 3]
-    assert registry(target, "GET", "/mode/z-money?defaultToGlobal=true") == {"mode": "READWRITE"}
-    assert register(target, "sales-value", "boolean") > max(ids)
-
-
-@pytest.mark.parametrize("subject", ["orders-value", "other"])
-def test_a_schema_id_that_is_taken_stops_the_copy(source: Broker, target: Broker, subject: str) -> None:
-    assert register(source, "orders-value", "string") == register(target, subject, "long")
-    with pytest.raises(headwater.BrokerError, match="`orders-value` with the id 1"):
-        headwater.clone("orders", target, source=source)
-    assert read(target) == []
-    assert headwater.clone("orders", target, source=source, schemas=False).records == 10
 
 
 def test_a_truncated_source_stays_stopped_until_it_is_copied_again(target: Broker, tmp_path: Path) -> None:
@@ -352,10 +300,3 @@ def test_a_mirror_waits_for_permission_and_copies_the_other_topics(target: Broke
             assert (read(target, "secret"), mirror.progress.blocked_by) == (read(source, "secret"), None)
 
 
-def test_a_later_schema_conflict_ends_the_mirror(source: Broker, target: Broker) -> None:
-    write(source, 1)
-    mirror = headwater.Mirror("orders", target, source=source)
-    mirror.catch_up()
-    assert register(target, "other", "long") == register(source, "orders-value", "string")
-    with pytest.raises(headwater.BrokerError, match="`orders-value` with the id 1"):
-        mirror.run()

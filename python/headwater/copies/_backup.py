@@ -201,7 +201,6 @@ def restore(
     exclude: str | Collection[str] = (),
     groups: str | Collection[str] = "*",
     schemas: bool = True,
-    subjects: str | Collection[str] = (),
     rename: Mapping[str, str] | None = None,
     prefix: str = "",
     topic_config: Mapping[str, Any] | None = None,
@@ -222,7 +221,7 @@ def restore(
     Args:
         location: the directory or URL of the backup.
         cluster: a Headwater cluster with any number of nodes.
-        topics: names or patterns; default: the whole cluster, with all schemas, its settings, quotas and ACLs. A
+        topics: names or patterns; default: the whole cluster, with its settings, quotas and ACLs. A
             deleted topic is only restored by its name.
         at: the number of a manifest, or a time; default: the newest manifest. A time selects the last manifest before
             it, and the batches of the next round up to the first with a later timestamp in each partition.

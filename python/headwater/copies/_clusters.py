@@ -26,7 +26,6 @@ def clone(
     exclude: str | Collection[str] = (),
     groups: str | Collection[str] = (),
     schemas: bool = True,
-    subjects: str | Collection[str] = (),
     schema_registry: str | Mapping[str, Any] | None = None,
     rename: Mapping[str, str] | None = None,
     prefix: str = "",
@@ -55,8 +54,7 @@ def clone(
         end: where it ends; default: the end when the call begins. The last batch is copied whole.
         exclude: names or patterns of topics to leave out.
         groups: names or patterns of the groups whose offsets are copied.
-        schemas: whether to copy the subjects `TOPIC-key` and `TOPIC-value`, and those that they refer to.
-        subjects: names or patterns of further subjects.
+        schemas: whether to copy all schemas of the source's registry.
         schema_registry: the source's registry, as in `scan`; default: its topic `_schemas`.
         rename: new names of topics, by their old names.
         prefix: text to put before the names of all other topics.
@@ -74,8 +72,8 @@ def clone(
 
     Raises:
         OffsetError: a partition cannot be copied exactly. The message names its offsets, and the copies stay read-only.
-        BrokerError: the target has another topic with the name or another schema with an id, the source topic was
-            recreated or does not exist, or another copier has taken over.
+        BrokerError: the target has another topic with the name, the source topic was recreated or does not exist,
+            or another copier has taken over.
         MisuseError: an argument is invalid.
     """
     return Copier("clone", partial(start_copy, _arguments(locals()))).catch_up(timeout=timeout, progress=progress)
@@ -125,7 +123,6 @@ class Mirror(Copier):
         exclude: str | Collection[str] = (),
         groups: str | Collection[str] = (),
         schemas: bool = True,
-        subjects: str | Collection[str] = (),
         schema_registry: str | Mapping[str, Any] | None = None,
         rename: Mapping[str, str] | None = None,
         prefix: str = "",

@@ -80,6 +80,7 @@ class MirrorStatus(NamedTuple):
         recovery_point: the point to which a forced promotion returns, or None before the first one is copied.
         stopped_groups: the selected groups whose offsets are not copied, usually because they were used in the target.
         partitions: its partitions.
+        schema_problems: how the registry differs from that of the source.
     """
 
     topic: str
@@ -92,6 +93,7 @@ class MirrorStatus(NamedTuple):
     recovery_point: RecoveryPoint | None
     stopped_groups: tuple[str, ...]
     partitions: tuple[MirrorPartition, ...]
+    schema_problems: tuple[str, ...]
 
 
 def read_status(topic: dict[str, Any]) -> MirrorStatus:
@@ -104,7 +106,7 @@ def read_status(topic: dict[str, Any]) -> MirrorStatus:
     )
     point = topic["recovery_point"] and RecoveryPoint(**topic["recovery_point"])
     return MirrorStatus(**topic)._replace(
-        recovery_point=point, stopped_groups=tuple(topic["stopped_groups"]), partitions=partitions
+        recovery_point=point, stopped_groups=tuple(topic["stopped_groups"]), partitions=partitions, schema_problems=tuple(topic["schema_problems"])
     )
 
 

@@ -31,11 +31,8 @@ pub(crate) struct CopyFlags {
     /// Groups whose offsets to copy, as names or patterns
     #[arg(short, long, value_name = "GROUP[,…]", value_delimiter = ',')]
     groups: Vec<String>,
-    /// Subjects to copy besides `TOPIC-key` and `TOPIC-value`, as names or patterns
-    #[arg(long, value_name = "SUBJECT[,…]", value_delimiter = ',')]
-    subjects: Vec<String>,
     /// Do not copy schemas
-    #[arg(long, conflicts_with = "subjects")]
+    #[arg(long)]
     no_schemas: bool,
     /// Give a topic another name; may be repeated
     #[arg(long, value_name = "OLD=NEW", value_parser = key_value)]
@@ -70,7 +67,6 @@ impl CopyFlags {
         Ok(Options {
             topics: Selection { include: topics.to_vec(), exclude: self.exclude.clone() },
             groups: Selection::of(&self.groups),
-            subjects: Selection::of(&self.subjects),
             skips_schemas: self.no_schemas,
             rename: self.rename.iter().cloned().collect(),
             prefix: self.prefix.clone().unwrap_or_default(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 pub use headwater_mirror::{
-    Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, PLANNED_NOTE, PartitionChange, PointGroup,
+    Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, Notes, PartitionChange, PointGroup,
     PointPartition, Promotion, RecoveryPoint, Report, Source, Start, StopKind, Stopped,
 };
 use headwater_record::Uuid;
@@ -108,6 +108,7 @@ impl MirrorDescription {
                 .map(|group| group.name.clone().unwrap_or_else(|| "(hidden)".into()))
                 .collect(),
             partitions,
+            schema_problems: self.mirror.notes.iter().flat_map(|notes| notes.schema_problems.clone()).collect(),
         }
     }
 
@@ -175,6 +176,8 @@ pub struct MirrorStatus {
     pub stopped_groups: Vec<String>,
     /// Its partitions, by index.
     pub partitions: Vec<PartitionStatus>,
+    /// How the registry differs from that of the source, according to the copier's last report.
+    pub schema_problems: Vec<String>,
 }
 
 /// A [`RecoveryPoint`] as users see it.

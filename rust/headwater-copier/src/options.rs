@@ -13,8 +13,6 @@ pub struct Options {
     pub topics: Selection,
     /// The groups whose offsets in these topics are copied.
     pub groups: Selection,
-    /// The subjects to copy besides `TOPIC-key` and `TOPIC-value`.
-    pub subjects: Selection,
     /// Whether to copy no schemas at all.
     pub skips_schemas: bool,
     /// The new names of single topics.

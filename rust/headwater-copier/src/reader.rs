@@ -108,6 +108,15 @@ impl Reader {
         );
     }
 
+    /// Reads a partition again from `position`, after a pause.
+    pub(crate) fn repeat(&mut self, name: TopicPartition, position: Position) {
+        if !self.slots.contains_key(&name) {
+            self.assign(name.clone(), position);
+        }
+        let retry_at = self.job.env().now() + READ_WAIT;
+        self.slots.entry(name).and_modify(|slot| (slot.position, slot.retry_at) = (position, retry_at));
+    }
+
     pub(crate) fn remove(&mut self, name: &TopicPartition) {
         self.slots.remove(name);
         self.job.unblocked(&activity(name));

@@ -31,10 +31,8 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum size of all notes of a mirror, in bytes.
 pub const NOTES_BYTES_MAX: usize = 64 << 10;
-/// The key of the note that a planned promotion sets once it has proved that no record is missing.
-pub const PLANNED_NOTE: &str = "planned";
-/// The memory of a note, besides its text.
-const NOTE_BYTES: usize = 64;
+/// The memory of a string in the notes, besides its text.
+const STRING_BYTES: usize = 32;
 
 /// The topic that a mirror copies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,8 +94,10 @@ pub struct Mirror {
     pub copier: Uuid,
     /// Whether a copier should be running at all times.
     pub is_continuous: bool,
-    /// What a copier wants its successors to know.
-    pub notes: BTreeMap<String, String>,
+    /// Whether its promotion has proved that no record is missing.
+    pub is_planned: bool,
+    /// `None` until the first copier has stored them.
+    pub notes: Option<Notes>,
     /// All partitions of the topic, by index.
     pub partitions: Vec<MirrorPartition>,
     /// The origins of the source when a copier last asked for them, nearest first.
@@ -112,17 +112,12 @@ impl Mirror {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// Returns the size of the notes, as [`NOTES_BYTES_MAX`] counts it.
-    pub fn notes_bytes(&self) -> usize {
-        self.notes.iter().map(|(key, value)| NOTE_BYTES + key.len() + value.len()).sum()
-    }
-
     /// Returns an estimate of its memory.
     pub fn bytes_in_memory(&self) -> usize {
         let partitions: usize = self.partitions.iter().map(MirrorPartition::bytes_in_memory).sum();
         let origins: usize = self.source_origins.iter().map(Origin::bytes_in_memory).sum();
         let point = self.recovery_point.as_ref().map_or(0, RecoveryPoint::bytes_in_memory);
-        size_of::<Mirror>() + self.notes_bytes() + partitions + origins + point
+        size_of::<Mirror>() + self.notes.as_ref().map_or(0, Notes::bytes_in_memory) + partitions + origins + point
     }
 
     /// Checks that the copier of `generation` may still write.
@@ -139,6 +134,37 @@ impl Mirror {
             MirrorState::ReadOnly => Err(format!("`{topic}` is not a mirror").into()),
             _ => Err(format!("`{topic}` was promoted and accepts no more copied records").into()),
         }
+    }
+}
+
+/// What a copier tells later runs, the promotion and the status. It has no addresses or credentials.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notes {
+    /// The names and patterns of the selected groups.
+    pub groups: Vec<String>,
+    /// Whether schemas are left out.
+    pub skips_schemas: bool,
+    /// Whether the schemas come from a registry other than the source's topic `_schemas`.
+    pub has_external_registry: bool,
+    /// How the registry differs from that of the source.
+    pub schema_problems: Vec<String>,
+    /// The topic settings that the user has chosen.
+    pub overrides: BTreeMap<String, String>,
+    /// The settings that were last copied. Only changes are applied, so an operator's own changes last.
+    pub settings: BTreeMap<String, String>,
+    /// The number of partitions when the copy began.
+    pub partitions: i32,
+    /// Whether the user has chosen a start, so that the copy may lack records that groups have not read.
+    pub has_start: bool,
+    /// Whether the topic was the source before a planned promotion.
+    pub is_reversed: bool,
+}
+
+impl Notes {
+    /// Returns an estimate of their memory, which [`NOTES_BYTES_MAX`] limits.
+    pub fn bytes_in_memory(&self) -> usize {
+        let settings = self.overrides.iter().chain(&self.settings).flat_map(|(key, value)| [key, value]);
+        settings.chain(&self.groups).chain(&self.schema_problems).map(|text| STRING_BYTES + text.len()).sum()
     }
 }
 
@@ -176,13 +202,8 @@ pub enum Change {
         /// The minimum number of partitions.
         count: i32,
     },
-    /// Sets or removes one of [`Mirror::notes`].
-    Note {
-        /// Its name.
-        key: String,
-        /// Its text; `None` removes it.
-        value: Option<String>,
-    },
+    /// Replaces [`Mirror::notes`].
+    Notes(Notes),
     /// Begins the promotion, which the cluster completes.
     Promote,
     /// Makes a writable topic read-only.
@@ -197,6 +218,8 @@ pub enum Change {
     PromoteTogether {
         /// Their topic ids.
         topics: Vec<Uuid>,
+        /// See [`Mirror::is_planned`].
+        is_planned: bool,
         /// Whether to delete the records beyond their recovery points.
         discards: bool,
     },

@@ -10,7 +10,7 @@ use std::ops::Range;
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mirror, MirrorState, PLANNED_NOTE};
+use crate::{Mirror, MirrorState};
 
 /// The number of origins that are stored. Beyond either limit, the most distant ones are forgotten.
 const ORIGINS_MAX: usize = 16;
@@ -99,7 +99,7 @@ impl Mirror {
         let mut source = Origin {
             topic_id: self.source.topic_id,
             is_growing: self.state.is_copy(),
-            is_planned: !self.state.is_copy() && self.notes.contains_key(PLANNED_NOTE),
+            is_planned: !self.state.is_copy() && self.is_planned,
             ..Origin::default()
         };
         for (index, partition) in (0..).zip(&self.partitions) {

@@ -175,7 +175,6 @@ pub(crate) fn options(arguments: &Bound<'_, PyDict>) -> PyResult<Options> {
             "topics" => options.topics.include = names()?,
             "exclude" => options.topics.exclude = names()?,
             "groups" => options.groups = Selection::of(&names()?),
-            "subjects" => options.subjects = Selection::of(&names()?),
             "schemas" => options.skips_schemas = !value.is_truthy()?,
             "rename" => options.rename = mapping()?,
             "prefix" => options.prefix = value.extract().map_err(|_| expects("a str"))?,

@@ -206,7 +206,7 @@ impl Registry {
         self.call(Request::new("GET", &[crate::api::HEALTH])).await.map(drop)
     }
 
-    async fn typed<T: DeserializeOwned>(&self, request: Request) -> Result<Reply<T>> {
+    pub(crate) async fn typed<T: DeserializeOwned>(&self, request: Request) -> Result<Reply<T>> {
         let json = self.call(request).await?;
         Ok(Reply { value: expected(&json)?, json })
     }

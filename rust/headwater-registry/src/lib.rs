@@ -13,12 +13,14 @@
 
 mod api;
 mod calls;
+mod copies;
 mod error;
 mod imports;
 mod names;
 mod records;
 mod remote;
 mod request;
+mod series;
 mod service;
 mod state;
 mod topic;
@@ -28,6 +30,7 @@ use std::sync::Arc;
 
 pub use api::Caller;
 pub use calls::{Candidate, Listed, Registered, Reply, Settings, Text, Verdict};
+pub use copies::{Export, Import, Imported, Precedence, REPLACED_SUFFIX};
 pub use error::Error;
 use error::{Code, Result};
 use headwater_client::Admin;
@@ -37,9 +40,11 @@ use headwater_schema::Schema;
 pub use headwater_schema::{Format, parse_json_within};
 use imports::Imports;
 pub use names::{SchemaId, Subject, VersionId};
+pub use records::{Content, Reference, Version};
 use remote::Remote;
 pub use request::Request;
 use serde_json::Value;
+pub use series::Numbering;
 pub use service::Service;
 use state::State;
 pub use topic::Cache;
@@ -73,6 +78,11 @@ type Answer<'a, T = Value> = std::pin::Pin<Box<dyn Future<Output = Result<T>> + 
 trait Backend: Send + Sync {
     fn answer(&self, request: Request) -> Answer<'_>;
 
+    /// Returns whether it has only the calls of Confluent's API.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
     fn compile(&self, imports: Imports) -> Answer<'_, Schema> {
         Box::pin(async { imports.parse() })
     }
@@ -89,6 +99,10 @@ impl Backend for Topic {
 }
 
 impl Backend for Remote {
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     fn answer(&self, request: Request) -> Answer<'_> {
         Box::pin(async move { self.call(&request).await })
     }

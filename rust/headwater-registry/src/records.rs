@@ -29,13 +29,23 @@ pub(crate) enum Key {
     ClearSubject {
         subject: Option<String>,
     },
-    /// A record whose value other registries ignore. Headwater stores a [`Marker`] in it.
-    Noop {},
+    /// A record whose value other registries ignore. Headwater stores a [`Marker`] in it, or its series of ids.
+    Noop {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        subject: Option<String>,
+    },
     #[serde(other)]
     Other,
 }
 
+/// The subject in the key of the series of ids.
+pub(crate) const SERIES: &str = "headwater.series";
+
 impl Key {
+    pub(crate) fn series() -> Self {
+        Self::Noop { subject: Some(SERIES.into()) }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         #[derive(Serialize)]
         struct Versioned<'a> {
@@ -65,19 +75,33 @@ pub(crate) struct Marker {
 
 /// A version of a subject.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Version {
-    pub(crate) subject: String,
-    pub(crate) version: i32,
-    pub(crate) id: i32,
+pub struct Version {
+    /// The subject.
+    pub subject: String,
+    /// The number of the version.
+    pub version: i32,
+    /// The id of its schema.
+    pub id: i32,
+    /// The GUID of its schema; empty if the registry has none.
     #[serde(default, deserialize_with = "or_default")]
-    pub(crate) guid: String,
+    pub guid: String,
+    /// Its schema.
     #[serde(flatten)]
-    pub(crate) content: Content,
+    pub content: Content,
+    /// Whether it is hidden from lists.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) deleted: bool,
+    pub deleted: bool,
     /// Hashes of the canonical and the normalized text, so that a lookup parses each version only once.
     #[serde(skip)]
     pub(crate) forms: OnceLock<Option<[md5::Digest; 2]>>,
+}
+
+/// Ignores the GUID, which not all registries have.
+impl PartialEq for Version {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.subject, self.version, self.id, &self.content, self.deleted)
+            == (&other.subject, other.version, other.id, &other.content, other.deleted)
+    }
 }
 
 impl Version {
@@ -95,13 +119,14 @@ impl Version {
 /// What an id stands for.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Content {
+pub struct Content {
     #[serde(default, deserialize_with = "or_default")]
     pub(crate) schema: String,
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "is_default")]
     pub(crate) schema_type: Format,
+    /// The versions that it imports.
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "is_default")]
-    pub(crate) references: Vec<Reference>,
+    pub references: Vec<Reference>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) metadata: Value,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -130,10 +155,12 @@ pub(crate) fn guid_text(bytes: [u8; 16]) -> String {
 
 /// The version that a schema imports under a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Reference {
+pub struct Reference {
     pub(crate) name: String,
-    pub(crate) subject: String,
-    pub(crate) version: i32,
+    /// The subject.
+    pub subject: String,
+    /// The number of the version.
+    pub version: i32,
 }
 
 fn or_default<'a, D: Deserializer<'a>, T: Deserialize<'a> + Default>(from: D) -> Result<T, D::Error> {

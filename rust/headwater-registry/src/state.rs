@@ -1,5 +1,6 @@
 //! The content of a registry, replayed from its records.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use headwater_schema::{Schema, parse_json};
@@ -10,7 +11,8 @@ use serde_json::{Map, Value};
 use crate::TOPIC;
 use crate::error::{Code, Result};
 use crate::imports::Imports;
-use crate::records::{Content, Key, Marker, Version};
+use crate::records::{Content, Key, Marker, SERIES, Version};
+use crate::series::Series;
 
 /// How many of the newest markers are kept for their writers.
 const MARKERS_MAX: usize = 1024;
@@ -30,6 +32,9 @@ pub(crate) struct State {
     pub(crate) configs: Settings,
     pub(crate) modes: Settings,
     pub(crate) max_id: i32,
+    pub(crate) series: Option<Series>,
+    /// A hash of all replayed records.
+    pub(crate) digest: u64,
     pub(crate) markers: Vector<Marker>,
     /// Whether another registry wrote the last valid record.
     pub(crate) is_foreign: bool,
@@ -64,6 +69,9 @@ impl State {
         key: &[u8],
         value: Option<&[u8]>,
     ) {
+        let mut hasher = DefaultHasher::new();
+        (self.digest, key, value).hash(&mut hasher);
+        self.digest = hasher.finish();
         let mut apply = || {
             let value = value.filter(|value| !value.is_empty()).map_or(Ok(Value::Null), parse_json)?;
             let size = (!value.is_null()).then(|| key.len() + weight(&value));
@@ -123,7 +131,7 @@ impl State {
                 self.versions =
                     self.versions.clone().into_iter().filter(|(_, one)| !is_cleared(one)).collect();
             }
-            Key::Noop {} if !value.is_null() => {
+            Key::Noop { subject: None } if !value.is_null() => {
                 let marker = Marker::deserialize(value)?;
                 (self.max_id, self.is_foreign) = (self.max_id.max(marker.max_id), false);
                 self.markers.push_front(marker);
@@ -131,6 +139,9 @@ impl State {
                     self.markers.pop_back();
                 }
                 return Ok(());
+            }
+            Key::Noop { subject: Some(subject) } if subject == SERIES => {
+                self.series = Option::deserialize(value)?
             }
             Key::Other => return Ok(()),
             _ => {}

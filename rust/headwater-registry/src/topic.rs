@@ -329,7 +329,7 @@ impl Topic {
         // Limit the nonce to 53 bits, which every JSON parser reads exactly.
         let (sequence, nonce) = (snapshot.next.1, env.random_below(1 << 53));
         let marker = Marker { sequence, nonce, max_id: snapshot.state.max_id };
-        records.push((Key::Noop {}, Some(json!(marker))));
+        records.push((Key::Noop { subject: None }, Some(json!(marker))));
         let has_lost = [
             ErrorCode::OutOfOrderSequenceNumber,
             ErrorCode::DuplicateSequenceNumber,

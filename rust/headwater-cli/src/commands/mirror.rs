@@ -146,6 +146,12 @@ fn show(mirrors: &[MirrorStatus], now_ms: i64) -> String {
                 mirror.topic
             )
         }));
+        for problem in mirror.schema_problems.iter().filter(|_| mirror.state.is_copy()) {
+            let note = format!("schemas: {problem}");
+            if !notes.contains(&note) {
+                notes.push(note);
+            }
+        }
         for one in &mirror.partitions {
             notes.extend(one.stopped.iter().map(|reason| format!("stopped: {reason}")));
             notes.extend(one.gaps.iter().map(|gap| format!("gap: {}", gap.reason)));

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_mirror::{
-    Change, Mirror, MirrorPartition, MirrorState, NOTES_BYTES_MAX, Origin, PartitionChange, Promotion,
+    Change, Mirror, MirrorPartition, MirrorState, NOTES_BYTES_MAX, Notes, Origin, PartitionChange, Promotion,
     RecoveryPoint, Report, Source, Start,
 };
 use headwater_record::Uuid;
@@ -95,13 +95,13 @@ pub(crate) fn alter(
         }
         (Change::Partitions(changes), _) => change_partitions(copied()?, changes, request.now_ms),
         (Change::Grow { count }, _) => copied().and_then(|_| grow(image, topic, *count)),
-        (Change::Note { key, value }, _) => note(copied()?.clone(), key, value.as_deref()),
+        (Change::Notes(notes), _) => store_notes(copied()?, notes),
         (Change::Origins(reported), _) => copied().map(|mirror| {
             let source_origins = Origin::updated(&mirror.source_origins, reported);
             vec![store(Mirror { source_origins, ..mirror.clone() })]
         }),
         (Change::RecoveryPoint(parts), _) => store_recovery_point(image, parts),
-        (Change::PromoteTogether { topics, discards }, _) => promote_together(image, topics, *discards),
+        (Change::PromoteTogether { topics, is_planned, discards }, _) => promote_together(image, topics, *is_planned, *discards),
         (Change::Promote, Some((MirrorState::Mirroring, mirror))) => Ok(promote(topic, mirror, false)),
         (Change::Promote, None | Some((MirrorState::ReadOnly, _))) => Err(not_a_mirror()),
         (Change::MakeReadOnly, None | Some((MirrorState::Promoted, _))) => {
@@ -138,13 +138,13 @@ fn store_recovery_point(
     Ok(records)
 }
 
-fn promote_together(image: &MetadataImage, topics: &[Uuid], discards: bool) -> Result<Records, TopicError> {
+fn promote_together(image: &MetadataImage, topics: &[Uuid], is_planned: bool, discards: bool) -> Result<Records, TopicError> {
     let mut records = Records::new();
     for &id in BTreeSet::from_iter(topics) {
         let (topic, mirror) =
             image.topics.by_id(id).zip(image.mirrors.get(id)).ok_or(TopicError::UnknownId(id))?;
         if mirror.state == MirrorState::Mirroring {
-            records.extend(promote(topic, mirror, discards));
+            records.extend(promote(topic, &Mirror { is_planned, ..(**mirror).clone() }, discards));
         }
     }
     Ok(records)
@@ -239,13 +239,11 @@ pub(crate) fn check_can_grow(image: &MetadataImage, name: &str) -> Result<(), To
     Err(TopicError::Mirror(POLICY_VIOLATION, format!("`{name}` is {reason}")))
 }
 
-fn note(mut mirror: Mirror, key: &str, value: Option<&str>) -> Result<Records, TopicError> {
-    mirror.notes.remove(key);
-    mirror.notes.extend(value.map(|value| (key.to_owned(), value.to_owned())));
-    if mirror.notes_bytes() > NOTES_BYTES_MAX {
+fn store_notes(mirror: &Mirror, notes: &Notes) -> Result<Records, TopicError> {
+    if notes.bytes_in_memory() > NOTES_BYTES_MAX {
         return Err(TopicError::TooMany(format!("the notes of a mirror exceed {NOTES_BYTES_MAX} bytes")));
     }
-    Ok(vec![store(mirror)])
+    Ok(vec![store(Mirror { notes: Some(notes.clone()), ..mirror.clone() })])
 }
 
 fn change_partitions(

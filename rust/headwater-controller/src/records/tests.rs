@@ -4,7 +4,7 @@ use headwater_access::{
     Acl, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind, Verifier,
 };
 use headwater_mirror::{
-    Aborted, Gap, MirrorState, Origin, PointGroup, PointPartition, Promotion, Report, Source, StopKind,
+    Aborted, Gap, MirrorState, Notes, Origin, PointGroup, PointPartition, Promotion, Report, Source, StopKind,
     Stopped,
 };
 use headwater_record::Uuid;
@@ -275,7 +275,8 @@ fn the_format_of_a_mirror_does_not_change() {
         generation: 3,
         copier: Uuid::from_bytes([9; 16]),
         is_continuous: true,
-        notes: [("k".into(), "v".into())].into(),
+        is_planned: false,
+        notes: Some(Notes { groups: vec!["*".into()], skips_schemas: true, has_external_registry: false, schema_problems: vec![], overrides: [("k".into(), "v".into())].into(), settings: [].into(), partitions: 1, has_start: false, is_reversed: true }),
         partitions: vec![partition],
         source_origins: vec![Origin {
             topic_id: Uuid::ZERO,
@@ -297,13 +298,13 @@ fn the_format_of_a_mirror_does_not_change() {
         }),
     };
     let golden = [
-        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 147, 0, 1, b't'][..],
+        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 159, 0, 1, b't'][..],
         &[7; 16],
         &[1, b'c', 1, b'u'],
         &[8; 16],
         &[2, 6],
         &[9; 16],
-        &[1, 1, 1, b'k', 1, b'v', 1],
+        &[1, 0, 1, 1, 1, b'*', 1, 0, 0, 1, 1, b'k', 1, b'v', 0, 2, 0, 1, 1],
         &[
             1, 2, 1, 4, 6, 1, 8, 10, 1, 12, 14, 1, 3, 1, b's', 1, 1, b'h', 1, 16, 18, 1, b'g', 1, 0, 20, 1,
             22, 24, 13, 1, 28, 30,

@@ -67,7 +67,7 @@ impl Groups {
         let Context { source, options, job, .. } = context;
         let found = by_name(&mut parts.iter().map(|(name, part)| (topics[name].mirror.topic.as_str(), part)));
         // The groups of a topic that was the source before have had members, but have moved.
-        let reversed = topics.values().filter(|topic| topic.memo.is_reversed);
+        let reversed = topics.values().filter(|topic| topic.notes.is_reversed);
         let reversed = &reversed.map(|topic| topic.mirror.topic.clone()).collect();
         // A cluster does not list the groups that the user may not describe.
         let may_be_hidden = source.admin().is_some() && context.role != Role::Promoter;
@@ -249,7 +249,7 @@ pub(super) fn limit(context: &Context<'_>, topic: &Topic, starts: &[i64], part: 
         for (index, offset, _) in offsets {
             let (start, end) = (starts[*index as usize], part.partitions[*index as usize].end);
             *offset = end.min(*offset);
-            if *offset < start && topic.memo.has_start {
+            if *offset < start && topic.notes.has_start {
                 *offset = start;
                 context.job.warn(format!(
                     "the group `{}` has not read all records of `{}` before the start of the copy, and skips them",

@@ -8,7 +8,6 @@ pub(crate) mod groups;
 mod partition;
 mod points;
 mod pump;
-pub(crate) mod subjects;
 pub(crate) mod topic;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +23,6 @@ use headwater_record::TopicPartition;
 use headwater_registry::Registry;
 use partition::{Goal, Partition, Phase};
 use points::Points;
-use subjects::Subjects;
 use tokio::sync::watch;
 use topic::{ClusterIds, Topic};
 
@@ -33,6 +31,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::options::{Beyond, Options};
 use crate::promotion::make_writable;
+use crate::schemas::{Scope, Subjects};
 use crate::source::{Answer, Source, SourceTopic};
 use crate::status::{Report, describe};
 
@@ -93,6 +92,7 @@ pub(crate) fn copy_as<'a>(
     Box::pin(async move {
         let context = Context {
             role,
+            subjects: Subjects::new(source.registry(), target, job),
             source,
             target,
             options,
@@ -123,6 +123,7 @@ struct Context<'a> {
     target: &'a Admin,
     options: &'a Options,
     job: &'a Job,
+    subjects: Subjects,
     /// By their names in the source.
     partitions: Mutex<BTreeMap<TopicPartition, Partition>>,
     /// Tells the pump that partitions are ready, or were given up.
@@ -195,23 +196,18 @@ struct Rounds<'a> {
     promoted: BTreeSet<String>,
     /// Topics that a following job cannot copy, with the reason. They must not end the copy of the others.
     refused: BTreeMap<String, Explanation>,
-    subjects: Subjects,
     points: Points,
-    registry: Registry,
 }
 
 impl<'a> Rounds<'a> {
     fn new(context: &'a Context<'a>) -> Self {
-        let registry = Registry::in_cluster(context.target.clone());
         Self {
             context,
             ids: None,
             topics: BTreeMap::new(),
             promoted: BTreeSet::new(),
             refused: BTreeMap::new(),
-            subjects: Subjects::new(context.source.registry(), registry.clone()),
             points: Points::default(),
-            registry,
         }
     }
 
@@ -225,10 +221,8 @@ impl<'a> Rounds<'a> {
                 context.partitions.lock().values_mut().for_each(|partition| partition.goal = Goal::Unknown);
             }
             let mut is_complete = Box::pin(self.prepare()).await?;
-            // Read before the schemas, so that these are at least as new as the records.
             let has_caught_up = is_complete && context.has_caught_up();
             if !self.topics.is_empty() && (has_caught_up || job.follows()) {
-                is_complete &= context.succeeded("schemas", Box::pin(self.copy_schemas()).await)?;
                 is_complete &= self.advance_point().await? && (!has_caught_up || self.points.has_caught_up());
             }
             let is_over = !job.follows() || self.is_all_promoted();
@@ -280,6 +274,8 @@ impl<'a> Rounds<'a> {
         if is_reachable {
             is_complete &= context.succeeded("origins", Box::pin(self.copy_origins()).await)?;
         }
+        // After the goals, so that the records up to them need no search for schema ids.
+        is_complete &= context.succeeded("schemas", Box::pin(self.copy_schemas(is_reachable)).await)?;
         let attached = async {
             for topic in self.topics.values_mut() {
                 topic.attach(context).await?;
@@ -322,10 +318,7 @@ impl<'a> Rounds<'a> {
         }
         deleted.iter().for_each(|name| self.forget(name));
         for name in promoted {
-            // An import may have overlapped with the promotion.
-            if self.subjects.count() > 0 {
-                subjects::release(&self.registry, &context.options.target_name(&name), context.job).await?;
-            }
+            context.subjects.release(&context.options.target_name(&name)).await?;
             self.forget(&name);
             self.promoted.insert(name);
         }
@@ -395,11 +388,6 @@ impl<'a> Rounds<'a> {
             }
         }
         if is_first {
-            // A schema id that is taken should stop the copy before its first record.
-            Box::pin(self.copy_schemas()).await?;
-            if source.admin().is_some() {
-                self.subjects.compare_levels(job).await;
-            }
             job.update(|progress| progress.state = "running");
         }
         self.points.note_search();
@@ -423,14 +411,35 @@ impl<'a> Rounds<'a> {
         Ok(())
     }
 
-    async fn copy_schemas(&mut self) -> Result<()> {
-        let Context { options, job, .. } = self.context;
-        if options.skips_schemas {
-            return Ok(());
+    async fn copy_schemas(&mut self, is_reachable: bool) -> Result<()> {
+        let context @ Context { role, source, options, job, subjects, .. } = self.context;
+        let copied = self.topics.iter().filter(|(_, topic)| !topic.notes.skips_schemas);
+        let topics =
+            BTreeMap::from_iter(copied.map(|(name, topic)| (name.clone(), topic.mirror.topic.clone())));
+        let is_external = *role == Role::Copier { has_external_registry: true };
+        let has_live_source = source.admin().is_some();
+        let mut outcome = Ok(());
+        match self.ids.as_ref().filter(|_| is_reachable && !options.skips_schemas) {
+            Some(ids) => {
+                let other_cluster_id = (is_external || ids.source != ids.target).then(|| ids.target.clone());
+                let is_mirror = has_live_source && !context.promotes();
+                let ends = context
+                    .partitions
+                    .lock()
+                    .iter()
+                    .filter_map(|(name, one)| Some((name.clone(), one.source_end?)))
+                    .collect();
+                outcome =
+                    subjects.copy(Scope { topics, other_cluster_id, has_live_source, is_mirror }, ends).await;
+            }
+            None => subjects.guard(topics),
         }
-        let copied = self.topics.iter().filter(|(_, topic)| !topic.memo.skips_schemas);
-        let names = Vec::from_iter(copied.map(|(name, topic)| (name.clone(), topic.mirror.topic.clone())));
-        self.subjects.copy(&names, &options.subjects, job).await
+        let problems = subjects.problems();
+        for topic in self.topics.values_mut().filter(|_| is_reachable) {
+            topic.notes.schema_problems.clone_from(&problems);
+            topic.store_notes(context).await?;
+        }
+        outcome
     }
 
     /// Returns whether every step has succeeded.
@@ -503,7 +512,7 @@ impl<'a> Rounds<'a> {
         let mirrors = self.mirrors_of(self.topics.keys().chain(&self.promoted).collect()).await?;
         Ok(Report {
             groups: self.points.groups.copied(),
-            schemas: self.subjects.count(),
+            schemas: self.context.subjects.count(),
             ..Report::of(&mirrors)
         })
     }

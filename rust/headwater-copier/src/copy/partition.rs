@@ -158,7 +158,7 @@ pub(super) async fn set_goals(
         let Some(topic) = topics.get(&*name.topic) else { continue };
         let has_begun = topic.mirror.partition(name.partition).is_some_and(|stored| stored.start.is_some());
         let start = match start
-            .filter(|_| topic.is_initial && name.partition < topic.memo.partitions && !has_begun)
+            .filter(|_| topic.is_initial && name.partition < topic.notes.partitions && !has_begun)
         {
             Some(start) if context.partition(&name).is_some_and(|one| one.start.is_none()) => {
                 checked_start(context, &name, start, &log)?
@@ -263,7 +263,7 @@ impl Topic {
             position.end = end;
         }
         // All records of a partition that was added during the copy belong to it.
-        let is_added = index >= self.memo.partitions && !context.options.recopies;
+        let is_added = index >= self.notes.partitions && !context.options.recopies;
         if target_end == 0 && stored.start.is_none() && !is_added {
             return position;
         }

@@ -22,6 +22,7 @@ use super::Context;
 use super::partition::{Goal, Partition, Phase, progress};
 use crate::error::{Cause, Error, Result, Stop, stop_reason};
 use crate::reader::{Event, Read, Reader};
+use crate::schemas::Admission;
 use crate::source::Position;
 use crate::status::describe;
 
@@ -84,7 +85,17 @@ impl Pump<'_> {
         let context = self.context;
         let had_caught_up = context.has_caught_up();
         let mut by_topic = BTreeMap::<Arc<str>, Vec<Step>>::new();
+        let mut held = context.subjects.admit(&events).await;
         for (name, event) in events {
+            if let (Some(admission), Event::Read(read)) = (held.remove(&name), &event) {
+                match admission {
+                    Admission::Wait => self.reader.repeat(name, read.from),
+                    Admission::Stop(reason) => {
+                        Box::pin(self.store_stop(&name, Stopped::new(StopKind::Rejected, &reason))).await?
+                    }
+                }
+                continue;
+            }
             match context.partition(&name) {
                 // The reader must look for missed tombstones with the new setting.
                 Some(partition)

@@ -3,50 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic};
-use headwater_client::mirror::{Change, Mirror, MirrorDescription, MirrorState, Source, Start};
+use headwater_client::mirror::{Change, Mirror, MirrorDescription, MirrorState, Notes, Source, Start};
 use headwater_client::{Admin, ClientError, ErrorCode};
 use headwater_error::{Explain, Explanation};
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::{Context, Role};
 use crate::error::{Error, Result};
 use crate::source::{Settings, SourceTopic};
 
-const NOTE: &str = "copier";
 const MIN_ISR: &str = "min.insync.replicas";
-
-/// What later runs and the promotion need to know. The target stores it as JSON. It has no addresses or credentials.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Memo {
-    pub(crate) groups: Vec<String>,
-    pub(crate) subjects: Vec<String>,
-    pub(crate) skips_schemas: bool,
-    pub(crate) has_external_registry: bool,
-    /// The settings that the user has chosen.
-    pub(crate) overrides: Settings,
-    /// The settings that were last copied. Only changes are applied, so an operator's own changes last.
-    pub(crate) settings: Settings,
-    /// The number of partitions when the copy began.
-    pub(crate) partitions: i32,
-    /// Whether the user has chosen a start, so that the copy may lack records that groups have not read.
-    pub(crate) has_start: bool,
-    /// Whether the topic was the source before a planned promotion.
-    pub(crate) is_reversed: bool,
-}
-
-impl Memo {
-    pub(crate) fn of(mirror: &Mirror) -> Option<Self> {
-        serde_json::from_str(mirror.notes.get(NOTE)?).ok()
-    }
-}
 
 pub(super) struct Topic {
     pub(super) source: SourceTopic,
     pub(super) mirror: Mirror,
-    pub(super) memo: Memo,
+    pub(super) notes: Notes,
     /// Whether the topic existed when the run began. Later ones are copied from their start.
     pub(super) is_initial: bool,
     pub(super) progress_stored: Instant,
@@ -101,15 +72,15 @@ impl Topic {
                 start_mirror(context, new, start).await?
             }
         };
-        let mut memo = Memo::of(&mirror).unwrap_or(Memo { partitions: source.partitions, ..Memo::default() });
-        memo.overrides.extend(options.topic_config.clone());
-        memo.has_start |= options.start.offset.is_some() || options.start.time_ms.is_some();
+        let mut notes = mirror.notes.clone().unwrap_or(Notes { partitions: source.partitions, ..Notes::default() });
+        notes.overrides.extend(options.topic_config.clone());
+        notes.has_start |= options.start.offset.is_some() || options.start.time_ms.is_some();
         if let Role::Copier { has_external_registry } = context.role {
-            let (groups, subjects) = (options.groups.include.clone(), options.subjects.include.clone());
+            let groups = options.groups.include.clone();
             let skips_schemas = options.skips_schemas;
-            memo = Memo { groups, subjects, skips_schemas, has_external_registry, is_reversed, ..memo };
+            notes = Notes { groups, skips_schemas, has_external_registry, is_reversed, ..notes };
         }
-        Ok(Self { source, mirror, memo, is_initial, progress_stored: job.env().now() })
+        Ok(Self { source, mirror, notes, is_initial, progress_stored: job.env().now() })
     }
 
     /// Copies new partitions and changed settings.
@@ -118,14 +89,17 @@ impl Topic {
             self.alter(context, Change::Grow { count: self.source.partitions }).await?;
         }
         let mut wanted = self.source.settings.clone();
-        wanted.extend(self.memo.overrides.clone());
-        if wanted != self.memo.settings {
+        wanted.extend(self.notes.overrides.clone());
+        if wanted != self.notes.settings {
             self.copy_settings(context, &wanted).await.map_err(Error::Target)?;
-            self.memo.settings = wanted;
+            self.notes.settings = wanted;
         }
-        if Memo::of(&self.mirror).as_ref() != Some(&self.memo) {
-            self.alter(context, Change::Note { key: NOTE.into(), value: Some(json!(self.memo).to_string()) })
-                .await?;
+        self.store_notes(context).await
+    }
+
+    pub(super) async fn store_notes(&mut self, context: &Context<'_>) -> Result<()> {
+        if self.mirror.notes.as_ref() != Some(&self.notes) {
+            self.alter(context, Change::Notes(self.notes.clone())).await?;
         }
         Ok(())
     }
@@ -147,11 +121,11 @@ impl Topic {
         };
         let mut changes = Vec::new();
         for (key, value) in wanted {
-            if [&current, &self.memo.settings].iter().any(|known| known.get(key) == Some(value)) {
+            if [&current, &self.notes.settings].iter().any(|known| known.get(key) == Some(value)) {
                 continue;
             }
             if key == MIN_ISR
-                && !self.memo.overrides.contains_key(key)
+                && !self.notes.overrides.contains_key(key)
                 && value.parse().unwrap_or(0) > replicas_of(target, name).await?
             {
                 context.job.warn(format!(
@@ -162,7 +136,7 @@ impl Topic {
             }
         }
         for key in
-            self.memo.settings.keys().filter(|key| !wanted.contains_key(*key) && current.contains_key(*key))
+            self.notes.settings.keys().filter(|key| !wanted.contains_key(*key) && current.contains_key(*key))
         {
             changes.push((key, ConfigChange::Delete(key.clone())));
         }

@@ -167,7 +167,8 @@ fn warn_of_deleted(MirrorStatus { topic, partitions, .. }: &MirrorStatus, point:
     }
 }
 
-fn warn_of_missing(MirrorStatus { topic, partitions, .. }: &MirrorStatus, job: &Job) {
+fn warn_of_missing(MirrorStatus { topic, partitions, schema_problems, .. }: &MirrorStatus, job: &Job) {
+    schema_problems.iter().for_each(|problem| job.warn(problem.clone()));
     for partition in partitions {
         if let Some(reason) = &partition.stopped {
             job.warn(format!(

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headwater_client::admin::ConfigChange;
-use headwater_client::mirror::{Change, Mirror, MirrorState, PLANNED_NOTE};
+use headwater_client::mirror::{Change, Mirror, MirrorState};
 use headwater_client::{Admin, counted};
 use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_registry::Registry;
 
-use crate::copy::subjects;
-use crate::copy::topic::{Memo, change_settings};
+use crate::copy::topic::change_settings;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::options::{Beyond, Options};
+use crate::schemas;
 use crate::selection::Selection;
 use crate::status::{Mirrors, Report, describe, select};
 
@@ -78,9 +78,6 @@ pub async fn promote(
         },
     };
     make_writable(target, &mirrors, beyond, &options, job).await?;
-    if plan.is_none() {
-        subjects::warn_of_missing(&Registry::in_cluster(target.clone()), pending.keys(), job).await;
-    }
     let mut promoted = describe(target, &Vec::from_iter(mirrors.keys().cloned())).await?;
     let mut report = Report { topics: Report::of(&promoted).topics, ..copied };
     if plan.is_none() {
@@ -126,28 +123,19 @@ pub(crate) async fn make_writable(
             Box::pin(retention::check(target, &description.mirror, options, job)).await?;
         }
     }
-    let is_planned = beyond.is_none();
-    for description in mirrors.values() {
-        if job.stopping().is_cancelled() {
-            return Err(Error::Interrupted);
-        }
-        // A note can also remain from an interrupted promotion, or from before the direction was reversed.
-        let mirror = &description.mirror;
-        if mirror.state == MirrorState::Mirroring && mirror.notes.contains_key(PLANNED_NOTE) != is_planned {
-            let note = Change::Note { key: PLANNED_NOTE.into(), value: is_planned.then(String::new) };
-            target.alter_mirror(mirror, note).await.map_err(Error::Target)?;
-        }
+    if job.stopping().is_cancelled() {
+        return Err(Error::Interrupted);
     }
     if let Some(first) = mirrors.values().next() {
         let topics = mirrors.values().map(|one| one.mirror.topic_id).collect();
-        let change = Change::PromoteTogether { topics, discards: beyond == Some(Beyond::Discard) };
+        let change = Change::PromoteTogether { topics, is_planned: beyond.is_none(), discards: beyond == Some(Beyond::Discard) };
         target.alter_mirror(&first.mirror, change).await.map_err(Error::Target)?;
     }
     let registry = Registry::in_cluster(target.clone());
     for (name, description) in mirrors {
         warn_of_aborted(&target.promote_mirror(name).await.map_err(Error::Target)?, job);
-        if !Memo::of(&description.mirror).is_some_and(|memo| memo.skips_schemas) {
-            subjects::release(&registry, name, job).await?;
+        if !description.mirror.notes.as_ref().is_some_and(|notes| notes.skips_schemas) {
+            schemas::release(&registry, name, job).await?;
         }
     }
     Ok(())

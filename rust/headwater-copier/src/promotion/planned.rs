@@ -14,7 +14,6 @@ use headwater_record::TopicPartition;
 
 use super::Plan;
 use crate::cluster::{ClusterSource, cluster_id};
-use crate::copy::topic::Memo;
 use crate::copy::{Role, copy_as};
 use crate::error::{Error, Result};
 use crate::job::Job;
@@ -95,10 +94,10 @@ pub(super) async fn warn_of_uncopied(
 /// Returns the options with which the mirrors were last copied.
 fn options_of(plan: &Plan, mirrors: &Mirrors, given: &Options) -> Result<Options> {
     let mut options = Options { read_only: true, skips_schemas: true, ..given.clone() };
-    let (mut groups, mut subjects) = (BTreeSet::new(), BTreeSet::new());
+    let mut groups = BTreeSet::new();
     for (name, description) in mirrors {
-        let (memo, source) = (Memo::of(&description.mirror).unwrap_or_default(), &description.mirror.source);
-        if memo.has_external_registry && !memo.skips_schemas && plan.registry.is_none() {
+        let (notes, source) = (description.mirror.notes.clone().unwrap_or_default(), &description.mirror.source);
+        if notes.has_external_registry && !notes.skips_schemas && plan.registry.is_none() {
             return Err(Error::Invalid(
                 format!("the schemas of `{name}` come from a separate registry")
                     .with_hint("name it with `--schema-registry`")
@@ -112,12 +111,10 @@ fn options_of(plan: &Plan, mirrors: &Mirrors, given: &Options) -> Result<Options
             ));
         }
         options.topics.include.push(source.topic.clone());
-        options.skips_schemas &= memo.skips_schemas;
-        groups.extend(memo.groups);
-        subjects.extend(memo.subjects);
+        options.skips_schemas &= notes.skips_schemas;
+        groups.extend(notes.groups);
     }
-    let [groups, subjects] = [groups, subjects].map(|names| Selection::of(&Vec::from_iter(names)));
-    Ok(Options { groups, subjects, ..options })
+    Ok(Options { groups: Selection::of(&Vec::from_iter(groups)), ..options })
 }
 
 /// Makes sure that a wrong address does not lock the topics of another cluster.

@@ -8,15 +8,15 @@ use headwater_client::{Admin, ClientError, IsolationLevel};
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
 
-use crate::copy::topic::{Memo, settings_of};
+use crate::copy::topic::settings_of;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::options::Options;
 
 pub(super) async fn check(target: &Admin, mirror: &Mirror, options: &Options, job: &Job) -> Result<()> {
-    let (topic, memo) = (mirror.topic.as_str(), Memo::of(mirror).unwrap_or_default());
+    let (topic, notes) = (mirror.topic.as_str(), mirror.notes.clone().unwrap_or_default());
     let settings = match settings_of(target, topic).await {
-        Err(error) if error.is_authorization() => memo.settings,
+        Err(error) if error.is_authorization() => notes.settings,
         settings => settings.map_err(Error::Target)?,
     };
     if settings.get("cleanup.policy").is_some_and(|policy| !policy.contains("delete")) {
@@ -40,7 +40,7 @@ pub(super) async fn check(target: &Admin, mirror: &Mirror, options: &Options, jo
             }
             Err(error) => return Err(Error::Target(error)),
         };
-        if options.protects_expired && !memo.overrides.contains_key(key) {
+        if options.protects_expired && !notes.overrides.contains_key(key) {
             return Err(Error::Conflict(
                 format!("{problem} once it is writable, so it stays read-only")
                     .with_hint(&format!(

@@ -16,7 +16,6 @@ use serde::Serialize;
 use self::cut::Cut;
 use self::source::BackupSource;
 use crate::backup::administration::{self, Administration};
-use crate::backup::entries::REPLACED_SUFFIX;
 use crate::backup::{RETRY_PAUSE, store, unless_stopped};
 use crate::copy::copy_from;
 use crate::error::{Error, Result};
@@ -61,10 +60,7 @@ pub async fn restore(
         ));
     }
     let mut options = Options { protects_expired: true, ..options.clone() };
-    for selection in [&mut options.topics, &mut options.groups]
-        .into_iter()
-        .chain(is_whole.then_some(&mut options.subjects))
-    {
+    for selection in [&mut options.topics, &mut options.groups] {
         if selection.include.is_empty() {
             selection.include.push("*".into());
         }
@@ -84,14 +80,6 @@ pub async fn restore(
         ));
     }
     unless_stopped(job, check_target(target, &cut, &options, job)).await?;
-    for topic in cut.topics.keys().filter(|_| !is_whole) {
-        let subjects = ["key", "value"].map(|part| format!("{topic}-{part}{REPLACED_SUFFIX}"));
-        options.subjects.include.extend(
-            subjects
-                .into_iter()
-                .filter(|name| cut.state.schemas.values().any(|version| version["subject"] == *name)),
-        );
-    }
     let source = Arc::new(BackupSource::new(backup, cluster_id, cut));
     let copy = copy_from(source.clone(), target, &options, job).await?;
     let state = &source.cut.state;

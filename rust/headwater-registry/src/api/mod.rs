@@ -2,6 +2,7 @@
 
 mod candidate;
 mod contract;
+mod copy;
 mod delete;
 mod permissions;
 mod read;
@@ -27,6 +28,8 @@ fn foreign() -> Explanation {
 }
 /// The path of the call that fails if the registry accepts no schemas. HTTP does not serve it.
 pub(crate) const HEALTH: &str = "health";
+/// The path of the calls in [`copy`].
+pub(crate) const COPY: &str = "copy";
 
 /// The reply is valid once the records directly follow the state that it was decided on.
 pub(crate) struct Decision {
@@ -88,6 +91,9 @@ impl Call<'_> {
         match (&*self.request.method, path) {
             ("GET", [HEALTH]) if self.state.is_foreign => Code::Foreign.fail(foreign()),
             ("GET", [HEALTH]) => self.check_room().and_then(reply),
+            ("GET", [COPY]) => self.export(),
+            ("POST", [COPY]) => self.import(),
+            ("PUT", [COPY, cluster_id]) => self.separate_ids(cluster_id),
             ("GET", ["contexts"]) => self.page(["."]),
             ("GET", ["schemas"]) => self.schemas(),
             ("GET", ["schemas", "types"]) => reply(["JSON", "PROTOBUF", "AVRO"]),

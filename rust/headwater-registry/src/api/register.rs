@@ -224,7 +224,9 @@ impl Call<'_> {
     /// One record with the highest id must not end all registrations. After it, ids come from a hash, which makes it
     /// very unlikely that one of a permanently deleted schema is assigned again.
     fn next_id(&self, guid: &str) -> i32 {
-        self.state.max_id.checked_add(1).unwrap_or_else(|| {
+        let highest = self.state.max_id;
+        let next = self.state.series.as_ref().map_or(highest.checked_add(1), |series| series.after(highest));
+        next.unwrap_or_else(|| {
             let mut id = (u128::from_be_bytes(md5::compute(guid).0) >> 98) as i32 | 1 << 30;
             while self.state.all().any(|one| one.id == id) {
                 id -= 1;

@@ -23,7 +23,9 @@ impl Registry {
         request.query.extend(query.split_once('=').map(|(name, value)| (name.into(), value.into())));
         let decision = decide(&self.0, &request, None, &|| true)?;
         let marker = Marker { sequence: 0, nonce: 0, max_id: self.0.max_id };
-        for (key, value) in decision.records.into_iter().chain([(Key::Noop {}, Some(json!(marker)))]) {
+        for (key, value) in
+            decision.records.into_iter().chain([(Key::Noop { subject: None }, Some(json!(marker)))])
+        {
             self.0.replay(
                 None,
                 None,

@@ -75,7 +75,7 @@ async fn alter(
             let added = usize::try_from(wanted).unwrap_or(0).saturating_sub(count);
             (added, TopicLedger::partitions_bytes(added) + request.change.len())
         }
-        Change::Partitions(_) | Change::Note { .. } | Change::Origins(_) => (0, request.change.len()),
+        Change::Partitions(_) | Change::Notes(_) | Change::Origins(_) => (0, request.change.len()),
         Change::RecoveryPoint(ref parts) => (0, growth(&image, parts)),
         Change::MakeReadOnly => (0, count * size_of::<MirrorPartition>()),
         // A full budget must not keep a topic read-only.
@@ -158,7 +158,7 @@ fn check_still_copier(mirror: &Mirror, change: &Change, generation: i32) -> Resu
         Change::Start { .. } => mirror.check_copier(mirror.generation.wrapping_sub(1)).map_err(String::from),
         Change::Partitions(_)
         | Change::Grow { .. }
-        | Change::Note { .. }
+        | Change::Notes(_)
         | Change::Origins(_)
         | Change::RecoveryPoint(_) => mirror.check_copier(generation).map_err(String::from),
         Change::Promote | Change::PromoteTogether { .. } | Change::MakeReadOnly | Change::MakeWritable => {
@@ -181,7 +181,7 @@ fn audit(context: &RequestContext, topic: &str, change: &Change) {
         Change::MakeReadOnly => Some("make read-only"),
         Change::MakeWritable => Some("make writable"),
         Change::Partitions(changes) => changes.iter().find_map(loss),
-        Change::Grow { .. } | Change::Note { .. } | Change::Origins(_) | Change::RecoveryPoint(_) => None,
+        Change::Grow { .. } | Change::Notes(_) | Change::Origins(_) | Change::RecoveryPoint(_) => None,
     };
     let (principal, peer) = (context.connection.principal(), context.connection.peer);
     if let Some(action) = action

@@ -292,7 +292,7 @@ fn a_copier_needs_its_permissions_and_is_throttled() {
         assert_eq!(alice.call(&alter("new", &start), 0).await.error_code, denied);
         let clear = Change::Partitions(vec![(0, PartitionChange::Clear)]);
         assert_eq!(alice.call(&alter(TOPIC, &clear), 0).await.error_code, denied);
-        let discard = Change::PromoteTogether { topics: vec![topic_id], discards: true };
+        let discard = Change::PromoteTogether { topics: vec![topic_id], is_planned: false, discards: true };
         assert_eq!(alice.call(&alter(TOPIC, &discard), 0).await.error_code, denied);
         assert_eq!(admin.call(&alter("other", &start), 0).await.error_code, 0);
         let other = cluster.broker(0).metadata().topics.by_name("other").unwrap().id;
