@@ -6,7 +6,6 @@ import json
 import shutil
 import signal
 import subprocess
-import urllib.request
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -187,8 +186,6 @@ def test_a_queue_continues_in_the_target_and_is_not_rewound(source: Broker, targ
     assert work(target) == 2
 
 
-
-
 def test_a_truncated_source_stays_stopped_until_it_is_copied_again(target: Broker, tmp_path: Path) -> None:
     with Broker(tmp_path / "new") as source:
         write(source, 3)
@@ -298,5 +295,3 @@ def test_a_mirror_waits_for_permission_and_copies_the_other_topics(target: Broke
             admin.create_acls(Acl("reader", "read", "topic", "secret"))
             mirror.catch_up()
             assert (read(target, "secret"), mirror.progress.blocked_by) == (read(source, "secret"), None)
-
-

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import headwater
+import pyarrow as pa
 import pytest
 from headwater import Acl, Admin, Broker, copies
 from support.cluster import until
@@ -48,7 +49,11 @@ def register(broker: Broker, subject: str, schema: object, **more: Any) -> Any:
 
 
 def record(field: str, kind: str = "long", name: str = "Event") -> dict[str, Any]:
-    return {"type": "record", "name": name, "fields": [{"name": field, "type": kind, **({"default": 0} if kind == "long" else {})}]}
+    return {
+        "type": "record",
+        "name": name,
+        "fields": [{"name": field, "type": kind, **({"default": 0} if kind == "long" else {})}],
+    }
 
 
 def send(broker: Broker, topic: str, schema_id: int) -> int:
@@ -155,7 +160,9 @@ def test_ids_differ_in_a_chain_and_after_a_failback(source: Broker, target: Brok
 
 
 @pytest.mark.parametrize("subject", ["orders-value", "shop.Order"])
-def test_a_subject_is_deleted_and_registered_again(source: Broker, target: Broker, url: str | None, subject: str) -> None:
+def test_a_subject_is_deleted_and_registered_again(
+    source: Broker, target: Broker, url: str | None, subject: str
+) -> None:
     for name in "ab":
         send(source, "orders", register(source, subject, record(name)))
     references = [{"name": "Event", "subject": subject, "version": 1}]
@@ -203,3 +210,41 @@ def test_only_new_schemas_wait_for_an_unreachable_registry(source: Broker, targe
             until(lambda: fields(target, "payments") == ["payment"])
     assert fields(target, "orders") == []
     assert "records wait for their schemas" in str(copies.promote("*", target, force=True).warnings)
+
+
+def test_sites_mirror_each_other_with_prefixes(source: Broker, target: Broker) -> None:
+    Admin(target).create_topic("orders", partitions=1)
+    there = headwater.Mirror("orders", target, source=source, prefix="x.")
+    back = headwater.Mirror("orders", source, source=target, prefix="y.")
+    there.catch_up()
+    for name in "ab":
+        for site, field in [(source, f"x{name}"), (target, f"y{name}")]:
+            send(site, "orders", register(site, "orders-value", record(field)))
+        assert there.catch_up().warnings == back.catch_up().warnings == ()
+        assert registry(target, "GET", "/subjects/x.orders-value/versions") == registry(
+            source, "GET", "/subjects/orders-value/versions"
+        )
+    assert (fields(target, "x.orders"), fields(source, "y.orders")) == (["xa", "xb"], ["ya", "yb"])
+
+
+def test_permissions_on_both_sides() -> None:
+    with Broker(secure=True) as source, Broker(secure=True) as target:
+        with headwater.Producer(source) as producer:
+            for topic in ("orders", "secret"):
+                producer.send_arrow(topic, pa.table({topic: [7]}), value_format="avro")
+        for site, operation in [(source, "read"), (target, "all")]:
+            Admin(site).set_scram_credentials("copier", "hunter2-secret")
+            Admin(site).create_acls(Acl("copier", operation, "topic", "orders"))
+        theirs, ours = (site.client_settings("copier", "hunter2-secret") for site in (source, target))
+        mirror = headwater.Mirror(
+            "orders",
+            str(target.bootstrap_servers),
+            source=str(source.bootstrap_servers),
+            config=ours,
+            source_config=theirs,
+        )
+        with pytest.raises(headwater.OffsetError, match="AlterConfigs on the topic `_schemas`"):
+            mirror.catch_up()
+        Admin(target).create_acls(Acl("copier", "alter_configs", "topic", "_schemas"))
+        assert mirror.catch_up().schemas == 1
+        assert pa.table(headwater.scan("orders", target, value_format="avro"))["orders"].to_pylist() == [7]

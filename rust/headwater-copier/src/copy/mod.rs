@@ -412,14 +412,15 @@ impl<'a> Rounds<'a> {
     }
 
     async fn copy_schemas(&mut self, is_reachable: bool) -> Result<()> {
-        let context @ Context { role, source, options, job, subjects, .. } = self.context;
+        let context @ Context { role, source, options, subjects, .. } = self.context;
         let copied = self.topics.iter().filter(|(_, topic)| !topic.notes.skips_schemas);
         let topics =
             BTreeMap::from_iter(copied.map(|(name, topic)| (name.clone(), topic.mirror.topic.clone())));
         let is_external = *role == Role::Copier { has_external_registry: true };
         let has_live_source = source.admin().is_some();
         let mut outcome = Ok(());
-        match self.ids.as_ref().filter(|_| is_reachable && !options.skips_schemas) {
+        match self.ids.as_ref().filter(|_| is_reachable && !options.skips_schemas && !self.is_all_promoted())
+        {
             Some(ids) => {
                 let other_cluster_id = (is_external || ids.source != ids.target).then(|| ids.target.clone());
                 let is_mirror = has_live_source && !context.promotes();

@@ -71,6 +71,7 @@ pub(super) fn replacement_notice(subject: &str) -> Explanation {
 /// The subjects of topics, as the target names and treats them.
 struct Names {
     own: BTreeMap<String, String>,
+    renamed: BTreeSet<String>,
     precedences: BTreeMap<String, Precedence>,
     default: Precedence,
 }
@@ -80,7 +81,11 @@ impl Names {
         self.own.get(subject).unwrap_or(subject)
     }
 
-    fn precedence(&self, name: &str) -> Precedence {
+    fn precedence(&self, subject: &str, name: &str) -> Precedence {
+        // The source can also have the new name of a subject, for example from a mirror in the other direction.
+        if subject == name && self.renamed.contains(name) {
+            return Precedence::Target;
+        }
         self.precedences.get(name).copied().unwrap_or(self.default)
     }
 }
@@ -111,10 +116,9 @@ impl Importer<'_> {
             let name = names.in_target(&version.subject);
             let original = referenced.get(&version.subject).copied().filter(|original| *original != name);
             for name in original.into_iter().chain([name]) {
-                let mut version = version.clone();
+                let (precedence, mut version) = (names.precedence(&version.subject, name), version.clone());
                 version.subject.clone_from(name);
-                let imported =
-                    self.import(&version, names.precedence(name), &existing, refusal.as_ref()).await?;
+                let imported = self.import(&version, precedence, &existing, refusal.as_ref()).await?;
                 self.record(&version, imported);
             }
         }
@@ -154,7 +158,8 @@ impl Importer<'_> {
             }
         }
         let default = if self.scope.is_mirror { Precedence::Shared } else { Precedence::Existing };
-        Ok(Names { own, precedences, default })
+        let renamed = own.iter().filter(|(old, new)| old != new).map(|(_, new)| new.clone()).collect();
+        Ok(Names { own, renamed, precedences, default })
     }
 
     /// Marks versions as deleted that the source has removed from a subject, so that none remains the latest one.
@@ -162,7 +167,7 @@ impl Importer<'_> {
         for versions in self.source.versions.chunk_by(|one, next| one.subject == next.subject) {
             let subject = &versions[0].subject;
             let name = names.in_target(subject);
-            let precedence = names.precedence(name);
+            let precedence = names.precedence(subject, name);
             // Otherwise, the version may come from another source.
             let is_outdated = precedence == Precedence::Source
                 || versions
@@ -245,7 +250,7 @@ impl Importer<'_> {
             let (name, is_own) = (names.in_target(subject), names.own.contains_key(subject));
             let is_copied =
                 versions.iter().any(|one| self.outcome.copied.contains(&SchemaId::Number(one.id)));
-            if names.precedence(name) == Precedence::Target || !is_copied {
+            if names.precedence(subject, name) == Precedence::Target || !is_copied {
                 continue;
             }
             let mut outcome = Ok(());

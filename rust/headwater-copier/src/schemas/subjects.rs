@@ -19,7 +19,7 @@ use crate::reader::{Event, Read};
 
 /// How long the pump waits for the registries, besides the time that reading the source usually takes.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// With more unknown ids, the whole registry is read instead.
+/// How many unknown ids are looked up at a URL before one append.
 const LOOKUPS_MAX: usize = 16;
 /// Unless a record or the user waits, a copy that took one second is repeated after this many.
 const PAUSE_FACTOR: u32 = 10;
@@ -61,6 +61,8 @@ struct State {
     outcome: Outcome,
     /// The source's registry was read after the records below these offsets were written.
     covered: BTreeMap<TopicPartition, i64>,
+    /// Set if the source is at a URL, where reading everything takes several requests per subject.
+    remote_highest_id: Option<i32>,
     /// How long the last successful copy took, and when the next one is due.
     duration: Duration,
     due: Option<Instant>,
@@ -157,6 +159,8 @@ impl Subjects {
         }
         let (now, mut state) = (self.job.env().now(), self.state.lock());
         (state.duration, state.outage, state.is_awaited) = (now - began, None, false);
+        let highest = || last.source.versions.iter().map(|one| one.id).max().unwrap_or(0);
+        state.remote_highest_id = last.source.revision.is_empty().then(highest);
         state.due = Some(now + (state.duration * PAUSE_FACTOR).min(PAUSE_MAX));
         self.job.unblocked(ACTIVITY);
         Ok(())
@@ -203,13 +207,16 @@ impl Subjects {
     /// Copies the schemas with these ids, if there are any. Returns whether the registries have answered.
     async fn obtain(&self, ids: Option<BTreeSet<SchemaId>>, reads: &[(&TopicPartition, &Read)]) -> bool {
         let attempt = async {
-            if let Some(ids) = ids.filter(|ids| ids.len() <= LOOKUPS_MAX) {
-                let answers = join_all(ids.into_iter().map(|id| self.source.text_of_id(id))).await;
-                if answers.iter().all(|answer| answer.as_ref().is_err_and(|error| error.status() == 404)) {
+            let highest = self.state.lock().remote_highest_id;
+            let mut found = Vec::new();
+            if let Some((ids, highest)) = ids.zip(highest) {
+                found = self.look_up(ids, highest).await?;
+                if found.is_empty() {
                     return Ok(());
                 }
             }
             self.update(false).await?;
+            self.warn_of_unlisted(found);
             self.state.lock().covered.extend(reads.iter().map(|&(name, read)| (name.clone(), read.log.end)));
             Ok::<(), Error>(())
         };
@@ -233,6 +240,33 @@ impl Subjects {
             self.job.wake();
         }
         false
+    }
+
+    /// Returns the ids that the source has. Binary data looks like many ids, but new ones directly follow `highest`.
+    async fn look_up(&self, ids: BTreeSet<SchemaId>, highest: i32) -> Result<Vec<SchemaId>> {
+        let (guids, next) = (SchemaId::Guid([0; 16]), SchemaId::Number(highest));
+        let likely = ids.range(guids..).chain(ids.range(next..guids)).chain(ids.range(..next));
+        let lookups =
+            likely.take(LOOKUPS_MAX).map(|&id| async move { (id, self.source.text_of_id(id).await) });
+        let mut found = Vec::new();
+        for (id, answer) in join_all(Vec::from_iter(lookups)).await {
+            match answer {
+                Err(error) if error.status() == 404 => {}
+                Err(error) if error.status() != 403 => return Err(error.into()),
+                _ => found.push(id),
+            }
+        }
+        Ok(found)
+    }
+
+    fn warn_of_unlisted(&self, ids: Vec<SchemaId>) {
+        let Outcome { copied, failed, problems, .. } = &mut self.state.lock().outcome;
+        for id in ids {
+            // It then counts as copied, so that the registry is not read again for each of its records.
+            if !failed.contains_key(&id) && copied.insert(id) && problems.is_empty() {
+                self.job.warn(format!("records seem to use the schema {id}, which is not copied because the source lists no subject for it").with_hint("allow reading all subjects"));
+            }
+        }
     }
 
     /// Returns why readers of the target could not decode the batches, or would use the wrong schema.
