@@ -193,6 +193,7 @@ nav:
       - Budgets: reference/budgets.md
       - Exported tables: reference/export.md
       - The format of a backup: reference/backup-format.md
+      - S3: reference/s3.md
       - Platforms: reference/platforms.md
       - Damage and repairs: reference/recovery.md
       - Copies of data directories: reference/data-directories.md

@@ -52,6 +52,7 @@ __all__ = [
     "Record",
     "RecordMetadata",
     "RowDecoder",
+    "S3Client",
     "ShareConsumer",
     "Snapshot",
     "TableColumns",
@@ -1472,6 +1473,38 @@ def manifest_text(file: bytes) -> str | None:
 
 def set_stop_check(check: Callable[[], object] | None) -> None:
     """Sets a function that the waits of this thread call regularly, and that ends them by raising. Internal."""
+
+@final
+class S3Client:
+    """Makes single requests below `s3://BUCKET/PREFIX`. Internal, for `headwater.lake`."""
+
+    def __new__(cls, location: str) -> Self: ...
+    def server(self) -> tuple[str | None, str]:
+        """Returns the endpoint, which is None for AWS, and the region."""
+
+    def download(self, key: str, start: int, end: int | None) -> tuple[bytes, int, str]:
+        """Returns `content[start:end]`, the size and the tag of an object. A positive `start` needs an `end`."""
+
+    def names(self, folder: str, start: str) -> list[str]:
+        """Returns the objects and folders in a folder whose names begin with `start`."""
+
+    def paths(self, folder: str) -> list[str]:
+        """Returns the keys at any depth below a folder."""
+
+    def create(self, key: str, content: bytes) -> None:
+        """Writes a new object, or raises `FileExistsError`."""
+
+    def replace(self, key: str, content: bytes, tag: str | None) -> None:
+        """Writes an object. Raises `FileExistsError` if it lacks the given tag."""
+
+    def upload(self, key: str, local: str | PathLike[str]) -> None:
+        """Writes an object with the content of a file."""
+
+    def copy(self, key: str, to: str) -> None:
+        """Copies an object, or raises `FileNotFoundError`."""
+
+    def delete(self, key: str) -> None:
+        """Deletes an object if it exists."""
 
 def exchange_paths(one: str | PathLike[str], other: str | PathLike[str]) -> None:
     """Exchanges two paths atomically. Internal, for `headwater.lake`."""

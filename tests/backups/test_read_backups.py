@@ -249,7 +249,7 @@ def test_mistakes_on_s3(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
         assert not raised.value.retriable
 
 
-def test_missing_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_credentials(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     class InstanceWithoutRole(BaseHTTPRequestHandler):
         def do_PUT(self) -> None:
             self.send_response(200)
@@ -265,6 +265,7 @@ def test_missing_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
 
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
+    monkeypatch.setenv("HOME", str(tmp_path))
     with ThreadingHTTPServer(("127.0.0.1", 0), InstanceWithoutRole) as service:
         monkeypatch.setenv("AWS_METADATA_ENDPOINT", f"http://127.0.0.1:{service.server_port}")
         threading.Thread(target=service.serve_forever).start()

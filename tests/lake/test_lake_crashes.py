@@ -18,9 +18,9 @@ from unittest.mock import Mock
 import duckdb
 import pyarrow.parquet as pq
 import pytest
-from botocore.client import BaseClient
 from headwater import StorageError, lake
 from headwater.lake._files import Commit
+from headwater.lake._store import S3Store
 from support.lakes import FORMATS, Lake, today
 
 Image = frozenset[tuple[Path, bytes]]
@@ -189,15 +189,15 @@ def test_power_fails_after_a_kill_before_the_manifest_was_synced(directory: Lake
 @pytest.mark.slow
 @pytest.mark.parametrize("format", FORMATS)
 def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: str) -> None:
-    table, call = new_lake(format, "s3"), BaseClient._make_api_call
+    table, call = new_lake(format, "s3"), S3Store._call
     table.send(2)
     exporter = table.exporter(partition_by="__timestamp")
     exporter.catch_up()
 
-    def call_and_die(client: BaseClient, operation: str, arguments: object) -> object:
+    def call_and_die(store: S3Store, request: Any, *arguments: Any) -> object:
         nonlocal writes_left
-        response = call(client, operation, arguments)
-        if not operation.startswith(("Get", "List")) and (writes_left := writes_left - 1) == 0:
+        response = call(store, request, *arguments)
+        if request.__name__ not in ("download", "names", "paths") and (writes_left := writes_left - 1) == 0:
             raise Killed
         return response
 
@@ -205,7 +205,7 @@ def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: st
         earlier, writes_left = list(range(table.sent)), step
         table.send(2, days=[0, 1])
         with pytest.MonkeyPatch.context() as patch, suppress(Killed):
-            patch.setattr(BaseClient, "_make_api_call", call_and_die)
+            patch.setattr(S3Store, "_call", call_and_die)
             exporter.catch_up()
             break
         check_after_crash(table, earlier)
@@ -214,17 +214,19 @@ def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: st
     table.check_complete()
 
 
-@pytest.mark.parametrize("ignored", ["IfMatch", "IfNoneMatch"])
+@pytest.mark.parametrize("ignored", ["replace", "create"])
 @pytest.mark.external
 def test_a_server_without_conditional_writes_is_refused(
     new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch, ignored: str
 ) -> None:
-    call = BaseClient._make_api_call
+    call = S3Store._call
 
-    def unconditional(client: BaseClient, operation: str, arguments: dict[str, object]) -> object:
-        return call(client, operation, {name: value for name, value in arguments.items() if name != ignored})
+    def unconditional(store: S3Store, request: Any, *arguments: Any) -> object:
+        if request.__name__ == ignored:
+            return call(store, request.__self__.replace, *arguments[:2], None)
+        return call(store, request, *arguments)
 
-    monkeypatch.setattr(BaseClient, "_make_api_call", unconditional)
+    monkeypatch.setattr(S3Store, "_call", unconditional)
     with pytest.raises(StorageError, match="ignores conditional writes"):
         new_lake("parquet", "s3").export()
 

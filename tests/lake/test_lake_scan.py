@@ -10,8 +10,8 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
-from botocore.client import BaseClient
 from headwater import MisuseError, OffsetError
+from headwater.lake._store import S3Store
 from support.lakes import MARCH_1_MS, Lake
 
 SELECTIONS: list[dict[str, Any]] = [
@@ -84,17 +84,17 @@ def test_new_columns_do_not_make_large_batches_of_old_files(directory: Lake, mon
 
 @pytest.mark.external
 def test_s3_sends_only_the_selected_columns(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
-    table, call, sizes = new_lake("parquet", "s3"), BaseClient._make_api_call, []
+    table, call, sizes = new_lake("parquet", "s3"), S3Store._download, []
     texts = [random.Random(n).randbytes(50_000).hex() for n in range(10)]
     table.send({"text": text} for text in texts)
     written = table.export().bytes_written
 
     def counted(*arguments: Any) -> Any:
-        sizes.append((response := call(*arguments)).get("ContentLength", 0))
+        sizes.append(len((response := call(*arguments))[0]))
         return response
 
     monkeypatch.setattr("headwater.lake._store.READ_BYTES_MIN", 1000)
-    monkeypatch.setattr(BaseClient, "_make_api_call", counted)
+    monkeypatch.setattr(S3Store, "_download", counted)
     assert table.scan(columns=["n"])["n"].to_pylist() == list(range(10))
     assert sum(sizes) < written / 10
     assert table.scan()["text"].to_pylist() == texts

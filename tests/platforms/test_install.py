@@ -24,6 +24,6 @@ def test_pip_installs_the_clone_with_all_extras(tmp_path: Path) -> None:
     python("-m", "pip", "install", "--no-compile", f"{ROOT}[all]")
     example = snippets(ROOT / "README.md")[0]
     compare(example.output, python("-c", example.code), "README.md")
-    python("-c", "import boto3, duckdb, paho.mqtt, pandas, psycopg2, pyiceberg")
+    python("-c", "import duckdb, paho.mqtt, pandas, psycopg2, pyiceberg")
     for program in ("database_to_lake.py", "follow_to_delta.py"):
         python(EXAMPLES / program)

@@ -140,7 +140,7 @@ def backup(
     credentials. After an interruption, the next call continues where this one stopped.
 
     Args:
-        location: a directory, or `s3://BUCKET/PREFIX`. S3 uses the variables `AWS_*`, but no profile files.
+        location: a directory, or `s3://BUCKET/PREFIX`. S3 uses the variables `AWS_*` and the files in `~/.aws`.
         cluster: the cluster to back up, which can also be Apache Kafka. It is never changed.
         topics: names, or patterns in which `*` stands for any text.
         exclude: names or patterns of topics to leave out.

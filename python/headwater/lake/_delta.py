@@ -72,7 +72,7 @@ class DeltaTable(Table):
     def _loaded(self, version: int | None) -> Iterator[Any]:
         is_remote = isinstance(self._store, S3Store)
         options = {}
-        if isinstance(self._store, S3Store) and self._store.endpoint.startswith("http://"):
+        if isinstance(self._store, S3Store) and self._store.endpoint and self._store.endpoint.startswith("http://"):
             options = {"AWS_ALLOW_HTTP": "true", "AWS_ENDPOINT_URL": self._store.endpoint}
         try:
             with waiting(f"the log of `{self.name}`", after=SLOW_SECONDS):

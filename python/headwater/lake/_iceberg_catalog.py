@@ -65,7 +65,7 @@ class DirectoryCatalog(NoopCatalog):
         super().__init__("directory")
         self.store = store
         self._io = SyncedFileIO()
-        if isinstance(store, S3Store) and not store.endpoint.endswith(".amazonaws.com"):
+        if isinstance(store, S3Store) and store.endpoint and not store.endpoint.endswith(".amazonaws.com"):
             self._io = SyncedFileIO({"s3.endpoint": store.endpoint, "s3.region": store.region})
         # The version that the next commit follows.
         self._version = 0

@@ -9,16 +9,16 @@ import os
 import re
 import shutil
 import tempfile
+import time
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import IO, cast
+from typing import IO, TypeVar, cast
 
 from headwater._durable import sync
-from headwater._extras import require
-from headwater._headwater import exchange_paths
+from headwater._headwater import S3Client, exchange_paths
 from headwater._runtime.waits import wait_while, waiting
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._table import SLOW_SECONDS, ConflictError
@@ -31,6 +31,9 @@ FORMAT_FILE = f"{OWN_FOLDER}/format"
 READ_BYTES_MIN = 1 << 20
 # Hadoop's URLs have a single slash, and so does any URL after `Path` has normalized it.
 SCHEME = re.compile(r".*?://|[^/]+:(/|$)|s3:")
+# The pauses between the attempts of a request to S3.
+RETRY_SECONDS = (0.1, 0.5, 2, 4)
+T = TypeVar("T")
 
 
 class Store(ABC):
@@ -279,12 +282,11 @@ class LocalStore(Store):
 
 
 class _RangedFile(io.IOBase):
-    """Downloads the parts of a file that are read. `fetch` returns the bytes and `Content-Range` of a range."""
+    """Downloads the parts of a file that are read. `download` is like that of `S3Client`."""
 
-    def __init__(self, fetch: Callable[[str], tuple[bytes, str]]) -> None:
-        self._fetch, self._position = fetch, 0
-        self._block, content_range = fetch(f"-{READ_BYTES_MIN}")
-        self._size = int(content_range.rpartition("/")[2])
+    def __init__(self, path: str, download: Callable[[str, int, int | None], tuple[bytes, int, str]]) -> None:
+        self._path, self._download, self._position = path, download, 0
+        self._block, self._size, self._tag = download(path, -READ_BYTES_MIN, None)
         self._block_start = self._size - len(self._block)
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
@@ -295,7 +297,10 @@ class _RangedFile(io.IOBase):
         start = self._position
         end = self._position = self._size if size < 0 else min(start + size, self._size)
         if start < end and not self._block_start <= start < end <= self._block_start + len(self._block):
-            self._block_start, (self._block, _) = start, self._fetch(f"{start}-{max(end, start + READ_BYTES_MIN) - 1}")
+            block, _, tag = self._download(self._path, start, max(end, start + READ_BYTES_MIN))
+            if tag != self._tag:
+                raise FileNotFoundError(errno.ENOENT, "the object was replaced while it was read", self._path)
+            self._block_start, self._block = start, block
         return self._block[start - self._block_start : end - self._block_start]
 
 
@@ -304,90 +309,60 @@ class S3Store(Store):
 
     def __init__(self, location: str) -> None:
         self.location = location.rstrip("/")
-        self._bucket, _, self._prefix = f"{self.location}/".removeprefix("s3://").partition("/")
-        boto3 = require("boto3", "s3")
-        with self._errors(""):
-            self._client = boto3.Session().client("s3")
-        self.endpoint: str = self._client.meta.endpoint_url
-        self.region: str = self._client.meta.region_name
+        self._client = S3Client(self.location)
+        self.endpoint, self.region = self._client.server()
 
-    def _object(self, path: str) -> dict[str, str]:
-        return {"Bucket": self._bucket, "Key": self._prefix + path}
+    def _call(self, request: Callable[..., T], path: str, *arguments: object) -> T:
+        pauses = list(RETRY_SECONDS)
+        with waiting(f"`{self.location}/{path}`", after=SLOW_SECONDS):
+            while True:
+                try:
+                    return request(path, *arguments)
+                except FileExistsError:
+                    raise ConflictError from None
+                except StorageError as error:
+                    if not (error.retriable and pauses):
+                        raise
+                time.sleep(pauses.pop(0))
 
-    @contextmanager
-    def _errors(self, path: str) -> Iterator[None]:
-        errors, url = require("botocore.exceptions", "s3"), f"{self.location}/{path}"
-        try:
-            with waiting(f"`{url}`", after=SLOW_SECONDS):
-                yield
-        except errors.ClientError as error:
-            code, status = error.response["Error"].get("Code"), error.response["ResponseMetadata"]["HTTPStatusCode"]
-            if code == "NoSuchKey":
-                raise FileNotFoundError(errno.ENOENT, "no such object", url) from None
-            if status in (409, 412):
-                raise ConflictError from None
-            raise StorageError(f"cannot access `{url}`: {error}", retriable=status in (500, 502, 503, 504)) from None
-        except errors.BotoCoreError as error:
-            is_outage = isinstance(error, errors.ConnectionError | errors.HTTPClientError)
-            hint = "check AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-            raise StorageError(f"cannot access `{url}`: {error}", hint=hint, retriable=is_outage) from None
+    def _download(self, path: str, start: int = 0, end: int | None = None) -> tuple[bytes, int, str]:
+        return self._call(self._client.download, path, start, end)
 
     def open(self, path: str) -> IO[bytes]:
-        version: dict[str, str] = {}
-
-        def fetch(bytes_range: str) -> tuple[bytes, str]:
-            with suppress(ConflictError), self._errors(path):
-                found = self._client.get_object(**self._object(path), Range=f"bytes={bytes_range}", **version)
-                version["IfMatch"] = found["ETag"]
-                return found["Body"].read(), found["ContentRange"]
-            raise FileNotFoundError(errno.ENOENT, "the object was replaced while it was read", path)
-
-        return cast("IO[bytes]", _RangedFile(fetch))
+        return cast("IO[bytes]", _RangedFile(path, self._download))
 
     def read(self, path: str) -> bytes | None:
-        with suppress(FileNotFoundError), self._errors(path):
-            return bytes(self._client.get_object(**self._object(path))["Body"].read())
+        with suppress(FileNotFoundError):
+            return self._download(path)[0]
         return None
 
     def names(self, folder: str, prefix: str = "") -> list[str]:
-        parent, keys = self._prefix + (folder and f"{folder}/"), []
-        with self._errors(folder):
-            pages = self._client.get_paginator("list_objects_v2")
-            for page in pages.paginate(Bucket=self._bucket, Prefix=parent + prefix, Delimiter="/"):
-                keys += [entry["Key"] for entry in page.get("Contents", ())]
-                keys += [entry["Prefix"] for entry in page.get("CommonPrefixes", ())]
-        return [key.removeprefix(parent).rstrip("/") for key in keys if key != parent]
+        return self._call(self._client.names, folder, prefix)
 
     def paths(self) -> set[str]:
-        with self._errors(""):
-            pages = self._client.get_paginator("list_objects_v2").paginate(Bucket=self._bucket, Prefix=self._prefix)
-            return {entry["Key"].removeprefix(self._prefix) for page in pages for entry in page.get("Contents", ())}
+        return set(self._call(self._client.paths, ""))
 
     def write(self, path: str, content: bytes) -> None:
-        with self._errors(path):
-            self._client.put_object(**self._object(path), Body=content)
+        self._call(self._client.replace, path, content, None)
 
     def write_if(self, path: str, content: bytes, expected: bytes | None) -> None:
-        with self._errors(path):
-            condition = {"IfNoneMatch": "*"}
-            if expected is not None:
-                found = self._client.get_object(**self._object(path))
-                # Send the request even if the content differs, so that `claim` can test whether the server rejects it.
-                condition = {"IfMatch": found["ETag"] if found["Body"].read() == expected else f'"{"0" * 32}"'}
-            self._client.put_object(**self._object(path), Body=content, **condition)
+        if expected is None:
+            self._call(self._client.create, path, content)
+            return
+        found, _, tag = self._download(path)
+        # Send the request even if the content differs, so that `claim` can test whether the server rejects it.
+        self._call(self._client.replace, path, content, tag if found == expected else f'"{"0" * 32}"')
 
     def upload(self, local: Path, path: str) -> None:
-        with self._errors(path), local.open("rb") as file:
-            self._client.put_object(**self._object(path), Body=file)
+        self._call(self._client.upload, path, local)
 
     def move(self, source: str, path: str) -> None:
-        with suppress(FileNotFoundError), self._errors(path):
-            self._client.copy_object(**self._object(path), CopySource=self._object(source))
+        with suppress(FileNotFoundError):
+            self._call(self._client.copy, source, path)
         self.delete(source)
 
     def delete(self, path: str) -> None:
-        with self._errors(path):
-            self._client.delete_object(**self._object(path))
+        self._call(self._client.delete, path)
 
     def delete_if_empty(self, folder: str) -> None:
         """Does nothing, because S3 has no empty folders."""

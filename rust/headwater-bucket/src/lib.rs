@@ -23,6 +23,8 @@ mod state;
 mod writer;
 
 pub use backup::{At, Backup, IDENTITY_KEY, RETRY_FOR};
+pub use bucket::files::{Download, Part};
+pub use bucket::s3::S3;
 pub use bucket::simulated::{Faults, SimulatedBucket};
 pub use bucket::{Answer, Bucket, Entry, bucket_at};
 pub use error::{Error, Result};

@@ -7,7 +7,7 @@ use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, panic, thread};
+use std::{io, panic, process, thread};
 
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -111,6 +111,20 @@ impl Env {
     /// adds the time to the counters of its disk.
     pub fn pause(&self, duration: Duration) {
         dispatch!(EnvKind, self.pause(duration))
+    }
+
+    /// Runs a command line in the shell, without input, and returns its output.
+    ///
+    /// # Errors
+    /// If the shell cannot be started, as in a simulation.
+    pub fn run_command(&self, line: &str) -> BoxFuture<'static, io::Result<process::Output>> {
+        let (mut shell, is_real) = (process::Command::new("/bin/sh"), matches!(self.0, EnvKind::Real(_)));
+        shell.args(["-c", line]);
+        Box::pin(
+            self.blocking(
+                move || if is_real { shell.output() } else { Err(io::ErrorKind::Unsupported.into()) },
+            ),
+        )
     }
 
     /// Listens on `host:port`. With port 0 the system chooses the port.

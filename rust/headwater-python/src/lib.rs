@@ -88,6 +88,8 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::plan::Plan;
     #[pymodule_export]
+    use super::tables::s3::S3Client;
+    #[pymodule_export]
     use super::tables::snapshot::{Snapshot, is_backup, pinned};
     #[pymodule_export]
     use super::tables::values::InferredSchema;

@@ -1,8 +1,10 @@
 //! [`Bucket`]: the four operations that a backup needs from a store.
 
 mod directory;
+pub(crate) mod files;
 mod http;
-mod s3;
+mod profile;
+pub(crate) mod s3;
 pub(crate) mod simulated;
 
 use std::ops::Range;
@@ -51,7 +53,7 @@ pub trait Bucket: Send + Sync {
 
 /// Returns the bucket at a path, a `file://` URL or `s3://BUCKET/PREFIX`, without accessing it.
 ///
-/// The endpoint, the region and the credentials of S3 come from the environment variables of AWS.
+/// The endpoint, the region and the credentials of S3 come from the variables and the profile of AWS.
 ///
 /// # Errors
 /// [`Error::Invalid`].

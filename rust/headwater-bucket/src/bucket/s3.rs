@@ -1,7 +1,6 @@
 //! A bucket below a prefix of S3. `object_store` finds the credentials, signs the requests and parses the listings.
 //!
-//! Deliberately absent: multipart uploads, and the library's retries, because a backup retries in the same way for all
-//! stores.
+//! Deliberately absent: the library's retries, because a backup retries in the same way for all stores.
 
 use std::error::Error as StdError;
 use std::ops::Range;
@@ -10,24 +9,33 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_env::Env;
 use headwater_error::{Explain, Explanation};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use headwater_security::http::Url;
+use object_store::aws::{AmazonS3, AmazonS3ConfigKey};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig};
 
+use super::files::Part;
 use super::http::{Connector, element};
+use super::profile::{Profile, fits_header};
 use super::{Answer, Bucket, Entry};
 use crate::{Error, Result};
 
-pub(super) struct S3 {
+/// A prefix of an S3 bucket.
+pub struct S3 {
+    /// The URL of the server; `None` for AWS.
+    pub endpoint: Option<String>,
+    /// The region of the bucket.
+    pub region: String,
+    pub(super) env: Env,
     location: String,
     /// Empty, or ends with a slash.
-    prefix: String,
-    store: AmazonS3,
+    pub(super) prefix: String,
+    pub(super) store: AmazonS3,
 }
 
 impl S3 {
-    /// `path` is `BUCKET` or `BUCKET/PREFIX`.
-    pub(super) fn new(env: &Env, path: &str) -> Result<S3> {
+    /// Reads the variables and the profile of AWS. `path` is `BUCKET` or `BUCKET/PREFIX`.
+    pub fn new(env: &Env, path: &str) -> Result<S3> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         let is_name = |of: char| of.is_ascii_alphanumeric() || ".-_".contains(of);
         if bucket.is_empty() || !bucket.chars().all(is_name) || prefix.starts_with('/') {
@@ -36,26 +44,30 @@ impl S3 {
                 "the URL has no valid bucket".with_hint("write `s3://BUCKET/PREFIX`"),
             ));
         }
-        // The library would panic when it puts such a value into a header.
-        for name in ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"] {
-            if std::env::var(name).is_ok_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic())) {
+        let profile = Profile::load(env)?;
+        let builder = profile.builder(env);
+        for key in [AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::Token, AmazonS3ConfigKey::Region] {
+            if builder.get_config_value(&key).is_some_and(|value| !fits_header(&value)) {
+                let name = key.as_ref().to_ascii_uppercase();
                 return Err(Error::Invalid(
                     format!("{name} contains a space, a line break or another invalid character").into(),
                 ));
             }
         }
-        let builder = AmazonS3Builder::from_env()
+        let region = builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or("us-east-1".into());
+        let builder = builder
             .with_bucket_name(bucket)
             .with_allow_http(true)
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Connector(env.clone()));
+            .with_http_connector(Connector {
+                env: env.clone(),
+                region: region.clone(),
+                ca_bundle: profile.ca_bundle(),
+            });
         let endpoints = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
-        if let Some(endpoint) = endpoints.iter().find_map(|key| builder.get_config_value(key))
-            && !endpoint
-                .parse::<hyper::Uri>()
-                .is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
-        {
+        let endpoint = endpoints.iter().find_map(|key| builder.get_config_value(key));
+        if endpoint.as_ref().is_some_and(|url| Url::parse(url).is_none()) {
             return Err(Error::Invalid(
                 "AWS_ENDPOINT_URL is invalid".with_hint("write a URL such as `https://host:9000`"),
             ));
@@ -68,18 +80,21 @@ impl S3 {
             )
         })?;
         Ok(S3 {
+            endpoint,
+            region,
+            env: env.clone(),
             location,
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
             store,
         })
     }
 
-    fn path(&self, key: &str) -> Result<Path> {
+    pub(super) fn path(&self, key: &str) -> Result<Path> {
         Path::parse(format!("{}{key}", self.prefix))
             .map_err(|error| Error::Invalid(format!("cannot use `{}`: {error}", self.location).into()))
     }
 
-    fn error(&self, key: &str, error: &object_store::Error) -> Error {
+    pub(super) fn error(&self, key: &str, error: &object_store::Error) -> Error {
         let about =
             |problem: Explanation| problem.context(&format!("cannot access `{}/{key}`", self.location));
         let mut cause: &(dyn StdError + 'static) = error;
@@ -91,10 +106,14 @@ impl S3 {
         match (cause.downcast_ref::<Error>(), error, element(&text, "Code")) {
             (Some(Error::Unavailable(reason)), ..) => Error::Unavailable(about(reason.clone())),
             (Some(own), ..) => Error::Failed(about(own.explain())),
-            (_, object_store::Error::AlreadyExists { .. }, _) => Error::Exists { key: key.to_owned() },
+            (_, object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }, _) => {
+                Error::Exists { key: key.to_owned() }
+            }
             (_, object_store::Error::NotFound { .. }, None | Some("NoSuchKey")) => {
                 Error::Missing { key: key.to_owned() }
             }
+            // A copy or a multipart upload can fail after the status 200.
+            (.., Some(code @ ("InternalError" | "SlowDown"))) => Error::Unavailable(about(code.into())),
             (.., Some(code)) => {
                 // The rest of the body may repeat the headers of the request, with a session token.
                 let message = element(&text, "Message").unwrap_or_default().trim_end_matches('.');
@@ -111,7 +130,7 @@ fn hint(code: &str) -> &'static str {
         "AccessDenied" => {
             "reading needs s3:ListBucket and s3:GetObject, writing also s3:PutObject and s3:DeleteObject"
         }
-        "NotImplemented" => "use a store that supports `If-None-Match`",
+        "NotImplemented" => "use a store that supports conditional writes",
         "XMinioStorageFull" | "QuotaExceeded" => "free some space there, and try again",
         _ => "check AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
     }
@@ -131,17 +150,7 @@ impl Bucket for S3 {
     }
 
     fn read<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Answer<'a, Bytes> {
-        Box::pin(async move {
-            let content =
-                match self.store.get_opts(&self.path(key)?, GetOptions::default().with_range(range)).await {
-                    Ok(found) => found.bytes().await,
-                    Err(error) if element(&error.to_string(), "Code") == Some("InvalidRange") => {
-                        Ok(Bytes::new())
-                    }
-                    Err(error) => Err(error),
-                };
-            content.map_err(|error| self.error(key, &error))
-        })
+        Box::pin(async move { Ok(self.download(key, range.map_or(Part::Whole, Part::Range)).await?.bytes) })
     }
 
     fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> Answer<'a, Vec<Entry>> {

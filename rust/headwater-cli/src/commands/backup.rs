@@ -34,7 +34,7 @@ const PROBLEMS_MAX: usize = 30;
 /// credentials. It also works for Apache Kafka. Each run adds what is new, and continues where the last one stopped. A
 /// second run for the same location ends the first.
 ///
-/// S3 uses the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, but no profile files.
+/// S3 uses the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, or AWS_PROFILE.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, after_help = examples!(
     "headwater backup ./backup",

@@ -23,7 +23,7 @@ use crate::values::ValueFlags;
 /// in `headwater sql`, unless you give `--value-format`, `--envelope` or `--raw`. DuckDB, Polars, pandas and Spark read
 /// the directory.
 ///
-/// Iceberg, Delta and S3 need the wheel's extra `iceberg`, `delta` or `s3`.
+/// Iceberg and Delta need the wheel's extra `iceberg` or `delta`.
 #[derive(Debug, Args, Serialize)]
 #[command(after_help = examples!(
     "headwater export flights --to flights",

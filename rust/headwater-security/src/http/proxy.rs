@@ -1,0 +1,116 @@
+//! The proxy that the variables `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` select.
+
+use std::io;
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use headwater_error::{Explain, Explanation};
+use percent_encoding::percent_decode_str;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use super::Url;
+
+const ANSWER_BYTES_MAX: usize = 16 << 10;
+
+/// An HTTP proxy. If it rejects a request, the error has the kind `PermissionDenied`.
+pub struct Proxy {
+    pub(super) url: Url,
+    /// The value of `Proxy-Authorization`.
+    pub(super) login: Option<String>,
+}
+
+impl Proxy {
+    /// Returns the proxy for `target`, if it has one.
+    ///
+    /// # Errors
+    /// If the variable is invalid.
+    pub fn for_url(target: &Url) -> Result<Option<Self>, Explanation> {
+        let name = if target.is_https { "HTTPS_PROXY" } else { "HTTP_PROXY" };
+        let value = variable(name);
+        if value.is_empty() || is_direct(target, &variable("NO_PROXY")) {
+            return Ok(None);
+        }
+        let (scheme, rest) = value.split_once("://").unwrap_or(("http", &value));
+        let (login, address) =
+            rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(login), rest));
+        // The value is not shown, because it may hold a password.
+        let url = Url::parse(&format!("http://{address}")).filter(|_| scheme == "http").ok_or_else(|| {
+            format!("{name} is invalid or not supported")
+                .with_hint("write `http://[USER:PASSWORD@]HOST:PORT`")
+        })?;
+        let basic =
+            |login| format!("Basic {}", BASE64_STANDARD.encode(Vec::from_iter(percent_decode_str(login))));
+        Ok(Some(Self { url, login: login.map(basic) }))
+    }
+
+    /// Asks the proxy to connect `stream` to `target`.
+    pub(super) async fn tunnel(
+        &self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        target: &Url,
+    ) -> io::Result<()> {
+        let Url { host, port, .. } = target;
+        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let login =
+            self.login.as_ref().map(|login| format!("Proxy-Authorization: {login}\r\n")).unwrap_or_default();
+        stream
+            .write_all(format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n").as_bytes())
+            .await?;
+        // Byte by byte, because what follows the answer belongs to TLS.
+        let mut answer = Vec::new();
+        while !answer.ends_with(b"\r\n\r\n") && answer.len() < ANSWER_BYTES_MAX {
+            answer.push(stream.read_u8().await?);
+        }
+        match String::from_utf8_lossy(&answer).split_whitespace().nth(1).and_then(|code| code.parse().ok()) {
+            Some(200..300) => Ok(()),
+            status => Err(self.refusal(status.unwrap_or(0))),
+        }
+    }
+
+    pub(super) fn refusal(&self, status: u16) -> io::Error {
+        let is_temporary = matches!(status, 408 | 429 | 500..);
+        let kind = if is_temporary { io::ErrorKind::Other } else { io::ErrorKind::PermissionDenied };
+        let reason = format!("the proxy {} answers with the status {status}", self.url.authority);
+        io::Error::new(kind, reason.with_hint("check HTTPS_PROXY, HTTP_PROXY and NO_PROXY"))
+    }
+}
+
+fn variable(name: &str) -> String {
+    std::env::var(name.to_lowercase()).or_else(|_| std::env::var(name)).unwrap_or_default()
+}
+
+/// A proxy cannot reach this machine or its metadata service, and must not see the credentials from there.
+fn is_direct(target: &Url, exceptions: &str) -> bool {
+    let is_local = match target.host.parse() {
+        Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_link_local(),
+        Ok(IpAddr::V6(ip)) => ip.is_loopback() || ip.segments()[..2] == [0xfd00, 0xec2],
+        Err(_) => target.host == "localhost",
+    };
+    let names = [format!(".{}", target.host), format!(".{}:{}", target.host, target.port)];
+    is_local
+        || exceptions.to_ascii_lowercase().split(',').map(str::trim).any(|exception| {
+            let suffix = format!(".{}", exception.trim_start_matches(['*', '.']));
+            exception == "*" || (suffix != "." && names.iter().any(|name| name.ends_with(&suffix)))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exceptions_match_whole_labels() {
+        let is_direct =
+            |host, exceptions| is_direct(&Url::parse(&format!("https://{host}")).unwrap(), exceptions);
+        for exceptions in ["*", "a, Corp.example", ".corp.example", "*.example", "s3.corp.example:443"] {
+            assert!(is_direct("S3.corp.example", exceptions), "{exceptions}");
+        }
+        for exceptions in ["", "orp.example", "s3.corp", "s3.corp.example:80"] {
+            assert!(!is_direct("s3.corp.example", exceptions), "{exceptions}");
+        }
+        for host in ["localhost", "127.0.0.1:9000", "[::1]", "169.254.169.254", "[fd00:ec2::23]"] {
+            assert!(is_direct(host, ""), "{host}");
+        }
+    }
+}
