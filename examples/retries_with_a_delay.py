@@ -1,56 +1,57 @@
-"""Work through a queue, and retry failed tasks after a delay.
+"""Retry failed tasks after a delay, and send the dead letters back after a repair.
 
-A released record returns at once. For a delay, the worker writes the task to a second
-topic instead. The worker of that topic holds each task until it is due. All of its
-tasks have the same delay, so they become due in order. For several delays, use one
-topic for each.
+The broker makes a released task wait, four times as long after each failure. Other
+tasks pass it meanwhile. After its last attempt it goes to the topic `dlq.mailers`.
 
 Prints:
 
     ann: attempt 1 failed
-    bob: sent
     ann: attempt 2 failed
+    ann: attempt 3 failed
+    dead letter: ann
+    sent back: 1
     ann: sent
 """
 
 import itertools
-import json
-import time
 
 import headwater
 
-DELAY_SECONDS = 0.5
-ATTEMPTS_MAX = 5
+full_mailboxes = {"ann"}
 
 
-def send_mail(task):
-    if task["to"] == "ann" and task["attempt"] < 3:
-        raise ConnectionError("the mail server is busy")
-    print(f"{task['to']}: sent")
+def send_mail(name):
+    if name in full_mailboxes:
+        raise ConnectionError("the mailbox is full")
+    print(f"{name}: sent")
 
 
-def work(broker, producer, topic, delay, count):
-    with headwater.ShareConsumer(broker, topic, group="mailers") as queue:
+def work(broker, count):
+    with headwater.ShareConsumer(broker, "mails", group="mailers") as queue:
         # A real worker has no count: `for record in queue`.
         for record in itertools.islice(queue, count):
-            # The lock is renewed meanwhile, however long this takes.
-            time.sleep(max(0, record.timestamp / 1000 + delay - time.time()))
-            task = json.loads(record.value)
+            name = record.value.decode()
             try:
-                send_mail(task)
+                send_mail(name)
             except ConnectionError:
-                print(f"{task['to']}: attempt {task['attempt']} failed")
-                task["attempt"] += 1
-                next_topic = "retries" if task["attempt"] <= ATTEMPTS_MAX else "failed"
-                # Store the copy first: a crash may repeat a task, but cannot lose it.
-                producer.send(next_topic, json.dumps(task)).result()
-            queue.accept(record)
+                print(f"{name}: attempt {record.delivery_count} failed")
+                queue.release(record)
+            else:
+                queue.accept(record)
 
 
-with headwater.Broker() as broker, headwater.Producer(broker) as producer:
-    for name in ("ann", "bob"):
-        producer.send("mails", json.dumps({"to": name, "attempt": 1})).result()
+with headwater.Broker() as broker, headwater.Admin(broker) as admin:
+    # Optional. By default, five attempts take about a minute and a half.
+    admin.alter_group_config(
+        "mailers", {"headwater.retry.backoff.ms": 100, "share.delivery.count.limit": 3}
+    )
+    with headwater.Producer(broker) as producer:
+        producer.produce("mails", "ann")
 
-    # In a service, these run at the same time, in separate processes or threads.
-    work(broker, producer, "mails", delay=0, count=2)
-    work(broker, producer, "retries", delay=DELAY_SECONDS, count=2)
+    work(broker, count=3)
+    with headwater.Consumer(broker, "dlq.mailers") as letters:
+        print("dead letter:", next(letters).value.decode())
+
+    full_mailboxes.clear()
+    print("sent back:", admin.redrive("mailers").records)
+    work(broker, count=1)

@@ -215,12 +215,13 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'headwater_share_removed_records_total{job="headwater"}', values: 0x29 1+1x30}
+      - {series: 'kafka_consumergroup_given_up_records{job="headwater"}', values: 0x29 1x30}
+      - {series: 'kafka_consumergroup_given_up_timestamp_seconds{job="headwater"}', values: 0x29 1800x30}
     promql_expr_test:
       - *quiet
       - eval_time: 50m
         expr: *firing
-        exp_samples: [{labels: '{alertname="HeadwaterShareRecordsRemoved"}', value: 1}]
+        exp_samples: [{labels: '{alertname="HeadwaterShareRecordsGivenUp"}', value: 1}]
 
   - interval: 1m
     input_series:

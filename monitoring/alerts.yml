@@ -203,17 +203,18 @@ groups:
           summary: "Group {{ $labels.consumergroup }} reads partitions of {{ $labels.topic }} without committing"
           description: "Its lag there is unknown. Look for a consumer that is stuck, or that never commits."
 
-      - alert: HeadwaterShareRecordsRemoved
+      - alert: HeadwaterShareRecordsGivenUp
         expr: |
-          increase(headwater_share_removed_records_total[10m]) > 0
-          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterShareRecordsRemoved", alertstate="firing"})
+          max by (job, consumergroup, outcome) (kafka_consumergroup_given_up_records{job=~"headwater.*"}) > 0
+            and on (job, consumergroup) time() - kafka_consumergroup_given_up_timestamp_seconds < 86400
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterShareRecordsGivenUp", alertstate="firing"})
             and on (job) job:metrics:missing
-            unless on (job, instance) up == 1
+            unless on (job, consumergroup) kafka_consumergroup_given_up_records
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Records were removed on {{ $labels.instance }} before a share group finished them"
-          description: "Add workers, or raise the retention of the topic. Compaction also removes records."
+          summary: "Share group {{ $labels.consumergroup }} has given up records ({{ $labels.outcome }})"
+          description: "Run `headwater doctor`. After a repair, `headwater group redrive` sends dead letters back."
 
       - alert: HeadwaterDeadLettersFailing
         expr: |

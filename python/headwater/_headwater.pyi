@@ -28,6 +28,7 @@ from headwater._types import (
     OffsetAndTimestamp,
     Offsets,
     Records,
+    Redriven,
     TopicDescription,
     TopicPartition,
 )
@@ -792,7 +793,8 @@ class ShareConsumer:
 
     A record is finished only by `accept` or `reject`. Until then, its lock is renewed in the background (KIP-1222). It
     is released if its loop ends, the consumer closes, the process dies, or the program drops the record. After
-    `share.delivery.count.limit` deliveries, 5 by default, the group gives up on it.
+    `share.delivery.count.limit` deliveries, 5 by default, the group gives up on it. A group that this class starts
+    waits 1, 4, 16 and 64 seconds between them, and then writes the record to the topic `dlq.GROUP`.
 
     A loop holds one record at a time, and raises `MisuseError` if it continues without an acknowledgement. Several
     threads can each run their own loop; all methods are thread-safe.
@@ -827,6 +829,9 @@ class ShareConsumer:
         returns an empty list. Records of earlier polls stay locked. Warns if no broker is reachable or a topic does
         not exist.
 
+        A record on its last delivery is alone: it is only returned while the consumer holds no others, and no poll
+        returns another one until it is acknowledged.
+
         If a deserializer raises, so does this call. That record is released, and the next call returns the others.
         """
     def accept(self, records: Record | Iterable[Record]) -> bool:
@@ -840,7 +845,7 @@ class ShareConsumer:
             MisuseError: a record was already released or rejected, or is not an object that this consumer returned.
         """
     def release(self, records: Record | Iterable[Record]) -> bool:
-        """Gives records back for another attempt, unless this was their last delivery. Otherwise like `accept`."""
+        """Gives records back for a later attempt, unless this was their last delivery. Otherwise like `accept`."""
     def reject(self, records: Record | Iterable[Record]) -> bool:
         """Gives up on records, which go to the group's dead-letter topic if it has one. Otherwise like `accept`."""
     def holds(self, record: Record) -> bool:
@@ -965,6 +970,12 @@ class Admin:
         """All groups."""
     def lag(self, group: str) -> GroupLag:
         """The lag of a group: one row per partition with a committed offset or an assigned member."""
+    def redrive(self, group: str) -> Redriven:
+        """Sends the dead letters of a share group back to that group, which delivers their records again.
+
+        Other readers of the topics see no change, and workers can keep running. Each letter is sent back once, so it is
+        safe to repeat the call. Apache Kafka does not support this.
+        """
     def describe_group(self, group: str) -> GroupDescription:
         """A group of any type, and its members."""
     def delete_groups(self, groups: str | Sequence[str]) -> None:

@@ -28,7 +28,7 @@ def check_settings(settings: Iterable[tuple[str, str]]) -> None:
     for name in names:
         hint = _INSTEAD.get(name)
         config = f"share.{name}" if name in _GROUP_CONFIGS else name
-        if not hint and config.startswith(("share.", "errors.deadletterqueue.")):
+        if not hint and config.startswith(("share.", "headwater.retry.", "errors.deadletterqueue.")):
             hint = f"set `{config}` for the group, with Admin.alter_group_config()"
         if hint:
             raise ConfigError(f"`{name}` is not a setting of a ShareConsumer", hint=hint)

@@ -19,6 +19,7 @@ __all__ = [
     "ConfigSynonym",
     "ConfigValue",
     "Feature",
+    "GivenUp",
     "GroupDescription",
     "GroupLag",
     "GroupListing",
@@ -35,6 +36,7 @@ __all__ = [
     "PartitionOffsets",
     "Position",
     "Records",
+    "Redriven",
     "Settings",
     "TopicDescription",
     "TopicPartition",
@@ -323,6 +325,30 @@ class PartitionLag(NamedTuple):
     member: str | None
 
 
+class GivenUp(NamedTuple):
+    """The records that a share group has finished without accepting them, since its offsets were last reset.
+
+    `dead_letters` were written to the dead-letter topic and not sent back, `dropped` got no dead letter, and `removed`
+    were deleted by retention or compaction.
+    """
+
+    dead_letters: int
+    dropped: int
+    removed: int
+
+
+class Redriven(NamedTuple):
+    """What `Admin.redrive` did with the dead letters that no earlier call had handled.
+
+    The group delivers `records` again. The records of `missing` letters are no longer in their topics. `remaining`
+    letters need another call when the workers have caught up.
+    """
+
+    records: int
+    missing: int
+    remaining: int
+
+
 class GroupLag(list[PartitionLag]):
     """The lag of a group: one row per partition with a committed offset or an assigned member, sorted.
 
@@ -330,7 +356,10 @@ class GroupLag(list[PartitionLag]):
         total: the sum of the known lags, in offsets. Deleted topics do not count.
         exact: False if the group is at least `total` behind, and perhaps more: a partition of its topics has records
             but no committed offset, or its leader does not answer.
+        given_up: what a share group has given up. None for other groups, and on Apache Kafka.
     """
+
+    given_up: GivenUp | None = None
 
     def __init__(self, group: str, state: str, rows: Iterable[PartitionLag], total: int, exact: bool) -> None:
         super().__init__(rows)

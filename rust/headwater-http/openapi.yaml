@@ -321,13 +321,22 @@ paths:
             application/json:
               schema:
                 allOf: [$ref: "#/components/schemas/TotalLag"]
-                required: [id, type, epoch, state, protocol, coordinator, members, offsets, warnings]
+                required: [id, type, epoch, state, protocol, coordinator, given_up, members, offsets, warnings]
                 properties:
                   id: {type: string}
                   state: {type: string, examples: [Stable, Empty, PreparingRebalance, CompletingRebalance, Assigning, Reconciling]}
                   type: *groupType
                   epoch: {type: [integer, "null"], description: Null for a classic group.}
                   protocol: {type: string, description: The assignor.}
+                  given_up:
+                    type: [object, "null"]
+                    description: The records that a share group has finished without accepting them, since its last reset. Null for other groups, and on Apache Kafka.
+                    required: [dead_letters, dropped, removed, last_at_ms]
+                    properties:
+                      dead_letters: {type: integer, description: Written to the dead-letter topic and not sent back.}
+                      dropped: {type: integer, description: Given up without a dead letter.}
+                      removed: {type: integer, description: Removed by retention or compaction.}
+                      last_at_ms: {type: [integer, "null"]}
                   coordinator: {type: [integer, "null"]}
                   warnings: {$ref: "#/components/schemas/Warnings"}
                   members:

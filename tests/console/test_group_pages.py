@@ -44,6 +44,9 @@ def test_consumer_and_share_groups(chromium, tmp_path):
         console.go("groups/workers")
         console.shows("Finished before")
         expect(console.figure("Lag in records")).to_have_text("2")
+        with headwater.ShareConsumer(server.bootstrap, "jobs", group="workers") as queue:
+            queue.reject(queue.poll())
+        console.shows("The group has given up 1 record: 1 dropped.")
         console.check_accessibility()
 
         worker.leave()

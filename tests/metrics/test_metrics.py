@@ -138,7 +138,12 @@ def test_promtool_accepts_the_metrics(cluster: Cluster) -> None:
 
 
 def test_the_reference_and_the_alerts_name_existing_metrics(cluster: Cluster) -> None:
-    served = set(re.findall(r"^# TYPE (\w+)", Scrape(*cluster.nodes).text, re.M))
+    with headwater.Admin(cluster.bootstrap) as admin:
+        admin.alter_group_config("workers", {"errors.deadletterqueue.topic.name": ""})
+        with headwater.ShareConsumer(cluster.bootstrap, "orders", group="workers") as queue:
+            queue.accept(queue.poll())
+        served = set(re.findall(r"^# TYPE (\w+)", Scrape(*cluster.nodes).text, re.M))
+        admin.delete_groups("workers")
     assert set(re.findall(f"`({METRIC_NAME})`", (ROOT / "docs/reference/metrics.md").read_text())) == served
     used = re.findall(METRIC_NAME, (MONITORING / "alerts.yml").read_text())
     assert {re.sub("_(sum|count)$", "", name) for name in used} <= served

@@ -16,22 +16,20 @@ from support.programs import PROGRAMS, running
 from support.server import QUICK_GROUPS, free_port
 
 
-def test_a_worker_loses_its_lock_in_a_restart_and_continues(tmp_path):
+def test_a_worker_keeps_its_lock_through_a_restart(tmp_path):
+    config = QUICK_GROUPS | {f"group.share.{bound}record.lock.duration.ms": 600_000 for bound in ("", "max.")}
     address = f"127.0.0.1:{free_port()}"
     with hw.ShareConsumer(address, "tasks", group="workers") as queue:
-        with hw.Broker(tmp_path, listen=address, config=QUICK_GROUPS) as broker:
+        with hw.Broker(tmp_path, listen=address, config=config) as broker:
             with hw.Producer(broker) as producer:
                 producer.produce_many("tasks", ["done", "open"])
             assert queue.accept(queue.poll())
-            [lost] = queue.poll()
-        until(lambda: not queue.holds(lost))
-        with hw.Broker(tmp_path, listen=address, config=QUICK_GROUPS):
-            [again] = queue.poll()
-            assert again.value == b"open"
-            with pytest.warns(hw.LockLostWarning):
-                assert not queue.accept(lost)
-            assert queue.holds(again), "the earlier delivery must not acknowledge this one"
-            assert queue.accept(again)
+            [held] = queue.poll()
+        with hw.Broker(tmp_path, listen=address, config=config) as broker:
+            with hw.Producer(broker) as producer:
+                producer.produce("tasks", "next")
+            assert queue.poll()[0].value == b"next"
+            assert queue.accept(held)
             queue.close()
 
 
@@ -84,7 +82,7 @@ def test_every_delivery_is_counted_while_workers_and_nodes_are_killed():
         address = cluster.bootstrap_servers
         admin, producer = stack.enter_context(hw.Admin(address)), stack.enter_context(hw.Producer(address))
         admin.create_topic("tasks", partitions=3)
-        admin.alter_group_config("workers", {"share.delivery.count.limit": 10})
+        admin.alter_group_config("workers", {"share.delivery.count.limit": 10, "headwater.retry.backoff.max.ms": 1000})
         command = [sys.executable, str(PROGRAMS / "share_worker.py"), "timed", address, "tasks", "workers"]
         workers = [stack.enter_context(running(command, on_line)) for _ in range(worker_count)]
         sent, repeats_max = [], 0

@@ -26,8 +26,9 @@ from support.secured_server import SERVERS
 from support.server import HEADWATER, QUICK_GROUPS, shared_server
 from support.server import headwater as command
 
-pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
+pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning", "ignore:share group .* has no back-off")
 
+BACKOFF = "headwater.retry.backoff.ms"
 SETTINGS = {
     **QUICK_GROUPS,
     "group.share.min.record.lock.duration.ms": 1000,
@@ -60,12 +61,14 @@ def address(request, tmp_path_factory):
 
 
 class Work:
-    """A topic with one partition, and a share group of the same name."""
+    """A topic with one partition, and a share group of the same name. On Headwater, it retries at once."""
 
     def __init__(self, address, name, stack):
         self.address, self.name, self.stack = address, name, stack
         self.admin = stack.enter_context(hw.Admin(address))
         self.admin.create_topic(name, partitions=1)
+        if BACKOFF in self.admin.describe_group_config(name):
+            self.configure({BACKOFF: 0, "errors.deadletterqueue.topic.name": ""})
 
     def add(self, *values, **settings):
         with hw.Producer(self.address, **settings) as producer:
@@ -262,6 +265,18 @@ def test_a_failed_deserializer_costs_only_its_own_record_a_delivery(work):
     work.until_finished()
 
 
+def test_a_new_queue_backs_off_and_keeps_what_it_gives_up(work):
+    work.add("a")
+    group = f"{work.name}-new"
+    with hw.ShareConsumer(work.address, work.name, group=group) as queue:
+        records, began = take(queue), time.monotonic()
+        assert queue.release(records)
+        assert queue.reject(take(queue))
+        assert time.monotonic() - began > 0.9
+    with hw.Consumer(work.address, f"dlq.{group}") as letters:
+        assert [letter.value for letter in letters.poll(timeout=60)] == [b"a"]
+
+
 def test_markers_and_aborted_records_are_skipped(work):
     work.configure({"share.isolation.level": "read_committed"})
     with hw.Producer(work.address, transactional_id=work.name) as producer:
@@ -383,7 +398,10 @@ def test_clients_accept_release_and_reject(work, clients):
     values = []
     while len(values) < 40 or not all(seen.values()):
         assert all(process.poll() is None for process in processes)
-        work.add(*DELIVERIES, *DELIVERIES)
+        # The keys make the batch so large that Headwater cuts the retries out of it.
+        with hw.Producer(work.address, linger_ms=1000) as producer:
+            for value in [*DELIVERIES, *DELIVERIES]:
+                producer.produce(work.name, value, key="k" * 200)
         values += [*DELIVERIES, *DELIVERIES]
         time.sleep(0.2)
     expected = {offset: DELIVERIES[value] for offset, value in enumerate(values)}

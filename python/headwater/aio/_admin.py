@@ -28,6 +28,7 @@ class Admin(Client):
     describe_group_config = awaited(Native.describe_group_config)
     alter_config = awaited(Native.alter_config)
     alter_broker_config = awaited(Native.alter_broker_config)
+    redrive = awaited(Native.redrive)
     alter_group_config = awaited(Native.alter_group_config)
     describe_cluster = awaited(Native.describe_cluster)
     list_groups = awaited(Native.list_groups)

@@ -184,7 +184,7 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
         OptionFuture::from(rebalances),
         OptionFuture::from(commits),
         retention::check(admin, &health, options.now_ms, &mut of_retention),
-        queues::check(admin, &health, defaults.as_ref().ok(), &mut of_queues),
+        queues::check(admin, &health, defaults.as_ref().ok(), options.now_ms, &mut of_queues),
         transactions::check(admin, &health, options, &copies, &mut of_transactions),
     );
     if let Some(rebalances) = rebalances {

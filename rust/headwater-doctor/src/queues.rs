@@ -1,34 +1,44 @@
-//! Finds share groups that cannot store their state or their dead letters. Their members get no error for either.
+//! Finds share groups that have given up records, or cannot store their state or their dead letters. Their members get
+//! no error for any of these.
 
-use headwater_client::admin::{ClusterHealth, ConfigResource};
+use futures_util::future::try_join_all;
+use headwater_client::admin::{ClusterHealth, ConfigResource, GroupLag};
 use headwater_client::{Admin, ClientError, ErrorCode};
 
-use crate::Severity::Error;
+use crate::Severity::{Error, Warning};
 use crate::settings::Defaults;
-use crate::{Finding, Findings, counted, is_headwater, serving};
+use crate::{CALLS_MAX, Finding, Findings, counted, is_headwater, serving};
 
 /// Where Apache Kafka stores the state. Headwater uses the offsets topic.
 const STATE_TOPIC: &str = "__share_group_state";
 const STATE_FACTOR: &str = "share.coordinator.state.topic.replication.factor";
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// How long records that were given up are reported. That is the default retention of their topic.
+const REPORTED_MS: i64 = 7 * 24 * 3_600_000;
 
 pub(crate) async fn check(
     admin: &Admin,
     health: &ClusterHealth,
     defaults: Option<&Defaults>,
+    now_ms: i64,
     findings: &mut Findings,
 ) -> Result<(), ClientError> {
     let mut groups = Vec::new();
     for group in admin.list_groups().await? {
         if group.is_share() {
-            groups.push(ConfigResource::Group(group.group_id));
+            groups.push(group.group_id);
         }
     }
     if groups.is_empty() {
         return Ok(());
     }
     findings.extend(defaults.and_then(|defaults| state_topic(health, defaults)));
+    for some in groups.chunks(CALLS_MAX / 2).filter(|_| is_headwater(health)) {
+        let described = try_join_all(some.iter().map(|id| admin.group_positions(id.clone()))).await?;
+        findings.extend(described.iter().filter_map(|group| given_up(group, now_ms)));
+    }
+    let groups = Vec::from_iter(groups.into_iter().map(ConfigResource::Group));
     for (resource, entries) in admin.describe_configs(&groups).await? {
         let topic =
             entries?.into_iter().find(|entry| entry.name == DEAD_LETTER_TOPIC).and_then(|entry| entry.value);
@@ -44,6 +54,22 @@ pub(crate) async fn check(
         }
     }
     Ok(())
+}
+
+fn given_up(group: &GroupLag, now_ms: i64) -> Option<Finding> {
+    let (id, counts) = (&group.id, group.given_up()?);
+    let remedies = [
+        (counts.dead_letters, format!("fix the cause, and run `headwater group redrive {id}`")),
+        (counts.dropped, format!("set `{DEAD_LETTER_TOPIC}` for the group to keep such records")),
+        (counts.removed, "add workers, or raise the retention of the topic".to_owned()),
+    ];
+    let remedies =
+        Vec::from_iter(remedies.into_iter().filter_map(|(count, text)| (count > 0).then_some(text)));
+    (counts.total() > 0 && counts.last_at_ms? > now_ms - REPORTED_MS).then(|| {
+        let problem =
+            format!("share group {id} has given up {}: {counts}", counted(counts.total() as usize, "record"));
+        Warning.finding("given_up", problem, remedies.join("; "))
+    })
 }
 
 fn state_topic(health: &ClusterHealth, defaults: &Defaults) -> Option<Finding> {

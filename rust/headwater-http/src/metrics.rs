@@ -64,6 +64,12 @@ const UNCOMMITTED: Gauge = (
 );
 const LAG_SECONDS: Gauge =
     ("kafka_consumergroup_lag_seconds", "The age of the first record that a group has not read");
+const GIVEN_UP: Gauge = (
+    "kafka_consumergroup_given_up_records",
+    "Records that a share group has finished without accepting them",
+);
+const GIVEN_UP_AT: Gauge =
+    ("kafka_consumergroup_given_up_timestamp_seconds", "When a share group last gave up a record");
 const ERRORS: Gauge = ("headwater_scrape_errors", "Parts of this scrape that are missing");
 
 pub(crate) async fn scrape(mut parts: Parts) -> Result<Response> {
@@ -203,6 +209,16 @@ impl Scrape {
         if let Some(description) = &group.description {
             self.add(INFO, &format!("{of_group},type={}", quoted(group.type_name())), 1);
             self.add(MEMBERS, &of_group, description.members.len());
+        }
+        if let Some(given_up) = group.given_up() {
+            for (outcome, count) in [
+                ("dead_letter", given_up.dead_letters),
+                ("dropped", given_up.dropped),
+                ("removed", given_up.removed),
+            ] {
+                self.add(GIVEN_UP, &format!("{of_group},outcome={}", quoted(outcome)), count);
+            }
+            self.add(GIVEN_UP_AT, &of_group, given_up.last_at_ms.unwrap_or(0) / 1000);
         }
         let mut sums = BTreeMap::new();
         for (name, lag) in &group.partitions {

@@ -23,6 +23,7 @@ pub mod control;
 mod crc;
 mod filter;
 mod header;
+mod indexed;
 pub mod patch;
 mod recompress;
 mod record;
@@ -44,6 +45,7 @@ pub use header::{
     BATCH_OVERHEAD, BatchError, BatchHeader, CURRENT_MAGIC, LOG_OVERHEAD, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
     NO_SEQUENCE, NO_TIMESTAMP,
 };
+pub use indexed::IndexedBatch;
 pub use recompress::{RecompressError, recompress};
 pub use record::{
     HeaderView, HeadersIter, HeadersView, RecordDefect, RecordIter, RecordPosition, RecordView,

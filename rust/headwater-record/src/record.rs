@@ -207,7 +207,7 @@ fn take_field<'a>(source: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordDefec
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordPosition {
     index: u32,
-    left: usize,
+    pub(crate) left: usize,
 }
 
 /// Iterates over the records of one batch.

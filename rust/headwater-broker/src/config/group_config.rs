@@ -16,6 +16,8 @@ const VALUE_BYTES_MAX: usize = 255;
 pub(crate) struct ShareSettings {
     pub(crate) lock_duration_ms: i32,
     pub(crate) delivery_count_limit: i16,
+    pub(crate) backoff_ms: i32,
+    pub(crate) backoff_ms_max: i32,
     pub(crate) record_locks_max: usize,
     pub(crate) offset_reset: OffsetReset,
     pub(crate) is_read_committed: bool,
@@ -40,6 +42,8 @@ impl BrokerConfig {
         ShareSettings {
             lock_duration_ms: text("share.record.lock.duration.ms").parse().unwrap_or_default(),
             delivery_count_limit: text("share.delivery.count.limit").parse().unwrap_or_default(),
+            backoff_ms: text("headwater.retry.backoff.ms").parse().unwrap_or_default(),
+            backoff_ms_max: text("headwater.retry.backoff.max.ms").parse().unwrap_or_default(),
             record_locks_max: text("share.partition.max.record.locks").parse().unwrap_or_default(),
             offset_reset: OffsetReset::parse(&text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest),
             is_read_committed: text("share.isolation.level") == "read_committed",

@@ -107,6 +107,7 @@ pub(crate) fn response(
     let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;
     connection.is_headwater.get_or_init(|| is_ours);
     let own_apis = connection.has_authorizer.then_some(ApiKey::SchemaRegistry).into_iter().chain(MIRROR_APIS);
+    let own_apis = own_apis.chain([ApiKey::RedriveShareGroup]);
     let apis = advertised().chain(own_apis.filter(|_| is_ours).map(|key| (key, 0..=0)));
     ApiVersionsResponse {
         api_keys: apis.map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),

@@ -23,8 +23,8 @@ use super::groups::{
 };
 use super::mirrors::{alter_mirror, append_to_mirrors, describe_mirrors, take_recovery_point};
 use super::share::{
-    alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets, share_acknowledge,
-    share_fetch, share_group_describe, share_group_heartbeat,
+    alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets, redrive_share_group,
+    share_acknowledge, share_fetch, share_group_describe, share_group_heartbeat,
 };
 use super::transactions::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id,
@@ -208,11 +208,14 @@ static ROWS: &[ApiRow] = rows! {
     ShareAcknowledge 1..=2 [Read Group, Read Topic]
         => share_acknowledge { env, config, cluster, partitions, session_expiry, shares, quotas, metrics };
     DescribeShareGroupOffsets 0..=1 [Describe Group, Describe Topic]
-        => describe_share_group_offsets(controller, groups, shares);
+        => describe_share_group_offsets(env, controller, groups, shares);
     AlterShareGroupOffsets 0..=0 [Read Group, Read Topic]
         => alter_share_group_offsets(controller, groups);
     DeleteShareGroupOffsets 0..=0 [Delete Group, Read Topic]
         => delete_share_group_offsets(controller, groups);
+    // Only advertised to Headwater's own clients.
+    RedriveShareGroup 0..=0 [Read Group, Read Topic]
+        => redrive_share_group { env, config, cluster, partitions, session_expiry, shares, quotas, metrics };
     // Only used between the nodes of a cluster, so not advertised.
     Peer 0..=0 [ClusterAction Cluster]
         => peer { env, config, cluster, partitions, transactions, shares, health, recovery_points };

@@ -53,9 +53,11 @@ pub(super) async fn write(shares: &Shares, queue: &Arc<Queue>, has_letters: &Not
             return;
         }
         match Box::pin(shares.send_dead_letters(queue, letters.clone())).await {
-            Ok(count) => {
+            Ok(written) => {
                 backoff.reset();
-                queue.free(|records, _| records.dead_letters_written(&letters[..count]));
+                let finished = &letters[..written.unwrap_or(letters.len())];
+                queue
+                    .free(|records, now_ms| records.finish_dead_letters(now_ms, finished, written.is_some()));
                 queue.flush();
             }
             Err(error) => {
@@ -70,11 +72,14 @@ pub(super) async fn write(shares: &Shares, queue: &Arc<Queue>, has_letters: &Not
 }
 
 impl Shares {
-    /// Commits the first letters as one batch, and returns their number.
-    async fn send_dead_letters(&self, queue: &Arc<Queue>, letters: Vec<DeadLetter>) -> Result<usize, String> {
+    /// Commits the first letters as one batch, and returns their number; `None` if the group no longer wants them.
+    async fn send_dead_letters(
+        &self,
+        queue: &Arc<Queue>,
+        letters: Vec<DeadLetter>,
+    ) -> Result<Option<usize>, String> {
         let settings = self.settings(&queue.group_id);
-        // The group no longer wants them.
-        let Some(name) = &settings.dead_letter_topic else { return Ok(letters.len()) };
+        let Some(name) = &settings.dead_letter_topic else { return Ok(None) };
         let topic = self.dead_letter_topic(name, &queue.user).await?;
         let (env, is_copy) = (&self.context.env, settings.copies_dead_letters);
         let bytes_max = self
@@ -102,7 +107,7 @@ impl Shares {
             Answer::Failed(_, reason) => return Err(format!("topic `{name}`: {reason}")),
             _ => return Err(format!("unexpected answer from node {leader}")),
         }
-        Ok(count)
+        Ok(Some(count))
     }
 
     /// Returns the topic if it takes dead letters. Creates it at the expense of `user` if the broker may.

@@ -9,18 +9,21 @@
 //! A [`Queue`] runs the state machine of `headwater_coordinator::share`. Its task claims the stored state, and then
 //! stores every change, with one write in flight. A response that acknowledges or acquires records waits for that
 //! write. Once another leader has claimed the state, the writes fail, so a deposed leader cannot deliver a record that
-//! was accepted elsewhere.
+//! was accepted elsewhere. The state names the members that hold records, so their locks outlast a change of leader.
 
+mod cutting;
 mod dead_letters;
 mod queue;
 mod reading;
 mod remote;
 mod sessions;
+mod starts;
 mod writer;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+pub(crate) use cutting::CUT_BYTES_MAX;
 use headwater_coordinator::Name;
 use headwater_coordinator::share::Rules;
 use headwater_env::sync::Mutex;
@@ -30,7 +33,7 @@ use headwater_record::Uuid;
 pub(crate) use queue::{Delivery, Queue};
 pub(crate) use sessions::{FINAL_EPOCH, Session, Sessions};
 
-use crate::budgets::{OverBudget, TopicLedger, User};
+use crate::budgets::{Budget, OverBudget, TopicLedger, User};
 use crate::config::ShareSettings;
 use crate::coordinator::{CoordinatorContext, GroupCoordinator};
 use crate::metrics::ShareMetrics;
@@ -45,18 +48,24 @@ fn over_budget(error: OverBudget) -> Failure {
 }
 
 impl ShareSettings {
-    fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self) -> Rules {
         Rules {
             lock_ms: self.lock_duration_ms.into(),
             deliveries_max: self.delivery_count_limit,
             unfinished_max: self.record_locks_max as i64,
             has_dead_letters: self.dead_letter_topic.is_some(),
+            backoff_ms: self.backoff_ms.into(),
+            backoff_ms_max: self.backoff_ms_max.into(),
         }
     }
 
     fn isolation(&self) -> Isolation {
-        if self.is_read_committed { Isolation::LastStable } else { Isolation::HighWatermark }
+        isolation(self.is_read_committed)
     }
+}
+
+fn isolation(is_read_committed: bool) -> Isolation {
+    if is_read_committed { Isolation::LastStable } else { Isolation::HighWatermark }
 }
 
 /// The share sessions of this broker, and the queues that they use.
@@ -67,6 +76,12 @@ pub(crate) struct Shares {
     metrics: ShareMetrics,
     pub(crate) sessions: Sessions,
     queues: Mutex<BTreeMap<(Name, PartitionId), Arc<Queue>>>,
+    /// By group; see [`Shares::start_lock`].
+    start_locks: Mutex<BTreeMap<Name, Weak<tokio::sync::Mutex<()>>>>,
+    /// Turns for finding the start of a group by time. Other nodes ask for that too, so no user pays.
+    searches: Budget,
+    /// The memory of the batches that queues keep for [`cutting`].
+    kept_batches: Budget,
 }
 
 impl Shares {
@@ -78,7 +93,17 @@ impl Shares {
         metrics: ShareMetrics,
     ) -> Self {
         let sessions = Sessions::new(context.config.count("group.share.max.share.sessions"), metrics.clone());
-        Shares { context, groups, topic_ledger, metrics, sessions, queues: Mutex::default() }
+        Shares {
+            context,
+            groups,
+            topic_ledger,
+            metrics,
+            sessions,
+            queues: Mutex::default(),
+            start_locks: Mutex::default(),
+            searches: Budget::for_turns(2),
+            kept_batches: Budget::new("share_batches", cutting::KEPT_BYTES_MAX, ""),
+        }
     }
 
     /// Returns the current settings of a group.
@@ -98,7 +123,19 @@ impl Shares {
         if let Some(queue) = session.queue(id) {
             return Ok(queue);
         }
-        let key = (session.group_id.clone(), id);
+        let queue = self.queue_of(session.group_id.clone(), partition, user)?;
+        session.attach(id, queue.clone());
+        Ok(queue)
+    }
+
+    /// Like [`queue`](Self::queue), for a request without a session.
+    pub(crate) fn queue_of(
+        self: &Arc<Self>,
+        group_id: Name,
+        partition: &Arc<Partition>,
+        user: &Arc<User>,
+    ) -> Result<Arc<Queue>, Failure> {
+        let key = (group_id, (partition.topic_id(), partition.id().partition));
         let mut queues = self.queues.lock();
         let queue = match queues.get(&key).filter(|queue| !queue.has_ended()) {
             Some(queue) => queue.clone(),
@@ -117,7 +154,6 @@ impl Shares {
         // The offsets may have been reset while the group was empty. Only a write finds that out.
         queue.change(|records, _| records.touch());
         queue.flush();
-        session.attach(id, queue.clone());
         Ok(queue)
     }
 

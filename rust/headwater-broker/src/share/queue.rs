@@ -4,21 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_coordinator::Name;
-use headwater_coordinator::share::{Acknowledgements, Acquired, Acquisition, Demand, Holder, SharePartition};
+use headwater_coordinator::share::{
+    Acknowledgements, Acquired, Acquisition, Demand, Holder, Letter, Redriven, SharePartition,
+};
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_log::ReadError;
 use headwater_protocol::ErrorCode;
+use headwater_record::IndexedBatch;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::cutting::Part;
 use super::reading::Reading;
 use super::{Failure, PartitionId, Session, over_budget};
 use crate::budgets::{Lease, OverBudget, User};
 use crate::config::ShareSettings;
 use crate::metrics::ShareMetrics;
 use crate::partition::{Partition, Waiters, Waiting};
-use crate::request::reply::FileRange;
+use crate::request::reply::Chunk;
 
 /// The memory of a queue and its task, with up to `RUNS_INCLUDED` runs of records. A group that stays below that number
 /// keeps working when the budget is used up.
@@ -36,8 +40,11 @@ pub(crate) struct Queue {
     pub(super) leader_epoch: i32,
     /// Pays for the memory and the work.
     pub(super) user: Arc<User>,
-    /// Time zero of the state machine.
-    origin: Instant,
+    /// When the queue began, also in milliseconds since 1970. From then on, its clock is monotonic.
+    origin: (Instant, i64),
+    pub(super) at_first_fetch: headwater_log::Progress,
+    /// The batch that was last cut.
+    pub(super) kept_batch: Mutex<Option<(Arc<IndexedBatch>, Lease)>>,
     state: Mutex<State>,
     status: watch::Sender<Status>,
     /// Wakes the task.
@@ -68,19 +75,19 @@ pub(crate) struct Delivery {
     pub(crate) version: u64,
     holder: Holder,
     acquired: Vec<Acquired>,
-    batches: Vec<FileRange>,
+    pub(super) parts: Vec<Part>,
 }
 
 impl Delivery {
     /// Returns the records and their batches for the response, unless their locks were lost meanwhile.
-    pub(crate) fn send(mut self) -> Option<(Vec<Acquired>, Vec<FileRange>)> {
+    pub(crate) fn send(mut self) -> Option<(Vec<Acquired>, Vec<Chunk>)> {
         let is_held =
             self.queue.change(|records, now_ms| records.deliver(now_ms, self.holder, &self.acquired))?;
         is_held.then(|| {
             let topic = self.queue.partition.topic_metrics();
             topic.fetches.inc();
-            topic.bytes_out.inc_by(self.batches.iter().map(|range| range.length as u64).sum());
-            (std::mem::take(&mut self.acquired), std::mem::take(&mut self.batches))
+            topic.bytes_out.inc_by(self.parts.iter().map(|part| part.chunk.length() as u64).sum());
+            (std::mem::take(&mut self.acquired), self.parts.drain(..).map(|part| part.chunk).collect())
         })
     }
 }
@@ -89,6 +96,7 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         if !self.acquired.is_empty() {
             self.queue.free(|records, _| records.withdraw(self.holder, &self.acquired));
+            self.queue.flush();
         }
     }
 }
@@ -108,7 +116,9 @@ impl Queue {
     ) -> Result<Self, OverBudget> {
         let memory = user.state.try_take(QUEUE_BYTES + group_id.len()).ok_or_else(|| user.state.reject())?;
         Ok(Queue {
-            origin: env.now(),
+            origin: (env.now(), env.wall_ms()),
+            at_first_fetch: partition.log().progress(),
+            kept_batch: Mutex::default(),
             leader_epoch: partition.leader_epoch(),
             state: Mutex::new(State { records: None, problem: None, memory }),
             status: watch::Sender::new(Status::default()),
@@ -149,11 +159,10 @@ impl Queue {
         self.partition.is_leader() && self.partition.leader_epoch() == self.leader_epoch
     }
 
-    /// Returns whether all changes are stored, and all dead letters are written.
+    /// Returns whether all changes are stored, all locks have ended, and all dead letters are written.
     pub(super) fn is_at_rest(&self) -> bool {
         let stored = self.status.borrow().stored;
-        self.change(|records, _| records.version() == stored && records.dead_letters().next().is_none())
-            .unwrap_or(true)
+        self.change(|records, _| records.version() == stored && records.is_at_rest()).unwrap_or(true)
     }
 
     /// Returns whether the queue waits for its claim.
@@ -173,14 +182,24 @@ impl Queue {
 
     /// Converts a time of the state machine.
     pub(super) fn instant(&self, time_ms: i64) -> Instant {
-        self.origin + Duration::from_millis(time_ms.unsigned_abs())
+        self.origin.0 + Duration::from_millis((time_ms - self.origin.1).max(0) as u64)
+    }
+
+    /// Returns the time of the state machine.
+    pub(super) fn now_ms(&self) -> i64 {
+        self.origin.1 + (self.env.now() - self.origin.0).as_millis() as i64
+    }
+
+    /// Returns whether a record is available that must be alone in its consumer.
+    pub(crate) fn has_last_delivery(&self) -> bool {
+        self.state.lock().records.as_ref().is_some_and(SharePartition::has_last_delivery)
     }
 
     /// Calls `step` with the state machine and its time. Returns `None` before the claim and after the end.
     pub(super) fn change<T>(&self, step: impl FnOnce(&mut SharePartition, i64) -> T) -> Option<T> {
         let State { records, memory, .. } = &mut *self.state.lock();
         let records = records.as_mut()?;
-        let outcome = step(records, (self.env.now() - self.origin).as_millis() as i64);
+        let outcome = step(records, self.now_ms());
         self.metrics.count(std::mem::take(&mut records.counts));
         memory.resize(
             QUEUE_BYTES + self.group_id.len() + records.run_count().saturating_sub(RUNS_INCLUDED) * RUN_BYTES,
@@ -245,13 +264,8 @@ impl Queue {
         notify: &Notify,
     ) -> Result<Option<Delivery>, ReadError> {
         let (partition, isolation) = (&*self.partition, settings.isolation());
-        let mut reading = Reading {
-            partition,
-            isolation,
-            demand,
-            acquisition: Acquisition::default(),
-            batches: Vec::new(),
-        };
+        let mut reading =
+            Reading { partition, isolation, demand, acquisition: Acquisition::default(), parts: Vec::new() };
         let step = |records: &mut SharePartition, now_ms| {
             let before = records.version();
             records.rules = settings.rules();
@@ -266,7 +280,7 @@ impl Queue {
         if version > before {
             self.flush();
         }
-        let (acquired, batches) = (reading.acquisition.acquired, reading.batches);
+        let (acquired, parts) = (reading.acquisition.acquired, reading.parts);
         // If the read has failed after some records, the next fetch reports that.
         if !acquired.is_empty() {
             return Ok(Some(Delivery {
@@ -274,7 +288,7 @@ impl Queue {
                 version,
                 holder: session.holder,
                 acquired,
-                batches,
+                parts,
             }));
         }
         if !is_complete? {
@@ -310,6 +324,27 @@ impl Queue {
             Ok(if records.version() > version { records.version() } else { 0 })
         };
         self.free(step).unwrap_or_else(|| Err(locks_lost()))
+    }
+
+    /// Makes the records of dead letters from the partition `source` available, and waits until that is committed.
+    pub(crate) async fn redrive(&self, source: PartitionId, letters: &[Letter]) -> Result<Redriven, Failure> {
+        let notify = Arc::new(Notify::new());
+        let _waiting = self.waiters.enter(0, notify.clone());
+        if self.is_starting() && !self.has_ended() {
+            notify.notified().await;
+        }
+        let step = |records: &mut SharePartition, _| {
+            if !self.has_room(records, letters.len()) {
+                return Err(over_budget(self.user.state.reject()));
+            }
+            let too_early =
+                || (ErrorCode::OffsetNotAvailable, Some("a record is still being archived".to_owned()));
+            Ok((records.redrive(source, letters).ok_or_else(too_early)?, records.version()))
+        };
+        let (outcome, version) =
+            self.free(step).ok_or_else(|| self.problem().unwrap_or_else(locks_lost))??;
+        self.flush();
+        self.stored(version).await.map(|()| outcome)
     }
 
     fn has_room(&self, records: &SharePartition, runs: usize) -> bool {

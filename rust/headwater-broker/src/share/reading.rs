@@ -8,8 +8,9 @@ use headwater_coordinator::share::{Acquisition, Batch, Content, Demand, SharePar
 use headwater_env::DiskFile;
 use headwater_log::{Damage, Isolation, Progress, ReadError, Slice, SliceBatch, StorageError};
 
+use super::cutting::{Cut, Part};
 use crate::partition::Partition;
-use crate::request::reply::FileRange;
+use crate::request::reply::{Chunk, FileRange};
 
 /// One acquisition makes at most this many reads of this size, and stops after the read that reaches `BATCHES_MAX`.
 const READS_MAX: usize = 64;
@@ -29,7 +30,7 @@ pub(super) struct Reading<'a> {
     pub(super) isolation: Isolation,
     pub(super) demand: &'a mut Demand,
     pub(super) acquisition: Acquisition,
-    pub(super) batches: Vec<FileRange>,
+    pub(super) parts: Vec<Part>,
 }
 
 impl Reading<'_> {
@@ -40,7 +41,7 @@ impl Reading<'_> {
             // Before the read: a slice can have a newer bound than the segments in which it has searched.
             let progress = self.partition.log().progress();
             let end = readable_end(&progress, self.isolation);
-            records.remove_below(progress.log_start);
+            records.remove_below(now_ms, progress.log_start);
             let Some(offset) = records.wanted(self.demand, &self.acquisition).filter(|offset| *offset < end)
             else {
                 return Ok(true);
@@ -85,14 +86,19 @@ impl Reading<'_> {
             let (end, length) = (header.next_offset(), header.size());
             let batch = Batch { offsets: header.base_offset..end, bytes: length as u64, content };
             if records.offer(now_ms, &batch, self.demand, &mut self.acquisition) {
-                match self.batches.last_mut() {
-                    Some(last)
-                        if Arc::ptr_eq(&last.file, file)
+                let cut = Cut::plan(header, &self.acquisition.acquired);
+                match self.parts.last_mut() {
+                    Some(Part { chunk: Chunk::File(last), cut: None })
+                        if cut.is_none()
+                            && Arc::ptr_eq(&last.file, file)
                             && last.position + last.length as u64 == position =>
                     {
                         last.length += length;
                     }
-                    _ => self.batches.push(FileRange { file: file.clone(), position, length }),
+                    _ => self.parts.push(Part {
+                        chunk: Chunk::File(FileRange { file: file.clone(), position, length }),
+                        cut,
+                    }),
                 }
             }
             offered += 1;

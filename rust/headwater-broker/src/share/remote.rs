@@ -1,6 +1,7 @@
 //! What share groups need from the leaders of other partitions, on this node or through `Peer`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,7 +12,8 @@ use headwater_protocol::ErrorCode;
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
-use super::{Failure, PartitionId, Queue, Shares};
+use super::starts::{Start, Starts};
+use super::{Failure, PartitionId, Queue, Shares, isolation};
 use crate::coordinator::OFFSETS;
 use crate::peers::{Kind, Purpose, decode, encode};
 use crate::request::context::Order;
@@ -25,9 +27,11 @@ pub(crate) enum Message {
     /// To the coordinator of a group.
     State { group_id: String, topic_id: Uuid, partition: i32, claim: u64, change: StateChange },
     /// To the leader of partitions.
-    HighWatermarks(Vec<PartitionId>),
+    LogRanges(Vec<PartitionId>),
     /// To the leader of a partition of a dead-letter topic.
     DeadLetters { id: PartitionId, batch: Vec<u8> },
+    /// To the leader of partitions in which a group has not started yet.
+    Starts { group_id: String, ids: Vec<PartitionId>, start: Start, is_read_committed: bool },
 }
 
 /// The answer to a [`Message`].
@@ -35,8 +39,9 @@ pub(crate) enum Message {
 pub(crate) enum Answer {
     Failed(i16, String),
     State(StateReply),
-    HighWatermarks(Vec<(PartitionId, i64)>),
+    LogRanges(Vec<(PartitionId, Range<i64>)>),
     Committed,
+    Starts(Starts),
 }
 
 impl Shares {
@@ -64,8 +69,8 @@ impl Shares {
         }
     }
 
-    /// Returns the high watermarks of those partitions whose leaders answer.
-    pub(crate) async fn high_watermarks(&self, partitions: Vec<PartitionId>) -> BTreeMap<PartitionId, i64> {
+    /// Groups the partitions that exist by their leaders.
+    pub(super) fn by_leader(&self, partitions: Vec<PartitionId>) -> BTreeMap<i32, Vec<PartitionId>> {
         let image = self.context.cluster.controller.image();
         let mut by_leader: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
         for id in partitions {
@@ -73,10 +78,15 @@ impl Shares {
                 by_leader.entry(found.leader).or_default().push(id);
             }
         }
-        let ask = |(leader, ids)| self.send(leader, Purpose::LogEnds, Message::HighWatermarks(ids));
+        by_leader
+    }
+
+    /// Returns the first offsets and the high watermarks of those partitions whose leaders answer.
+    pub(crate) async fn log_ranges(&self, partitions: Vec<PartitionId>) -> BTreeMap<PartitionId, Range<i64>> {
+        let ask = |(leader, ids)| self.send(leader, Purpose::LogEnds, Message::LogRanges(ids));
         let mut all = BTreeMap::new();
-        for answer in join_all(by_leader.into_iter().map(ask)).await {
-            if let Answer::HighWatermarks(found) = answer {
+        for answer in join_all(self.by_leader(partitions).into_iter().map(ask)).await {
+            if let Answer::LogRanges(found) = answer {
                 all.extend(found);
             }
         }
@@ -121,12 +131,22 @@ impl Shares {
                     Err(rejection) => Answer::Failed(rejection.code().code(), rejection.to_string()),
                 }
             }
-            Message::HighWatermarks(ids) => {
+            Message::LogRanges(ids) => {
                 let table = self.context.partitions.table();
                 let find = |id: PartitionId| {
-                    Some((id, table.topic_by_id(id.0)?.partition(id.1).ok()?.log().high_watermark()))
+                    let log = table.topic_by_id(id.0)?.partition(id.1).ok()?.log().progress();
+                    Some((id, log.log_start..log.high_watermark))
                 };
-                Answer::HighWatermarks(ids.into_iter().filter_map(find).collect())
+                Answer::LogRanges(ids.into_iter().filter_map(find).collect())
+            }
+            Message::Starts { group_id, ids, start, is_read_committed } => {
+                let mut starts = Starts::new();
+                for id in ids {
+                    let found =
+                        Box::pin(self.start_in(&group_id, id, start, isolation(is_read_committed))).await;
+                    starts.extend(found.map(|progress| (id, progress)));
+                }
+                Answer::Starts(starts)
             }
             Message::DeadLetters { id, batch } => Box::pin(self.append_dead_letters(id, batch))
                 .await

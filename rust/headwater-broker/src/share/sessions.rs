@@ -7,13 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use headwater_controller::MetadataImage;
 use headwater_coordinator::Name;
-use headwater_coordinator::share::Holder;
+use headwater_coordinator::share::{AcknowledgeType, Acknowledgements, Holder, Rules};
 use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
+use headwater_record::crc32c;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::{Failure, PartitionId, Queue, over_budget};
 use crate::budgets::{Budget, Lease};
@@ -27,6 +30,9 @@ pub(crate) const FINAL_EPOCH: i32 = -1;
 /// The memory of a session without its names, and what each partition adds.
 const SESSION_BYTES: usize = 2048;
 const PARTITION_BYTES: usize = 128;
+
+/// Retries are not kept for a member that has sent no request for this long.
+const ABSENT_AFTER: Duration = Duration::from_secs(15 * 60);
 
 /// A group id, a member id and a principal.
 type Key = (Name, Name, Name);
@@ -62,6 +68,10 @@ struct State {
     waiting: Option<Arc<Notify>>,
     /// The settings of the group, after the index of the metadata that they come from.
     settings: Option<(u64, Arc<ShareSettings>)>,
+    /// The number of records released since the last acceptance.
+    releases: i64,
+    released_at: Instant,
+    requested_at: Instant,
     memory: Lease,
 }
 
@@ -95,6 +105,7 @@ impl Sessions {
         connection: &Arc<ConnectionContext>,
         (group_id, member_id): (&str, &str),
         epoch: i32,
+        now: Instant,
     ) -> Result<Arc<Session>, Failure> {
         let key: Key = (group_id.into(), member_id.into(), connection.principal().into());
         let known = self.open.lock().get(&key).cloned();
@@ -105,7 +116,7 @@ impl Sessions {
                 if let Some(replaced) = known {
                     self.close(&replaced);
                 }
-                self.create(connection, key)?
+                self.create(connection, key, now)?
             }
         };
         let mut state = session.state.lock();
@@ -117,13 +128,19 @@ impl Sessions {
                 return Err((ErrorCode::InvalidShareSessionEpoch, Some(message)));
             }
         }
+        state.requested_at = now;
         state.next_epoch = epoch.checked_add(1).unwrap_or(1);
         state.stop_waiting();
         drop(state);
         Ok(session)
     }
 
-    fn create(&self, connection: &Arc<ConnectionContext>, key: Key) -> Result<Arc<Session>, Failure> {
+    fn create(
+        &self,
+        connection: &Arc<ConnectionContext>,
+        key: Key,
+        now: Instant,
+    ) -> Result<Arc<Session>, Failure> {
         let memory = &connection.usage().user.state;
         let slots = self.slots.share(memory.user());
         let slot = slots
@@ -133,12 +150,15 @@ impl Sessions {
             .try_take(SESSION_BYTES + key.0.len() + key.1.len())
             .ok_or_else(|| over_budget(memory.reject()))?;
         let holder = self.next_holder.fetch_add(1, Ordering::Relaxed);
+        // Other clients forget their records when the leader changes, so keeping their locks would only delay them.
+        let member = (connection.is_headwater.get() == Some(&true))
+            .then(|| crc32c(format!("{} {}", key.1, key.2).as_bytes()));
         let (fetched, queues) = (BTreeSet::new(), BTreeMap::new());
         let session = Arc::new(Session {
             group_id: key.0.clone(),
             member_id: key.1.clone(),
             principal: key.2.clone(),
-            holder: Holder(holder),
+            holder: Holder { session: holder, member },
             connection: Arc::downgrade(connection),
             is_closed: AtomicBool::new(false),
             state: Mutex::new(State {
@@ -148,6 +168,9 @@ impl Sessions {
                 fetches: holder as usize,
                 waiting: None,
                 settings: None,
+                releases: 0,
+                released_at: now,
+                requested_at: now,
                 memory,
             }),
             _slot: slot,
@@ -158,6 +181,32 @@ impl Sessions {
             self.close(&replaced);
         }
         Ok(session)
+    }
+
+    /// Returns the most failed deliveries of a record that a session may acquire from a partition.
+    pub(crate) fn failures_max(
+        &self,
+        session: &Session,
+        id: PartitionId,
+        rules: &Rules,
+        now: Instant,
+    ) -> i16 {
+        let State { releases, released_at, .. } = *session.state.lock();
+        if !rules.is_failing(releases) {
+            return i16::MAX;
+        }
+        let (open, first): (_, Key) = (self.open.lock(), (session.group_id.clone(), "".into(), "".into()));
+        let mut of_group = open.range(first..).take_while(|(key, _)| key.0 == session.group_id);
+        let has_working_member = of_group.any(|(_, other)| {
+            let other = other.state.lock();
+            !rules.is_failing(other.releases)
+                && other.fetched.contains(&id)
+                && now < other.requested_at + ABSENT_AFTER
+        });
+        match has_working_member {
+            true => rules.failures_max_while_failing((now - released_at).as_millis() as i64),
+            false => i16::MAX,
+        }
     }
 
     /// Closes a session, and releases the records that it holds.
@@ -175,7 +224,7 @@ impl Sessions {
         let mut state = session.state.lock();
         state.stop_waiting();
         for queue in std::mem::take(&mut state.queues).into_values() {
-            queue.free(|records, _| records.release_all(session.holder));
+            queue.free(|records, now_ms| records.release_all(now_ms, session.holder));
             queue.flush();
         }
     }
@@ -196,6 +245,21 @@ impl Session {
 
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether the member uses Headwater's client.
+    pub(crate) fn is_headwater(&self) -> bool {
+        self.holder.member.is_some()
+    }
+
+    /// Tracks whether the member is failing, from acknowledgements that were applied.
+    pub(crate) fn count(&self, acknowledgements: &Acknowledgements, now: Instant) {
+        let (mut state, released) = (self.state.lock(), acknowledgements.count(AcknowledgeType::Release));
+        if acknowledgements.count(AcknowledgeType::Accept) > 0 {
+            state.releases = 0;
+        } else if released > 0 {
+            (state.releases, state.released_at) = (state.releases.saturating_add(released), now);
+        }
     }
 
     /// Returns the settings of the group. They are only parsed again when the metadata has changed.

@@ -6,15 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_coordinator::groups::{StateChange, StateReply};
-use headwater_coordinator::share::{Progress, SharePartition};
+use headwater_coordinator::share::{GivenUp, Progress, SharePartition};
 use headwater_env::time::Backoff;
 use headwater_log::EpochStart;
 use headwater_protocol::ErrorCode;
 use tokio::sync::Notify;
 
-use super::reading::readable_end;
+use super::starts::{Starts, with_epoch};
 use super::{Queue, Shares, dead_letters};
-use crate::config::OffsetReset;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// After this time without a write, a queue ends if it is unused, and otherwise checks that its claim still holds.
@@ -23,12 +22,7 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Runs until the leader epoch or the claim ends, or no session uses the queue.
 pub(super) async fn run(shares: Arc<Shares>, queue: Arc<Queue>) {
     let log = queue.partition.log();
-    let writer = Writer {
-        shares: &shares,
-        queue: &queue,
-        epochs: log.leader_epochs(),
-        at_first_fetch: log.progress(),
-    };
+    let writer = Writer { shares: &shares, queue: &queue, epochs: log.leader_epochs() };
     let has_letters = Notify::new();
     let work = async {
         let claim = Box::pin(writer.claim()).await?;
@@ -49,24 +43,36 @@ struct Writer<'a> {
     queue: &'a Arc<Queue>,
     /// The leader epochs of the log. No other is added while the queue exists.
     epochs: Vec<EpochStart>,
-    at_first_fetch: headwater_log::Progress,
 }
 
 impl Writer<'_> {
     /// Claims the state and starts the queue. Returns the id of the claim; `None` if the queue is no longer needed.
     async fn claim(&self) -> Option<u64> {
         let (shares, queue) = (self.shares, self.queue);
-        let (mut start, mut backoff) = (None, BACKOFF);
+        let (mut found, mut is_complete, mut backoff) = (Starts::new(), false, BACKOFF);
+        let (start_lock, mut turn) = (shares.start_lock(queue), None);
         while !shares.end_if_unused(queue) {
             // Each attempt has its own id. Otherwise a delayed one could make delayed writes valid again.
             let claim = shares.context.env.random_u64();
-            let change = StateChange::Claim { leader_epoch: queue.leader_epoch, start: start.take() };
+            let starts = if std::mem::take(&mut is_complete) { found.clone() } else { Starts::new() };
+            let change = StateChange::Claim { leader_epoch: queue.leader_epoch, starts };
             match shares.change_state(queue, claim, change).await {
                 Ok(StateReply::Claimed(progress)) if progress.is_valid() => {
                     self.start(progress);
                     return Some(claim);
                 }
-                Ok(StateReply::NeedsStart) => start = self.initial_progress().await,
+                Ok(StateReply::NeedsStarts(partitions)) => {
+                    turn = turn.or_else(|| start_lock.try_lock().ok());
+                    if turn.is_none() {
+                        drop(partitions);
+                        drop(start_lock.lock().await);
+                        continue;
+                    }
+                    is_complete = shares.find_starts(queue, partitions, &mut found).await;
+                    if !is_complete {
+                        self.report(&backoff, ErrorCode::LeaderNotAvailable);
+                    }
+                }
                 Ok(StateReply::NotSubscribed) => {
                     let message = "no member of this share group has subscribed to the topic".to_owned();
                     queue.set_problem(Some((ErrorCode::UnknownTopicOrPartition, Some(message))));
@@ -75,33 +81,11 @@ impl Writer<'_> {
                 Err(error @ (ErrorCode::PolicyViolation, _)) => queue.set_problem(Some(error)),
                 Err(error) => self.report(&backoff, error.0),
             }
-            if start.is_none() {
+            if !is_complete {
                 backoff.sleep().await;
             }
         }
         None
-    }
-
-    /// Applies `share.auto.offset.reset`. Returns `None` if that must be tried again.
-    async fn initial_progress(&self) -> Option<Progress> {
-        let context = &self.shares.context;
-        // The setting may just have been changed through another broker. An outdated `latest` would skip records.
-        context.session_expiry.confirm_metadata().await.then_some(())?;
-        let settings = self.shares.settings(&self.queue.group_id);
-        let end = readable_end(&self.at_first_fetch, settings.isolation());
-        let offset = match settings.offset_reset {
-            OffsetReset::Latest => end,
-            OffsetReset::Earliest => self.at_first_fetch.log_start,
-            OffsetReset::ByDuration(age) => {
-                let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                let (partition, time) =
-                    (self.queue.partition.clone(), context.env.wall_ms().saturating_sub(age_ms));
-                let search = move || partition.log().offset_for_timestamp(time.max(0));
-                let found = self.queue.user.expansions.run(&context.env, search).await.ok()?;
-                found.map_or(end, |found| found.offset.min(end))
-            }
-        };
-        Some(self.with_epoch(Progress::at(offset)))
     }
 
     /// Starts the queue from stored progress. If the log has lost records since, their offsets are delivered again.
@@ -115,24 +99,23 @@ impl Writer<'_> {
             tracing::warn!(group, partition = %partition.id(), from, to = end, "moving share group back: the log does not have the records before its offset");
             progress.truncate(end);
         }
-        let mut records = SharePartition::new(&progress, self.shares.settings(group_id).rules());
+        let mut records =
+            SharePartition::new(self.queue.now_ms(), &progress, self.shares.settings(group_id).rules());
         if is_beyond_end {
             records.touch();
         }
         self.queue.start(records);
     }
 
-    fn with_epoch(&self, progress: Progress) -> Progress {
-        let last = self.epochs.iter().rfind(|start| start.start_offset < progress.next_offset);
-        Progress { last_epoch: last.map_or(-1, |start| start.epoch), ..progress }
-    }
-
     /// Stores changes and expires locks until the claim ends or the queue is unused.
     async fn store(&self, claim: u64, has_letters: &Notify) -> Option<()> {
         let (shares, queue, env) = (self.shares, self.queue, &self.shares.context.env);
         let (mut stored, mut backoff, mut idle_at) = (0, BACKOFF, env.now() + IDLE);
+        let mut logged_ms = queue.change(|records, _| records.progress().given_up.last_at_ms)?;
+        let mut log_at = env.now();
         loop {
             let is_idle = env.now() >= idle_at;
+            queue.kept_batch.lock().take_if(|_| is_idle);
             if is_idle && shares.end_if_unused(queue) {
                 return None;
             }
@@ -153,8 +136,16 @@ impl Writer<'_> {
                 continue;
             };
             // After the copy, so that everything in it was read from the log of this epoch.
-            queue.is_led().then_some(())?;
-            let change = StateChange::Write { sequence: version, progress: self.with_epoch(progress) };
+            // A broker that stops closes all sessions. Their locks must stay stored for the next leader.
+            (queue.is_led() && !shares.context.tasks.stop.is_cancelled()).then_some(())?;
+            let GivenUp { dead_letters, dropped, removed, last_at_ms } = progress.given_up;
+            if last_at_ms != logged_ms && env.now() >= log_at {
+                (logged_ms, log_at) = (last_at_ms, env.now() + IDLE);
+                let (group, partition) = (&*queue.group_id, queue.partition.id());
+                tracing::warn!(group, %partition, dead_letters, dropped, removed, "a share group has given up records");
+            }
+            let change =
+                StateChange::Write { sequence: version, progress: with_epoch(&self.epochs, progress) };
             match shares.change_state(queue, claim, change).await {
                 Ok(StateReply::Written) => {
                     (stored, backoff, idle_at) = (version, BACKOFF, env.now() + IDLE);

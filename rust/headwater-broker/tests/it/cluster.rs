@@ -14,6 +14,7 @@ mod librdkafka;
 mod mirrors;
 mod nearby_replicas;
 mod outdated_leaders;
+mod queues;
 mod recovery;
 mod replaced_disks;
 mod restored_backups;

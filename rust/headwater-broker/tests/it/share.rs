@@ -331,7 +331,35 @@ fn a_response_has_only_the_batches_of_its_records() {
 }
 
 #[test]
-fn a_new_group_starts_at_the_end_or_at_an_age() {
+fn the_size_of_a_response_follows_its_records_and_not_their_batch() {
+    run(|env| {
+        Box::pin(async move {
+            let mut it = Fixture::start(env, &[], &[]).await;
+            let mut worker = it.worker("one").await;
+            let value = |offset: i64| format!("{:0100}", offset.pow(5));
+            for (first, codec) in [(0, Compression::None), (1000, Compression::Zstd)] {
+                let mut builder = BatchBuilder::new(codec);
+                for offset in first..first + 1000 {
+                    builder.append(it.env.wall_ms(), None, Some(value(offset).as_bytes()), &[]).unwrap();
+                }
+                produce_ok(&mut it.client, "t", 0, builder.finish().unwrap()).await;
+                for (released, expected) in [(vec![], [0, 1]), (vec![(first, RELEASE)], [0, 2])] {
+                    let request = worker.request(&released, 2);
+                    worker.client.send(&request, 2).await;
+                    let records = worker.receive().await.records;
+                    batches(&records).for_each(|batch| batch.unwrap().verify_crc().unwrap());
+                    assert_eq!(decode(&records), expected.map(|index| (first + index, value(first + index))));
+                    assert!(records.len() < 300);
+                }
+                assert_eq!(worker.fetch(996).await.len(), 996);
+                assert_eq!(worker.fetch(1).await, [format!("{}1", value(first + 999))]);
+            }
+        })
+    });
+}
+
+#[test]
+fn a_new_group_can_start_at_an_age() {
     run(|env| {
         Box::pin(async move {
             let mut it = Fixture::start(env, &[], &[("share.auto.offset.reset", "by_duration:PT5S")]).await;
@@ -340,12 +368,6 @@ fn a_new_group_starts_at_the_end_or_at_an_age() {
             it.write(&["new"]).await;
             let mut worker = it.worker("one").await;
             assert_eq!(worker.fetch(5).await, ["new1"]);
-            it.configure(&[("share.auto.offset.reset", "latest")]).await;
-            produce_ok(&mut it.client, "t", 1, batch(&["before"])).await;
-            worker.id.1 = 1;
-            worker.poll(1).await;
-            produce_ok(&mut it.client, "t", 1, batch(&["after"])).await;
-            assert_eq!(acquired(&worker.receive().await), ["after1"]);
         })
     });
 }

@@ -55,6 +55,41 @@ pub struct ShareLag {
     pub unfinished: Option<i64>,
     /// How many members read the partition.
     pub members: usize,
+    /// The records that the group has given up. Apache Kafka does not report them.
+    pub given_up: Option<GivenUp>,
+}
+
+/// The records that a share group has finished without accepting them, since its offsets were last reset. It is
+/// displayed as `2 in the dead-letter topic, 1 dropped`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct GivenUp {
+    /// Written to the dead-letter topic, and not sent back.
+    pub dead_letters: i64,
+    /// Rejected or out of deliveries while the group had no dead-letter topic.
+    pub dropped: i64,
+    /// Removed by retention or compaction.
+    pub removed: i64,
+    /// When the last one was given up, in milliseconds since 1970.
+    pub last_at_ms: Option<i64>,
+}
+
+impl GivenUp {
+    /// Returns the number of all of them.
+    pub fn total(&self) -> i64 {
+        self.dead_letters.saturating_add(self.dropped).saturating_add(self.removed)
+    }
+}
+
+impl fmt::Display for GivenUp {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = [
+            (self.dead_letters, "in the dead-letter topic"),
+            (self.dropped, "dropped"),
+            (self.removed, "removed by retention or compaction"),
+        ];
+        let parts = all.iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}"));
+        formatter.write_str(&Vec::from_iter(parts).join(", "))
+    }
 }
 
 /// The lag in several partitions. It is displayed as `12` or `at least 12`.
@@ -85,7 +120,8 @@ impl PartitionLag {
         // A committed offset can be beyond the end if the topic was deleted and created again.
         let distance = log.end.saturating_sub(self.committed.or(log.is_empty().then_some(log.end))?).max(0);
         match self.share {
-            Some(share) if distance > 0 => share.unfinished,
+            // Apache Kafka also counts records that were deleted.
+            Some(share) if distance > 0 => share.unfinished.map(|count| count.min(log.end - log.start)),
             _ => Some(distance),
         }
     }
@@ -115,6 +151,16 @@ impl GroupLag {
     /// Returns the name of its type.
     pub fn type_name(&self) -> &'static str {
         self.description.as_ref().map_or("unknown", |description| description.group_type.name())
+    }
+
+    /// Returns what a share group has given up in all its partitions, if the cluster reports that.
+    pub fn given_up(&self) -> Option<GivenUp> {
+        self.partitions.values().filter_map(|one| one.share?.given_up).reduce(|a, b| GivenUp {
+            dead_letters: a.dead_letters.saturating_add(b.dead_letters),
+            dropped: a.dropped.saturating_add(b.dropped),
+            removed: a.removed.saturating_add(b.removed),
+            last_at_ms: a.last_at_ms.max(b.last_at_ms),
+        })
     }
 
     /// Returns the lag in all its topics.
@@ -159,7 +205,7 @@ impl Admin {
         let is_share = description.as_ref().is_some_and(|group| group.group_type == GroupType::Share);
         if is_share {
             for (name, offset) in self.share_offsets(&id).await? {
-                let share = Some(ShareLag { unfinished: offset.lag, members: 0 });
+                let share = Some(ShareLag { unfinished: offset.lag, members: 0, given_up: offset.given_up });
                 partitions
                     .insert(name, PartitionLag { committed: offset.start, share, ..PartitionLag::default() });
             }

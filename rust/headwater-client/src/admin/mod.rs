@@ -22,6 +22,7 @@ mod quorum;
 mod quotas;
 mod reassignments;
 mod records;
+mod redrive;
 mod registry;
 mod scram;
 mod share_offsets;
@@ -42,11 +43,12 @@ pub use headwater_security::ScramMechanism;
 pub use health::{
     ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict,
 };
-pub use lag::{GroupLag, PartitionLag, ShareLag, TotalLag};
+pub use lag::{GivenUp, GroupLag, PartitionLag, ShareLag, TotalLag};
 pub use log_dirs::LogDirDescription;
 pub use outcomes::Uncommitted;
 pub use quorum::QuorumMembers;
 pub use quotas::{QuotaChanges, QuotaEntity, Quotas};
+pub use redrive::Redriven;
 pub use scram::{ScramChanges, ScramCredentials, ScramPassword, parse_scram_mechanism};
 pub use transactions::TransactionDescription;
 pub use types::*;

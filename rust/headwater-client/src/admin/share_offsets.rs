@@ -19,7 +19,7 @@ use headwater_protocol::messages::describe_share_group_offsets::{
 use headwater_record::TopicPartition;
 
 use super::group_types::{check, is_other_type};
-use super::{Admin, ItemResults};
+use super::{Admin, GivenUp, ItemResults};
 use crate::client::Destination;
 use crate::error::ClientError;
 use crate::offsets::OffsetAndMetadata;
@@ -30,6 +30,7 @@ pub(super) struct ShareOffset {
     pub(super) start: Option<i64>,
     /// `None` if the broker does not report it, as before Kafka 4.2.
     pub(super) lag: Option<i64>,
+    pub(super) given_up: Option<GivenUp>,
 }
 
 type ShareOffsets = BTreeMap<TopicPartition, ShareOffset>;
@@ -63,10 +64,16 @@ impl Admin {
                             | ErrorCode::NotLeaderOrFollower
                     );
                     let offset = if is_unavailable {
-                        ShareOffset { start: None, lag: None }
+                        ShareOffset { start: None, lag: None, given_up: None }
                     } else {
                         check(group, one.error_code, one.error_message.as_deref())?;
-                        ShareOffset { start: known(one.start_offset), lag: known(one.lag) }
+                        let given_up = one.given_up.as_ref().map(|counts| GivenUp {
+                            dead_letters: counts.dead_letters,
+                            dropped: counts.dropped,
+                            removed: counts.removed,
+                            last_at_ms: (counts.last_at_ms > 0).then_some(counts.last_at_ms),
+                        });
+                        ShareOffset { start: known(one.start_offset), lag: known(one.lag), given_up }
                     };
                     offsets.insert(TopicPartition::new(Arc::clone(&name), one.partition_index), offset);
                 }

@@ -13,7 +13,7 @@ use crate::error::ClientError;
 pub enum Acknowledgement {
     /// The work is done; the record is not delivered again.
     Accept = 1,
-    /// The record is delivered again, unless it has reached the group's delivery limit.
+    /// The record is delivered again after the group's back-off, unless it has reached the delivery limit.
     Release = 2,
     /// The work cannot be done; the record is not delivered again.
     Reject = 3,
@@ -30,13 +30,19 @@ pub(super) struct LockState {
     /// The broker's confirmation of `decision`, or why the lock was lost.
     outcome: OnceLock<Result<(), ClientError>>,
     ended: Notify,
-    wake_session: Arc<Notify>,
+    pub(super) wake_session: Mutex<Arc<Notify>>,
 }
 
 impl LockState {
     pub(super) fn new(expires_at: Instant, wake_session: Arc<Notify>) -> Self {
         let (decision, outcome) = (OnceLock::new(), OnceLock::new());
-        Self { decision, expires_at: Mutex::new(expires_at), outcome, ended: Notify::new(), wake_session }
+        Self {
+            decision,
+            expires_at: Mutex::new(expires_at),
+            outcome,
+            ended: Notify::new(),
+            wake_session: Mutex::new(wake_session),
+        }
     }
 
     pub(super) fn end(&self, outcome: Result<(), ClientError>) {
@@ -49,7 +55,7 @@ impl RecordLock {
     /// Sends an acknowledgement in the background. Returns false if the record already has a different one.
     pub fn acknowledge(&self, acknowledgement: Acknowledgement) -> bool {
         if self.0.decision.set(acknowledgement as i8).is_ok() {
-            self.0.wake_session.notify_one();
+            self.0.wake_session.lock().notify_one();
         }
         self.allows(acknowledgement)
     }

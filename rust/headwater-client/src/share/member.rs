@@ -1,31 +1,23 @@
 //! The membership in a share group. An assignment only says where to fetch: locks do not depend on it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 use headwater_error::Explain;
+use headwater_protocol::Str;
 use headwater_protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-use headwater_protocol::{ErrorCode, Str};
 
-use super::{Shared, session};
-use crate::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource};
+use super::Shared;
+use super::setup::prepare;
 use crate::client::Destination;
-use crate::config::{AdminConfig, AutoOffsetReset};
 use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::heartbeats::{self, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_TIMEOUT};
 use crate::net::Lane;
 
-/// The group config that says where a group starts.
-const START: &str = "share.auto.offset.reset";
-/// The source of a config that is set for the group itself.
-const GROUP_SOURCE: i8 = 8;
-/// How long a new group waits until all brokers know its start.
-const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member warns if it has no partitions at two checks with this distance.
 const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -47,8 +39,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         _ = join(membership, warn_if_unassigned(&shared)) => {}
     }
     let sessions = std::mem::take(&mut shared.state.lock().sessions);
-    for ended in sessions {
-        ended.cancelled().await;
+    for session in sessions.into_values() {
+        session.ended.cancelled().await;
     }
     if may_have_joined {
         let leave = async {
@@ -147,68 +139,4 @@ async fn heartbeat(
         Ok(reply.body)
     });
     checked.inspect_err(|error| client.coordinator_failed(Kind::Group, group, error))
-}
-
-/// Sets the start of a group that does not exist yet. With Kafka's default, it would skip the waiting records.
-async fn prepare(shared: &Shared) -> Result<(), ClientError> {
-    let (client, config, group) = (&shared.client, &shared.config, &shared.config.group_id);
-    let connection = client.connection(&Destination::Any, Lane::General).await?;
-    session::check_version(&connection)?;
-    if config.auto_offset_reset == AutoOffsetReset::Latest {
-        return Ok(());
-    }
-    let settings =
-        AdminConfig { default_api_timeout_ms: config.default_api_timeout_ms, ..Default::default() };
-    let admin = Admin::with_client(client.clone(), settings);
-    match admin.describe_groups(&[group.as_str()]).await?.remove(group) {
-        Some(Ok(found)) if found.state != "Dead" => return Ok(()),
-        // The group exists, and other members read topics that this user may not see.
-        Some(Err(error)) if error.is(ErrorCode::TopicAuthorizationFailed) => return Ok(()),
-        Some(Err(error)) if !error.is(ErrorCode::GroupIdNotFound) => return Err(error),
-        _ => {}
-    }
-    let start = config.start();
-    match set_start(&admin, group, &start).await {
-        Err(error) if error.is_authorization() || error.is(ErrorCode::PolicyViolation) => {
-            shared.state.lock().warnings.insert(
-                format!(
-                    "the new share group `{group}` skips the waiting records unless its config `{START}` \
-                     is set, which this user may not do"
-                )
-                .with_hint(&format!(
-                    "an administrator can run `headwater config alter --group {group} -c {START}={start}` \
-                     before the first worker starts, or `headwater group reset` later"
-                )),
-            );
-            Ok(())
-        }
-        outcome => outcome,
-    }
-}
-
-async fn set_start(admin: &Admin, group: &str, start: &str) -> Result<(), ClientError> {
-    let (client, resource) = (admin.client(), &ConfigResource::Group(group.to_owned()));
-    if !has_start(admin, Destination::Any, resource).await? {
-        let changes =
-            BTreeMap::from([(resource.clone(), vec![ConfigChange::Set(START.into(), start.into())])]);
-        admin.alter_configs(&changes, false).await?.remove(resource).transpose()?;
-    }
-    // The first fetch fixes the start of a partition, with the config that its leader has at that time.
-    let image = client.refresh_metadata(&[], client.config().request_timeout()).await?;
-    let nodes: Vec<i32> = image.nodes.keys().copied().collect();
-    let informed = join_all(nodes.into_iter().map(|node| async move {
-        let mut backoff = client.backoff();
-        while let Ok(false) = has_start(admin, Destination::Node(node), resource).await {
-            tokio::time::sleep(backoff.next(client.env())).await;
-        }
-    }));
-    let timed_out =
-        |_| ClientError::TimedOut { operation: format!("setting `{START}`"), after: PROPAGATION_TIMEOUT };
-    tokio::time::timeout(PROPAGATION_TIMEOUT, informed).await.map(drop).map_err(timed_out)
-}
-
-async fn has_start(admin: &Admin, at: Destination, group: &ConfigResource) -> Result<bool, ClientError> {
-    let entries = admin.describe_configs_at(&at, &[group]).await?.remove(group).transpose()?;
-    let is_start = |entry: &ConfigEntry| entry.name == START && entry.source == GROUP_SOURCE;
-    Ok(entries.unwrap_or_default().iter().any(is_start))
 }

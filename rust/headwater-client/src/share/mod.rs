@@ -12,10 +12,13 @@
 //! one of its deliveries. For the same reason the brokers are asked in turn: parallel fetches could all succeed.
 
 mod acquired;
+mod held;
+mod last_delivery;
 mod lock;
 mod member;
 mod rotation;
 mod session;
+mod setup;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -29,8 +32,11 @@ use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{TopicPartition, Uuid};
+use last_delivery::Tasks;
 pub use lock::{Acknowledgement, RecordLock};
 use rotation::Rotation;
+use setup::Setup;
+pub(crate) use setup::{Configs, DEAD_LETTER_TOPIC};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -63,6 +69,7 @@ struct Shared {
     rotation: tokio::sync::Mutex<Rotation>,
     /// The number of records that all running polls ask for.
     demand: AtomicUsize,
+    tasks: Arc<Tasks>,
     /// Wakes a poll that has no broker to ask.
     changed: Notify,
     leaving: CancellationToken,
@@ -77,8 +84,11 @@ struct State {
     error: Option<ClientError>,
     warnings: BTreeSet<Explanation>,
     is_drained: bool,
-    /// One token per session task, which is cancelled when the task ends.
-    sessions: Vec<CancellationToken>,
+    setup: Setup,
+    /// A broker that has just passed this consumer over for a last delivery.
+    needs_idle_consumer: Option<i32>,
+    /// By broker.
+    sessions: BTreeMap<i32, session::Handle>,
 }
 
 /// Counts a running poll in [`Shared::demand`].
@@ -115,6 +125,7 @@ impl ShareConsumer {
             state: Mutex::default(),
             rotation: Default::default(),
             demand: AtomicUsize::new(0),
+            tasks: Arc::default(),
             changed: Notify::new(),
             leaving: closed.child_token(),
         });
@@ -161,6 +172,8 @@ impl ShareConsumer {
 
     /// Acquires up to `records_max` records. Returns none if there are none within `timeout`, which is extended to ask
     /// each broker once. If the call is cancelled, the next poll gets its records.
+    ///
+    /// A record on its last delivery is alone: no poll returns another one until it is acknowledged.
     #[boxed]
     pub async fn poll(&self, records_max: usize, timeout: Duration) -> Result<Vec<ShareRecord>, ClientError> {
         let shared = &self.shared;

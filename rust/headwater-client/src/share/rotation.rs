@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::last_delivery::Pause;
 use super::session::{self, Fetch, Found};
 use super::{Partitions, ShareRecord, Shared};
 use crate::backoff::Backoff;
@@ -22,6 +23,7 @@ pub(super) struct Rotation {
     brokers: BTreeMap<i32, Broker>,
     /// The number of fetches so far.
     turn: u64,
+    pause: Pause,
 }
 
 struct Broker {
@@ -54,18 +56,19 @@ impl Rotation {
                 shared.client.request_refresh();
             }
             let now = shared.client.env().now();
-            let next = self.next_broker(shared, &leaders, now);
+            let may_fetch = self.may_fetch(shared, now);
+            let next = self.next_broker(shared, &leaders, now).filter(|_| may_fetch);
             if now >= deadline && next.is_none_or(|node| self.brokers[&node].last_turn > turn_before) {
                 let mut brokers = leaders.keys().map(|node| &self.brokers[node]);
                 shared.state.lock().is_drained = is_complete
+                    && may_fetch
                     && !leaders.is_empty()
                     && brokers.all(|broker| broker.running.is_none() && broker.last_found == Found::Nothing);
                 return Ok(records);
             }
             let Some(node) = next else {
-                tokio::time::timeout_at(deadline.min(now + RECHECK_INTERVAL), shared.changed.notified())
-                    .await
-                    .ok();
+                let change = if may_fetch { &shared.changed } else { &shared.tasks.idle };
+                tokio::time::timeout_at(deadline.min(now + RECHECK_INTERVAL), change.notified()).await.ok();
                 continue;
             };
             let mut wait = Duration::from_millis(shared.config.fetch_max_wait_ms) / leaders.len() as u32;
@@ -76,6 +79,18 @@ impl Rotation {
             }
             self.start_fetch(shared, node, partitions, wait.min(deadline.saturating_duration_since(now)));
         }
+    }
+
+    /// Returns false while the consumer holds a last delivery, or makes room for one.
+    fn may_fetch(&mut self, shared: &Shared, now: Instant) -> bool {
+        let asking = shared.state.lock().needs_idle_consumer.take();
+        if let Some(broker) = asking.and_then(|node| self.brokers.get_mut(&node))
+            && self.pause.request(now)
+        {
+            // It is asked first after the pause.
+            broker.last_turn = 0;
+        }
+        self.pause.allows_fetch(&shared.tasks, now)
     }
 
     /// Waits for the running fetches, except for late ones: a broker that hangs must not hide the others.
@@ -103,7 +118,7 @@ impl Rotation {
     ) -> Option<i32> {
         let usable = leaders.keys().filter_map(|&node| {
             let broker = self.brokers.entry(node).or_insert_with(|| Broker {
-                session: session::start(shared, node),
+                session: session::with(shared, node).fetches,
                 running: None,
                 last_turn: 0,
                 last_found: Found::Records,

@@ -22,17 +22,15 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::acquired::{Content, Reader};
+use super::held::{Departures, GAP, Held, Key, Place, RELEASE, RENEW, Release};
 use super::lock::LockState;
-use super::{Acknowledgement, PartitionId, Partitions, RecordLock, ShareRecord, Shared};
+use super::{PartitionId, Partitions, RecordLock, ShareRecord, Shared};
 use crate::error::ClientError;
 use crate::net::{Connection, LATE_AFTER, Lane};
 
 /// The version of ShareFetch and ShareAcknowledge that has `record_limit` (KIP-1206) and renewal (KIP-1222).
 const VERSION: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
-const GAP: i8 = 0;
-const RELEASE: i8 = Acknowledgement::Release as i8;
-const RENEW: i8 = 4;
 const CLOSE_EPOCH: i32 = -1;
 const RENEWALS_PER_LOCK: u32 = 3;
 /// Keeps a faulty broker from causing a busy loop of renewals.
@@ -65,35 +63,34 @@ struct Session {
     /// The epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<PartitionId>,
-    /// By partition and first offset.
-    held: BTreeMap<(PartitionId, i64), Held>,
+    held: BTreeMap<Key, Held>,
+    departures: Departures,
     lock_duration: Duration,
     decided: Arc<Notify>,
 }
 
-/// An acquired record, or a range of acquired offsets without readable records.
-struct Held {
-    lock: Arc<LockState>,
-    last_offset: i64,
-    renew_at: Instant,
-    /// One expired lock fails all acknowledgements of its partition. They are then repeated one by one.
-    goes_alone: bool,
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        self.lock.end(Err(ClientError::Closed));
-    }
+/// Reaches the task of a session.
+#[derive(Clone)]
+pub(super) struct Handle {
+    pub(super) fetches: mpsc::Sender<Fetch>,
+    /// Locks from earlier leaders. Their number is limited by the records that the consumer holds.
+    pub(super) arrivals: mpsc::UnboundedSender<(Key, Held)>,
+    /// Cancelled when the task ends.
+    pub(super) ended: CancellationToken,
 }
 
 /// The first offset, the last offset and the acknowledge type of each lock in a request.
 type Due = BTreeMap<PartitionId, Vec<(i64, i64, i8)>>;
 
-/// Starts the task of a session, which opens with its first fetch.
-pub(super) fn start(shared: &Arc<Shared>, node: i32) -> mpsc::Sender<Fetch> {
-    let (sender, fetches) = mpsc::channel(1);
+/// Returns the session with a broker. If there is none, starts its task; it opens with its first request.
+pub(super) fn with(shared: &Arc<Shared>, node: i32) -> Handle {
+    shared.state.lock().sessions.entry(node).or_insert_with(|| start(shared, node)).clone()
+}
+
+fn start(shared: &Arc<Shared>, node: i32) -> Handle {
+    let ((fetches, fetch_receiver), (arrivals, arrival_receiver)) =
+        (mpsc::channel(1), mpsc::unbounded_channel());
     let ended = CancellationToken::new();
-    shared.state.lock().sessions.push(ended.clone());
     let session = Session {
         shared: Arc::clone(shared),
         node,
@@ -101,11 +98,15 @@ pub(super) fn start(shared: &Arc<Shared>, node: i32) -> mpsc::Sender<Fetch> {
         epoch: 0,
         partitions: BTreeSet::new(),
         held: BTreeMap::new(),
+        departures: Departures::default(),
         lock_duration: LOCK_DURATION_MIN,
         decided: Arc::default(),
     };
-    shared.client.env().spawn("client-share-session", session.run(fetches, ended.drop_guard()));
-    sender
+    shared.client.env().spawn(
+        "client-share-session",
+        session.run(fetch_receiver, arrival_receiver, ended.clone().drop_guard()),
+    );
+    Handle { fetches, arrivals, ended }
 }
 
 /// Fails if a broker is too old for this consumer.
@@ -118,16 +119,28 @@ pub(super) fn check_version(connection: &Connection) -> Result<(), ClientError> 
 }
 
 impl Session {
-    async fn run(mut self, mut fetches: mpsc::Receiver<Fetch>, _ended: DropGuard) {
+    async fn run(
+        mut self,
+        mut fetches: mpsc::Receiver<Fetch>,
+        mut arrivals: mpsc::UnboundedReceiver<(Key, Held)>,
+        _ended: DropGuard,
+    ) {
         let (shared, decided) = (Arc::clone(&self.shared), Arc::clone(&self.decided));
         loop {
             self.acknowledge_due().await;
             let connection = self.connection.clone();
-            let renew_at = self.held.values().map(|held| held.renew_at).min();
+            let due_at = self.held.values().map(Held::due_at).min();
             tokio::select! {
                 biased;
                 () = shared.leaving.cancelled() => break,
                 Some(error) = OptionFuture::from(connection.as_deref().map(Connection::closed)) => self.end(&error),
+                () = sleep_until_some(self.departures.due_at) => self.departures.send(&shared),
+                Some(first) = arrivals.recv() => {
+                    self.adopt(first);
+                    while let Ok(next) = arrivals.try_recv() {
+                        self.adopt(next);
+                    }
+                }
                 Some(fetch) = fetches.recv() => {
                     let found = self.fetch(&fetch).await.unwrap_or_else(|error| {
                         self.end(&error);
@@ -137,14 +150,15 @@ impl Session {
                     fetch.done.send(found).ok();
                 }
                 () = decided.notified() => {}
-                () = sleep_until_some(renew_at) => {
+                () = sleep_until_some(due_at) => {
                     let now = self.now();
                     shared.state.lock().ready.retain(|record| now < record.acquired_at + UNCLAIMED_MAX);
                 }
             }
         }
         // Closing the session would not release the records of partitions that have left it.
-        for held in self.held.values() {
+        for held in self.held.values_mut() {
+            held.release = Release::AtOnce;
             held.lock.decision.get_or_init(|| RELEASE);
         }
         while !self.held.is_empty() {
@@ -162,14 +176,16 @@ impl Session {
         format!("share group {}", self.shared.config.group_id)
     }
 
-    /// Gives up the session and its locks. The next fetch opens a new one.
+    /// Gives up the session. The next request opens a new one.
     fn end(&mut self, error: &ClientError) {
         if let Some(connection) = self.connection.take() {
             connection.close("the share session has ended");
         }
         self.epoch = 0;
         self.partitions.clear();
-        std::mem::take(&mut self.held).values().for_each(|held| held.lock.end(Err(error.clone())));
+        for (key, held) in std::mem::take(&mut self.held) {
+            self.departures.add(&self.shared, key, held, error.clone());
+        }
         self.shared.client.request_refresh();
     }
 
@@ -187,12 +203,33 @@ impl Session {
         }
     }
 
-    async fn fetch(&mut self, fetch: &Fetch) -> Result<Found, ClientError> {
+    async fn connect(&mut self) -> Result<(), ClientError> {
         if self.connection.is_none() {
             let connection = self.shared.client.node_connection(self.node, Lane::Fetch).await?;
             check_version(&connection)?;
             self.connection = Some(connection);
         }
+        Ok(())
+    }
+
+    /// Opens the session without acquiring records.
+    async fn open(&mut self) -> Result<(), ClientError> {
+        self.connect().await?;
+        let response = self.send(self.empty_fetch(), Duration::ZERO).await?;
+        ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())
+    }
+
+    fn empty_fetch(&self) -> ShareFetchRequest {
+        ShareFetchRequest {
+            group_id: Some(Str::from(&self.shared.config.group_id)),
+            member_id: Some(self.shared.member_id.clone()),
+            share_session_epoch: self.epoch,
+            ..Default::default()
+        }
+    }
+
+    async fn fetch(&mut self, fetch: &Fetch) -> Result<Found, ClientError> {
+        self.connect().await?;
         // The poll may have ended while this task was connecting.
         if self.shared.demand.load(Ordering::Relaxed) == 0 {
             return Ok(Found::Error);
@@ -203,32 +240,37 @@ impl Session {
             (topic_id, FetchPartition { partition_index, acknowledgement_batches: Vec::new() })
         });
         let request = ShareFetchRequest {
-            group_id: Some(Str::from(&self.shared.config.group_id)),
-            member_id: Some(self.shared.member_id.clone()),
-            share_session_epoch: self.epoch,
             max_wait_ms: wait.as_micros().div_ceil(1000) as i32,
             min_bytes: 1,
             max_bytes: self.shared.config.fetch_max_bytes as i32,
             max_records: fetch.records_max,
             batch_size: fetch.records_max,
             share_acquire_mode: RECORD_LIMIT,
-            is_renew_ack: false,
+            is_busy: self.shared.tasks.is_busy(),
             topics: by_topic(added, |topic_id, partitions| FetchTopic { topic_id, partitions }),
             forgotten_topics_data: by_topic(
                 self.partitions.difference(&wanted).copied(),
                 |topic_id, partitions| ForgottenTopic { topic_id, partitions },
             ),
+            ..self.empty_fetch()
         };
         self.partitions = wanted;
         let response = self.send(request, wait).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
+        let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());
+        let warning = state.setup.update(&self.shared.config.group_id, retries);
+        state.warnings.extend(warning);
+        state.needs_idle_consumer =
+            retries.is_some_and(|retries| retries.needs_idle_consumer).then_some(self.node);
+        drop(state);
         Ok(self.receive(&fetch.partitions, &response))
     }
 
     /// Keeps the locks of a response, and passes its records to the polls.
     fn receive(&mut self, partitions: &Partitions, response: &ShareFetchResponse) -> Found {
         let (shared, acquired_at) = (Arc::clone(&self.shared), self.now());
+        let place = if response.retries.is_some() { Place::Movable } else { Place::Fixed };
         let mut reader = Reader::new(&shared.config);
         let (mut records, mut has_acquired, mut has_failed) = (Vec::new(), false, false);
         for topic in &response.responses {
@@ -244,7 +286,8 @@ impl Session {
                 }
                 for (offset, last_offset, content) in reader.read(source, data) {
                     has_acquired = true;
-                    let lock = self.hold(id, offset, last_offset, acquired_at);
+                    let count = if let Content::Record(.., count) = content { Some(count) } else { None };
+                    let lock = self.hold((id, offset), last_offset, count, place, acquired_at);
                     if let Content::Record(header, encoded, delivery_count) = content {
                         let (source, lock) = (source.clone(), RecordLock(lock));
                         records.push(ShareRecord {
@@ -274,24 +317,51 @@ impl Session {
         }
     }
 
-    fn hold(&mut self, id: PartitionId, offset: i64, last_offset: i64, now: Instant) -> Arc<LockState> {
+    /// Keeps the lock of acquired offsets. They have a delivery count if they are a record.
+    fn hold(
+        &mut self,
+        key: Key,
+        last_offset: i64,
+        delivery_count: Option<i16>,
+        place: Place,
+        now: Instant,
+    ) -> Arc<LockState> {
         let lock = Arc::new(LockState::new(now + self.lock_duration, Arc::clone(&self.decided)));
         let renew_at = now + self.lock_duration / RENEWALS_PER_LOCK;
-        let held = Held { lock: Arc::clone(&lock), last_offset, renew_at, goes_alone: false };
-        if let Some(earlier) = self.held.insert((id, offset), held) {
+        let state = self.shared.state.lock();
+        let task = delivery_count.map(|count| self.shared.tasks.start(state.setup.is_alone(count)));
+        let release = delivery_count
+            .and_then(|count| state.setup.release_delay(count))
+            .map_or(Release::AtOnce, Release::After);
+        drop(state);
+        self.insert(
+            key,
+            Held { lock: Arc::clone(&lock), last_offset, renew_at, goes_alone: false, task, release, place },
+        );
+        lock
+    }
+
+    /// Keeps a lock from an earlier session, unless this one has acquired the record since.
+    fn adopt(&mut self, (key, held): (Key, Held)) {
+        *held.lock.wake_session.lock() = Arc::clone(&self.decided);
+        if let Some(newer) = self.held.insert(key, held) {
+            self.insert(key, newer);
+        }
+    }
+
+    fn insert(&mut self, key: Key, held: Held) {
+        if let Some(mut earlier) = self.held.insert(key, held) {
             let (code, message) =
                 (ErrorCode::InvalidRecordState, Some("the record was delivered again".into()));
-            earlier.lock.end(Err(ClientError::Rejected { code, subject: self.subject(), message }));
+            earlier.end(Err(ClientError::Rejected { code, subject: self.subject(), message }));
         }
-        lock
     }
 
     /// Sends one request with the decisions of the application and the renewals that are due, if there are any.
     async fn acknowledge_due(&mut self) {
         let (now, mut due, mut full) = (self.now(), Due::new(), None);
-        for (&(id, offset), held) in &self.held {
-            let Some(kind) = held.lock.decision.get().copied().or((held.renew_at <= now).then_some(RENEW))
-            else {
+        for (&(id, offset), held) in &mut self.held {
+            let Some(kind) = held.due(now) else {
                 continue;
             };
             if full == Some(id) || (held.goes_alone && due.contains_key(&id)) {
@@ -309,6 +379,9 @@ impl Session {
     }
 
     async fn acknowledge(&mut self, mut due: Due) -> Result<(), ClientError> {
+        if self.epoch == 0 {
+            Box::pin(self.open()).await?;
+        }
         let (request, sent_at) = (self.acknowledge_request(&due), self.now());
         let response = self.send(request, Duration::ZERO).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
@@ -357,7 +430,14 @@ impl Session {
         sent_at: Instant,
     ) {
         let code = outcome.as_ref().err().and_then(ClientError::code);
-        let has_moved = matches!(code, Some(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch));
+        let has_moved = matches!(
+            code,
+            Some(
+                ErrorCode::NotLeaderOrFollower
+                    | ErrorCode::FencedLeaderEpoch
+                    | ErrorCode::UnknownTopicOrPartition
+            )
+        );
         for &(offset, _, kind) in sent {
             let Some(held) = self.held.get_mut(&(id, offset)) else { continue };
             held.goes_alone = code == Some(ErrorCode::InvalidRecordState) && sent.len() > 1;
@@ -367,13 +447,19 @@ impl Session {
             }
             if kind == RENEW && outcome.is_ok() {
                 *held.lock.expires_at.lock() = sent_at + self.lock_duration;
+                held.place = if held.place == Place::Moving { Place::Movable } else { held.place };
             }
+            let is_leaving = has_moved || held.place == Place::Moving;
             // A lock can outlast a failed renewal, for example if the group does not allow renewals.
-            if kind == RENEW && !has_moved && sent_at < *held.lock.expires_at.lock() {
+            if kind == RENEW && !is_leaving && sent_at < *held.lock.expires_at.lock() {
                 held.renew_at = sent_at + self.lock_duration / RENEWALS_PER_LOCK;
-            } else {
-                held.lock.end(outcome.clone());
-                self.held.remove(&(id, offset));
+            } else if let Some(mut held) = self.held.remove(&(id, offset)) {
+                match outcome {
+                    Err(error) if is_leaving => {
+                        self.departures.add(&self.shared, (id, offset), held, error.clone())
+                    }
+                    _ => held.end(outcome.clone()),
+                }
             }
         }
     }

@@ -3,6 +3,9 @@
 //! Offsets expire after `offsets.retention.minutes`. The time starts when the group becomes empty. For consumers
 //! without group membership, and for topics that a consumer group no longer subscribes to, it starts at the commit.
 //! Other offsets of a group with members never expire. Old clients can set an expiry for each offset.
+//!
+//! Nor do those of a share group: its next worker would repeat or skip tasks. It is removed once it has neither members
+//! nor topics.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -47,6 +50,8 @@ impl GroupShard {
                 return (Decision { records: written, ..Decision::default() }, Some(group_id.clone()));
             }
         }
+        let unused = self.share.groups.iter().filter(|(_, group)| group.is_unused());
+        written.extend(unused.take(EXPIRY_RECORDS_MAX).flat_map(|(id, group)| group.forget(id)));
         (Decision { records: written, ..Decision::default() }, None)
     }
 

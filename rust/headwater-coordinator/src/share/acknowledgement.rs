@@ -85,6 +85,11 @@ impl Acknowledgements {
         self.0.len()
     }
 
+    /// Returns the number of records with this type.
+    pub fn count(&self, kind: AcknowledgeType) -> i64 {
+        self.0.iter().filter(|range| range.1 == kind).map(|(offsets, _)| offsets.end - offsets.start).sum()
+    }
+
     /// Returns whether any lock is renewed.
     pub fn has_renewals(&self) -> bool {
         self.0.iter().any(|(_, kind)| *kind == AcknowledgeType::Renew)

@@ -4,7 +4,7 @@
 //!                 acquire                 accept
 //!   available ─────────────▶ acquired ─────────────────────────────────────────▶ finished
 //!       ▲                      │  │   reject, or the last delivery has failed       ▲
-//!       └──────────────────────┘  └──────────────▶ archiving ───────────────────────┘
+//!       └────── backing off ◀──┘  └──────────────▶ archiving ───────────────────────┘
 //!   release, expired lock, closed session          until its dead letter is written
 //! ```
 //!
@@ -14,9 +14,12 @@
 mod acknowledgement;
 mod partition;
 mod progress;
+mod rules;
 
 pub use acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
 pub use partition::{
-    Acquired, Acquisition, Batch, Content, Counts, DeadLetter, Demand, Holder, Rules, SharePartition,
+    Acquired, Acquisition, Batch, Content, Counts, DeadLetter, Demand, Holder, Letter, Redriven,
+    SharePartition,
 };
-pub use progress::{Cause, Progress, UNFINISHED_MAX, Unfinished};
+pub use progress::{Cause, GivenUp, Pending, Progress, UNFINISHED_MAX, Unfinished};
+pub use rules::Rules;

@@ -7,9 +7,16 @@ use headwater_coordinator::share::AcknowledgeType::{Accept, Gap, Reject, Release
 use headwater_coordinator::share::*;
 use proptest::prelude::*;
 
-const RULES: Rules = Rules { lock_ms: 1000, deliveries_max: 5, unfinished_max: 100, has_dead_letters: true };
-const A: Holder = Holder(0);
-const B: Holder = Holder(1);
+const RULES: Rules = Rules {
+    lock_ms: 1000,
+    deliveries_max: 5,
+    unfinished_max: 100,
+    has_dead_letters: true,
+    backoff_ms: 0,
+    backoff_ms_max: 20_000,
+};
+const A: Holder = Holder { session: 0, member: None };
+const B: Holder = Holder { session: 1, member: None };
 
 /// The state machine, and a log whose batches have 100 bytes.
 struct Leader {
@@ -22,7 +29,14 @@ struct Leader {
 }
 
 fn exactly(holder: Holder, records: i64) -> Demand {
-    Demand { holder, records, bytes: u64::MAX, is_record_limit: true, has_records: false }
+    Demand {
+        holder,
+        records,
+        bytes: u64::MAX,
+        is_record_limit: true,
+        failures_max: i16::MAX,
+        has_records: false,
+    }
 }
 
 fn about(holder: Holder, records: i64) -> Demand {
@@ -37,7 +51,7 @@ impl Leader {
             Batch { offsets: end - size..end, bytes: 100, content: Content::Records }
         });
         Leader {
-            records: SharePartition::new(&Progress::at(0), RULES),
+            records: SharePartition::new(0, &Progress::at(0), RULES),
             log: log.collect(),
             log_start: 0,
             now: 0,
@@ -49,7 +63,7 @@ impl Leader {
     fn fetch(&mut self, mut demand: Demand) -> Vec<(Range<i64>, i16)> {
         let mut acquisition = Acquisition::default();
         self.sent.clear();
-        self.records.remove_below(self.log_start);
+        self.records.remove_below(self.now, self.log_start);
         while let Some(offset) = self.records.wanted(&demand, &acquisition)
             && let Some(batch) = self.log.iter().find(|batch| batch.offsets.end > offset)
         {
@@ -78,7 +92,7 @@ impl Leader {
     }
 
     fn replace(&mut self) {
-        self.records = SharePartition::new(&self.records.progress(), self.records.rules);
+        self.records = SharePartition::new(self.now, &self.records.progress(), self.records.rules);
     }
 
     fn start_offset(&self) -> i64 {
@@ -138,7 +152,7 @@ fn a_record_that_crashes_its_consumer_does_not_take_its_neighbours_along() {
     while let [(offsets, _)] = &leader.fetch(about(A, 500))[..] {
         if offsets.contains(&9) {
             sizes.push(offsets.end - offsets.start);
-            leader.records.release_all(A);
+            leader.records.release_all(leader.now, A);
         } else {
             leader.acknowledge(A, offsets.clone(), Accept).unwrap();
         }
@@ -148,7 +162,7 @@ fn a_record_that_crashes_its_consumer_does_not_take_its_neighbours_along() {
     let letters: Vec<_> = leader.records.dead_letters().collect();
     assert_eq!(letters, [DeadLetter { offset: 9, delivery_count: 5, cause: Cause::DeliveryLimit }]);
     assert_eq!(leader.start_offset(), 9);
-    leader.records.dead_letters_written(&letters);
+    leader.records.finish_dead_letters(leader.now, &letters, true);
     assert_eq!(leader.start_offset(), 64);
 }
 
@@ -217,7 +231,7 @@ fn a_closed_session_releases_only_its_part_of_a_batch() {
     for holder in [B, A, B] {
         leader.fetch(exactly(holder, 3));
     }
-    leader.records.release_all(B);
+    leader.records.release_all(leader.now, B);
     assert_eq!(leader.fetch(about(B, 9)), [(0..3, 2), (6..9, 2)]);
     leader.acknowledge(A, 3..6, Accept).unwrap();
 }
@@ -248,6 +262,68 @@ fn the_start_advances_past_a_released_batch_that_compaction_has_removed() {
     assert_eq!(leader.fetch(about(A, 1)), [(10..15, 1)]);
     leader.acknowledge(A, 10..12, Gap).unwrap();
     assert_eq!((leader.start_offset(), leader.records.counts.removed), (12, 12));
+}
+
+#[test]
+fn back_offs_grow_to_their_limit_and_outlast_the_leader() {
+    let mut leader = Leader::new(&[1]);
+    leader.records.rules.backoff_ms = 1000;
+    leader.fetch(exactly(A, 1));
+    for (wait_ms, count) in [1000, 4000, 16_000, 20_000].into_iter().zip(2..) {
+        leader.acknowledge(A, 0..1, Release).unwrap();
+        leader.advance(wait_ms - 1);
+        leader.replace();
+        assert_eq!(leader.fetch(exactly(A, 1)), []);
+        leader.advance(1 + wait_ms / 10);
+        assert_eq!(leader.fetch(exactly(A, 1)), [(0..1, count)]);
+    }
+}
+
+#[test]
+fn records_that_a_fetch_passes_over_stay() {
+    let mut leader = Leader::new(&[1; 3]);
+    leader.fetch(exactly(A, 2));
+    leader.acknowledge(A, 0..1, Release).unwrap();
+    leader.records.rules.backoff_ms = 100;
+    leader.acknowledge(A, 1..2, Release).unwrap();
+    assert_eq!(leader.fetch(Demand { failures_max: 0, ..exactly(A, 3) }), [(2..3, 1)]);
+    leader.advance(100);
+    assert_eq!(leader.fetch(exactly(B, 3)), [(0..2, 2)]);
+}
+
+#[test]
+fn only_its_member_continues_the_lock_of_an_earlier_leader() {
+    let (mut leader, holder) =
+        (Leader::new(&[2]), |session, member| Holder { session, member: Some(member) });
+    leader.fetch(exactly(holder(0, 7), 2));
+    leader.replace();
+    leader.replace();
+    assert_eq!(leader.fetch(exactly(B, 2)), []);
+    assert!(leader.acknowledge(holder(0, 8), 0..1, Accept).is_err());
+    leader.acknowledge(holder(5, 7), 0..1, Accept).unwrap();
+    leader.advance(1000);
+    assert_eq!(leader.fetch(exactly(B, 2)), [(1..2, 1)]);
+}
+
+#[test]
+fn a_redrive_waits_for_archiving_and_continues_when_there_is_room() {
+    let (end, source) = (UNFINISHED_MAX + 2, Default::default());
+    let letters = Vec::from_iter((0..end).map(|offset| Letter { offset, record: Some(offset) }));
+    let mut leader = Leader::new(&[end]);
+    leader.fetch(exactly(A, 1));
+    leader.acknowledge(A, 0..1, Reject).unwrap();
+    assert_eq!(leader.records.redrive(source, &letters), None);
+    leader.records = SharePartition::new(0, &Progress::at(end), RULES);
+    for (records, remaining) in [(UNFINISHED_MAX, 2), (2, 0)] {
+        assert_eq!(
+            leader.records.redrive(source, &letters),
+            Some(Redriven { records, missing: 0, remaining })
+        );
+        let (offsets, _) = leader.fetch(about(A, 1)).remove(0);
+        leader.acknowledge(A, offsets, Accept).unwrap();
+        leader.replace();
+    }
+    assert_eq!(leader.start_offset(), end);
 }
 
 /// Tracks each record on its own.
@@ -311,7 +387,8 @@ impl Model {
     }
 
     fn step(&mut self, leader: &mut Leader, (action, holder, count, choice): (u8, u64, i64, usize)) {
-        let (holder, version, before) = (Holder(holder), leader.records.version(), leader.records.progress());
+        let (holder, version, before) =
+            (Holder { session: holder, member: None }, leader.records.version(), leader.records.progress());
         match action {
             0..3 => _ = self.fetch(leader, exactly(holder, count)),
             3..5 => _ = self.fetch(leader, Demand { bytes: choice as u64, ..about(holder, count) }),
@@ -325,7 +402,7 @@ impl Model {
                 );
             }
             10 => {
-                leader.records.release_all(holder);
+                leader.records.release_all(leader.now, holder);
                 self.release(|lock| lock.0 == holder);
             }
             11..14 => {
@@ -346,7 +423,7 @@ impl Model {
     fn write_letters(&mut self, leader: &mut Leader) {
         let letters: Vec<_> = leader.records.dead_letters().collect();
         assert!(letters.iter().map(|letter| letter.offset).eq(std::mem::take(&mut self.dead)));
-        leader.records.dead_letters_written(&letters);
+        leader.records.finish_dead_letters(leader.now, &letters, true);
     }
 }
 

@@ -41,7 +41,7 @@ const REBALANCE_COLUMNS = [
   { title: "Epoch", value: "epoch" },
 ];
 // The settings that apply to each type. Classic groups have none.
-const SETTINGS = { consumer: /^consumer\./, share: /^(share|errors)\./, streams: /^streams\./ };
+const SETTINGS = { consumer: /^consumer\./, share: /^(share|errors|headwater)\./, streams: /^streams\./ };
 const PREVIEW_COLUMNS = [
   { title: "Partition", value: "partition" },
   { title: "Committed", value: "previous", format: number, missing: "none" },
@@ -109,6 +109,21 @@ function ResetForm({ group, close }) {
       <//>`}`;
 }
 
+function GivenUp({ id, dead_letters: letters, dropped, removed }) {
+  const total = letters + dropped + removed;
+  const parts = [
+    [letters, "in the dead-letter topic"],
+    [dropped, "dropped"],
+    [removed, "removed by retention or compaction"],
+  ];
+  const details = parts.filter(([count]) => count > 0).map(([count, text]) => `${number(count)} ${text}`).join(", ");
+  return total > 0 && html`
+    <${Notice} tone="warn">
+      The group has given up ${counted(total, "record")}: ${details}.
+      ${letters > 0 && html` To send the dead letters back, run <code>headwater group redrive ${id}</code>.`}
+    <//>`;
+}
+
 const Actions = ({ group }) => html`
   <${Delete} what="group ${group.id}" kind="" url=${() => path("groups", group.id)} next=${link("groups")}>
     This deletes the group and its committed offsets. It cannot be undone.
@@ -127,6 +142,7 @@ export function GroupPage({ name, tab }) {
   const details = (group) => html`
     ${!group.lag_exact && !group.warnings.length && html`
       <${Notice} tone="info">The lag can be higher: some partitions have records, but no committed offset.<//>`}
+    ${group.given_up && html`<${GivenUp} id=${group.id} ...${group.given_up} />`}
     <${Figures} values=${{
       Members: number(group.state === "Unknown" ? null : group.members.length),
       "Lag in records": lagInRecords(group),

@@ -79,6 +79,7 @@ pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer 
     });
     answer["members"] = members.collect();
     answer["protocol"] = json!(description.map_or("", |group| &group.protocol));
+    answer["given_up"] = json!(group.given_up());
     answer["epoch"] = json!(description.and_then(|group| group.epoch));
     answer["coordinator"] = json!(description.and_then(|group| Some(group.coordinator.as_ref()?.id)));
     let offsets = group.partitions.iter().map(|(name, one)| {

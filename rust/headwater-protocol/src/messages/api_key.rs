@@ -168,6 +168,7 @@ pub enum ApiKey {
     DescribeMirrors = 9096,
     /// Version 0.
     TakeRecoveryPoint = 9097,
+    RedriveShareGroup = 9100,
 }
 
 impl ApiKey {
@@ -253,6 +254,7 @@ impl ApiKey {
         ApiKey::AlterMirror,
         ApiKey::DescribeMirrors,
         ApiKey::TakeRecoveryPoint,
+        ApiKey::RedriveShareGroup,
     ];
 
     /// Returns the API with this number.
@@ -338,6 +340,7 @@ impl ApiKey {
             9095 => ApiKey::AlterMirror,
             9096 => ApiKey::DescribeMirrors,
             9097 => ApiKey::TakeRecoveryPoint,
+            9100 => ApiKey::RedriveShareGroup,
             _ => return None,
         })
     }
@@ -425,6 +428,7 @@ impl ApiKey {
             ApiKey::AlterMirror => "AlterMirror",
             ApiKey::DescribeMirrors => "DescribeMirrors",
             ApiKey::TakeRecoveryPoint => "TakeRecoveryPoint",
+            ApiKey::RedriveShareGroup => "RedriveShareGroup",
         }
     }
 
@@ -511,6 +515,7 @@ impl ApiKey {
             ApiKey::AlterMirror => 0..=0,
             ApiKey::DescribeMirrors => 0..=0,
             ApiKey::TakeRecoveryPoint => 0..=0,
+            ApiKey::RedriveShareGroup => 0..=0,
         }
     }
 
@@ -597,6 +602,7 @@ impl ApiKey {
             ApiKey::AlterMirror => Some(0),
             ApiKey::DescribeMirrors => Some(0),
             ApiKey::TakeRecoveryPoint => Some(0),
+            ApiKey::RedriveShareGroup => Some(0),
         }
     }
 

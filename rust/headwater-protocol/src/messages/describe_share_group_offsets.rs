@@ -195,6 +195,10 @@ pub struct DescribeShareGroupOffsetsResponsePartition {
     pub error_code: i16,
     /// Default null.
     pub error_message: Option<Str>,
+    /// Headwater only: the records that were finished without being accepted.
+    ///
+    /// Default null.
+    pub given_up: Option<GivenUp>,
 }
 
 impl Default for DescribeShareGroupOffsetsResponsePartition {
@@ -206,6 +210,7 @@ impl Default for DescribeShareGroupOffsetsResponsePartition {
             lag: -1,
             error_code: 0,
             error_message: None,
+            given_up: None,
         }
     }
 }
@@ -214,15 +219,23 @@ impl Part for DescribeShareGroupOffsetsResponsePartition {
     const MIN_SIZE: usize = 20;
 
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
-        let value = Self {
+        let mut value = Self {
             partition_index: reader.int32()?,
             start_offset: reader.int64()?,
             leader_epoch: reader.int32()?,
             lag: if version >= 1 { reader.int64()? } else { -1 },
             error_code: reader.int16()?,
             error_message: reader.nullable_string(true)?,
+            given_up: None,
         };
-        reader.skip_tags()?;
+        for _ in 0..reader.tags()? {
+            let tag = reader.begin_tag()?;
+            match tag.number {
+                9092 => value.given_up = reader.tagged_nullable_struct(version)?,
+                _ => reader.skip_tag(),
+            }
+            reader.end_tag(&tag)?;
+        }
         Ok(value)
     }
 
@@ -235,6 +248,44 @@ impl Part for DescribeShareGroupOffsetsResponsePartition {
         }
         writer.put_int16(self.error_code);
         writer.put_nullable_string(true, self.error_message.as_deref())?;
+        writer.put_unsigned_varint(u32::from(self.given_up.is_some()));
+        if self.given_up.is_some() {
+            let mut content = Writer::new();
+            content.put_tagged_nullable_struct(version, self.given_up.as_ref())?;
+            writer.put_tag(9092, content)?;
+        }
+        Ok(())
+    }
+}
+
+/// Part of `DescribeShareGroupOffsetsResponse`, versions 0-1.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct GivenUp {
+    pub dead_letters: i64,
+    pub dropped: i64,
+    pub removed: i64,
+    pub last_at_ms: i64,
+}
+
+impl Part for GivenUp {
+    const MIN_SIZE: usize = 33;
+
+    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
+        let value = Self {
+            dead_letters: reader.int64()?,
+            dropped: reader.int64()?,
+            removed: reader.int64()?,
+            last_at_ms: reader.int64()?,
+        };
+        reader.skip_tags()?;
+        Ok(value)
+    }
+
+    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+        writer.put_int64(self.dead_letters);
+        writer.put_int64(self.dropped);
+        writer.put_int64(self.removed);
+        writer.put_int64(self.last_at_ms);
         writer.put_unsigned_varint(0);
         Ok(())
     }

@@ -67,6 +67,7 @@ pub mod offset_for_leader_epoch;
 pub mod peer;
 pub mod produce;
 pub mod push_telemetry;
+pub mod redrive_share_group;
 pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
@@ -154,6 +155,7 @@ pub use offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEp
 pub use peer::{PeerRequest, PeerResponse};
 pub use produce::{ProduceRequest, ProduceResponse};
 pub use push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
+pub use redrive_share_group::{RedriveShareGroupRequest, RedriveShareGroupResponse};
 pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 pub use renew_delegation_token::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};

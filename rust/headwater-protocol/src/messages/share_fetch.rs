@@ -28,6 +28,10 @@ pub struct ShareFetchRequest {
     pub is_renew_ack: bool,
     pub topics: Vec<FetchTopic>,
     pub forgotten_topics_data: Vec<ForgottenTopic>,
+    /// Headwater only: the consumer holds records, so it takes no last delivery.
+    ///
+    /// Version 2.
+    pub is_busy: bool,
 }
 
 impl Default for ShareFetchRequest {
@@ -45,6 +49,7 @@ impl Default for ShareFetchRequest {
             is_renew_ack: false,
             topics: Vec::new(),
             forgotten_topics_data: Vec::new(),
+            is_busy: false,
         }
     }
 }
@@ -56,7 +61,7 @@ impl Message for ShareFetchRequest {
 
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         check_decode::<Self>(version)?;
-        let value = Self {
+        let mut value = Self {
             group_id: reader.nullable_string(true)?,
             member_id: reader.nullable_string(true)?,
             share_session_epoch: reader.int32()?,
@@ -69,8 +74,16 @@ impl Message for ShareFetchRequest {
             is_renew_ack: if version >= 2 { reader.bool()? } else { false },
             topics: reader.structs(true, version)?,
             forgotten_topics_data: reader.structs(true, version)?,
+            is_busy: false,
         };
-        reader.skip_tags()?;
+        for _ in 0..reader.tags()? {
+            let tag = reader.begin_tag()?;
+            match tag.number {
+                9092 if version >= 2 => value.is_busy = reader.bool()?,
+                _ => reader.skip_tag(),
+            }
+            reader.end_tag(&tag)?;
+        }
         Ok(value)
     }
 
@@ -94,7 +107,12 @@ impl Message for ShareFetchRequest {
         }
         writer.put_structs(true, version, &self.topics)?;
         writer.put_structs(true, version, &self.forgotten_topics_data)?;
-        writer.put_unsigned_varint(0);
+        writer.put_unsigned_varint(u32::from(version >= 2 && self.is_busy));
+        if version >= 2 && self.is_busy {
+            let mut content = Writer::new();
+            content.put_bool(self.is_busy);
+            writer.put_tag(9092, content)?;
+        }
         Ok(())
     }
 }
@@ -220,6 +238,10 @@ pub struct ShareFetchResponse {
     pub acquisition_lock_timeout_ms: i32,
     pub responses: Vec<ShareFetchableTopicResponse>,
     pub node_endpoints: Vec<NodeEndpoint>,
+    /// Headwater only: how the group treats failed records.
+    ///
+    /// Version 2, default null.
+    pub retries: Option<Retries>,
 }
 
 impl Message for ShareFetchResponse {
@@ -229,15 +251,23 @@ impl Message for ShareFetchResponse {
 
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         check_decode::<Self>(version)?;
-        let value = Self {
+        let mut value = Self {
             throttle_time_ms: reader.int32()?,
             error_code: reader.int16()?,
             error_message: reader.nullable_string(true)?,
             acquisition_lock_timeout_ms: reader.int32()?,
             responses: reader.structs(true, version)?,
             node_endpoints: reader.structs(true, version)?,
+            retries: None,
         };
-        reader.skip_tags()?;
+        for _ in 0..reader.tags()? {
+            let tag = reader.begin_tag()?;
+            match tag.number {
+                9092 if version >= 2 => value.retries = reader.tagged_nullable_struct(version)?,
+                _ => reader.skip_tag(),
+            }
+            reader.end_tag(&tag)?;
+        }
         Ok(value)
     }
 
@@ -249,7 +279,12 @@ impl Message for ShareFetchResponse {
         writer.put_int32(self.acquisition_lock_timeout_ms);
         writer.put_structs(true, version, &self.responses)?;
         writer.put_structs(true, version, &self.node_endpoints)?;
-        writer.put_unsigned_varint(0);
+        writer.put_unsigned_varint(u32::from(version >= 2 && self.retries.is_some()));
+        if version >= 2 && self.retries.is_some() {
+            let mut content = Writer::new();
+            content.put_tagged_nullable_struct(version, self.retries.as_ref())?;
+            writer.put_tag(9092, content)?;
+        }
         Ok(())
     }
 }
@@ -408,6 +443,40 @@ impl Part for NodeEndpoint {
         writer.put_string(true, &self.host)?;
         writer.put_int32(self.port);
         writer.put_nullable_string(true, self.rack.as_deref())?;
+        writer.put_unsigned_varint(0);
+        Ok(())
+    }
+}
+
+/// Part of `ShareFetchResponse`, version 2.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Retries {
+    pub delivery_count_limit: i16,
+    pub has_backoff: bool,
+    pub has_dead_letters: bool,
+    /// A last delivery waits for a consumer that is not busy.
+    pub needs_idle_consumer: bool,
+}
+
+impl Part for Retries {
+    const MIN_SIZE: usize = 6;
+
+    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
+        let value = Self {
+            delivery_count_limit: reader.int16()?,
+            has_backoff: reader.bool()?,
+            has_dead_letters: reader.bool()?,
+            needs_idle_consumer: reader.bool()?,
+        };
+        reader.skip_tags()?;
+        Ok(value)
+    }
+
+    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+        writer.put_int16(self.delivery_count_limit);
+        writer.put_bool(self.has_backoff);
+        writer.put_bool(self.has_dead_letters);
+        writer.put_bool(self.needs_idle_consumer);
         writer.put_unsigned_varint(0);
         Ok(())
     }

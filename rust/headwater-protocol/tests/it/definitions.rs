@@ -57,7 +57,10 @@ const DATA_LEFT_OUT: [(&str, &str); 6] = [
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
-const OURS: [(&str, &str); 7] = [
+const OURS: [(&str, &str); 10] = [
+    ("DescribeShareGroupOffsetsResponse.groups.topics.partitions", "given_up"),
+    ("ShareFetchRequest", "is_busy"),
+    ("ShareFetchResponse", "retries"),
     ("ConsumerGroupMemberMetadataValue", "user"),
     ("ShareGroupMemberMetadataValue", "user"),
     ("ApiVersionsRequest", "is_monitor"),
@@ -68,7 +71,7 @@ const OURS: [(&str, &str); 7] = [
 ];
 
 /// Messages that only Headwater has, between the nodes of a cluster.
-const OUR_MESSAGES: [&str; 12] = [
+const OUR_MESSAGES: [&str; 14] = [
     "AlterMirrorRequest",
     "AlterMirrorResponse",
     "AppendToMirrorsRequest",
@@ -77,6 +80,8 @@ const OUR_MESSAGES: [&str; 12] = [
     "DescribeMirrorsResponse",
     "PeerRequest",
     "PeerResponse",
+    "RedriveShareGroupRequest",
+    "RedriveShareGroupResponse",
     "SchemaRegistryRequest",
     "SchemaRegistryResponse",
     "TakeRecoveryPointRequest",

@@ -130,6 +130,8 @@ pub(crate) const MESSAGES: &[Entry] = &[
     entry!(messages::produce::ProduceResponse),
     entry!(messages::push_telemetry::PushTelemetryRequest),
     entry!(messages::push_telemetry::PushTelemetryResponse),
+    entry!(messages::redrive_share_group::RedriveShareGroupRequest),
+    entry!(messages::redrive_share_group::RedriveShareGroupResponse),
     entry!(messages::remove_raft_voter::RemoveRaftVoterRequest),
     entry!(messages::remove_raft_voter::RemoveRaftVoterResponse),
     entry!(messages::renew_delegation_token::RenewDelegationTokenRequest),

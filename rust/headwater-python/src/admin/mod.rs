@@ -241,7 +241,19 @@ impl Admin {
                 rows.push(make(py, "PartitionLag", fields)?);
             }
             let total = group.total();
-            make(py, "GroupLag", (&group.id, group.state(), rows, total.lag, total.is_exact))
+            let given_up = group
+                .given_up()
+                .map(|counts| make(py, "GivenUp", (counts.dead_letters, counts.dropped, counts.removed)));
+            let lag = make(py, "GroupLag", (&group.id, group.state(), rows, total.lag, total.is_exact))?;
+            lag.setattr("given_up", given_up.transpose()?)?;
+            Ok(lag)
+        })
+    }
+
+    fn redrive(slf: &Bound<'_, Self>, group: String) -> Outcome {
+        call(slf, async move |py, this| {
+            let outcome = this.style.wait(py, this.inner.redrive(&group)).await?;
+            make(py, "Redriven", (outcome.records, outcome.missing, outcome.remaining))
         })
     }
 

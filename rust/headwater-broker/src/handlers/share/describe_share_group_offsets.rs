@@ -2,14 +2,16 @@
 //! not known.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use headwater_controller::{Controller, MetadataImage};
 use headwater_coordinator::groups::{ShareOffsets, ShareReply, ShareRequest, by_topic};
+use headwater_env::Env;
 use headwater_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as RequestedGroup,
     DescribeShareGroupOffsetsRequestTopic as RequestedTopic, DescribeShareGroupOffsetsResponse,
     DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Partition,
-    DescribeShareGroupOffsetsResponseTopic as Topic,
+    DescribeShareGroupOffsetsResponseTopic as Topic, GivenUp,
 };
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
@@ -25,12 +27,15 @@ use crate::share::{PartitionId, Shares};
 type Offsets = BTreeMap<PartitionId, Option<ShareOffsets>>;
 
 /// The memory of a partition while the response is built.
-const PARTITION_BYTES: usize = 192;
+const PARTITION_BYTES: usize = 320;
+/// How many ranges of unfinished records take as much.
+const RANGES_PER_PARTITION: usize = 8;
 
 /// Handles a DescribeShareGroupOffsets request. A group that is named twice is described once.
 pub(crate) async fn handle(
     mut call: Call,
     request: DescribeShareGroupOffsetsRequest,
+    env: &Env,
     controller: &Controller,
     groups: &GroupCoordinator,
     shares: &Shares,
@@ -40,14 +45,16 @@ pub(crate) async fn handle(
     for RequestedGroup { group_id, topics } in request.groups {
         if seen.insert(group_id.clone()) {
             let offsets = look_up(&call, &image, groups, &group_id).await;
-            started.extend(offsets.iter().flatten().filter_map(|(id, known)| known.and(Some(*id))));
+            started.extend(offsets.iter().flatten().filter_map(|(id, known)| known.as_ref().and(Some(*id))));
             count += 1 + offsets.as_ref().map_or(0, BTreeMap::len);
             count += topics.iter().flatten().map(|topic| 1 + topic.partitions.len()).sum::<usize>();
+            let known = offsets.iter().flat_map(BTreeMap::values).flatten();
+            count += known.map(|known| known.progress.unfinished.len()).sum::<usize>() / RANGES_PER_PARTITION;
             call.keep(count * PARTITION_BYTES)?;
             found.push((group_id, topics, offsets));
         }
     }
-    let ends = shares.high_watermarks(started.into_iter().collect()).await;
+    let logs = shares.log_ranges(started.into_iter().collect()).await;
     let described = found.into_iter().map(|(group_id, requested, offsets)| {
         let mut group = Group { group_id, ..Group::default() };
         match offsets {
@@ -55,7 +62,7 @@ pub(crate) async fn handle(
                 let requested = requested.unwrap_or_else(|| visible_topics(&call, &image, &offsets));
                 group.topics = requested
                     .into_iter()
-                    .map(|topic| describe(&call, &image, topic, &offsets, &ends))
+                    .map(|topic| describe(&call, &image, topic, &offsets, &logs, env.wall_ms()))
                     .collect();
             }
             Err(error) => (group.error_code, group.error_message) = to_wire(Some(error)),
@@ -96,7 +103,8 @@ fn describe(
     image: &MetadataImage,
     RequestedTopic { topic_name, partitions }: RequestedTopic,
     offsets: &Offsets,
-    ends: &BTreeMap<PartitionId, i64>,
+    logs: &BTreeMap<PartitionId, Range<i64>>,
+    now_ms: i64,
 ) -> Topic {
     let (topic_id, code) = match topic(call, image, Operation::Describe, &topic_name) {
         Ok(topic) => (topic.id, ErrorCode::None),
@@ -106,12 +114,21 @@ fn describe(
     };
     let partitions = partitions.into_iter().map(|partition_index| {
         let id = (topic_id, partition_index);
-        let known = offsets.get(&id).copied().flatten();
+        let (known, log) = (offsets.get(&id).and_then(Option::as_ref), logs.get(&id));
+        let given_up = known
+            .filter(|_| call.context.connection.is_headwater.get() == Some(&true))
+            .map(|known| known.progress.given_up_at(now_ms, log.map_or(0, |log| log.start)));
         Partition {
             partition_index,
-            start_offset: known.map_or(-1, |known| known.start_offset),
+            start_offset: known.map_or(-1, |known| known.progress.start_offset()),
             leader_epoch: known.map_or(0, |known| known.leader_epoch),
-            lag: known.zip(ends.get(&id)).map_or(-1, |(known, end)| known.lag(*end)),
+            lag: known.zip(log).map_or(-1, |(known, log)| known.progress.lag(log.clone())),
+            given_up: given_up.map(|counts| GivenUp {
+                dead_letters: counts.dead_letters as i64,
+                dropped: counts.dropped as i64,
+                removed: counts.removed as i64,
+                last_at_ms: counts.last_at_ms,
+            }),
             error_code: code.code(),
             error_message: None,
         }

@@ -115,11 +115,12 @@ impl Exchange {
         is_renewal: bool,
         received: Received,
     ) -> Result<Exchange, Failure> {
-        let session = parts.shares.sessions.begin(&call.context.connection, member, epoch)?;
+        let session =
+            parts.shares.sessions.begin(&call.context.connection, member, epoch, parts.env.now())?;
         let settings = session.settings(parts.config, &parts.cluster.controller.image());
         let (mut applied, mut failed) = (Vec::new(), Vec::new());
         for (id, acknowledgements) in received.0 {
-            let outcome = find(call, parts, id).and_then(|_| {
+            let outcome = find(call, parts, id).and_then(|partition| {
                 let not_held = |reason: &str| (ErrorCode::InvalidRecordState, Some(reason.to_owned()));
                 let acknowledgements =
                     acknowledgements.map_err(|error| (error.code(), Some(error.to_string())))?;
@@ -132,12 +133,17 @@ impl Exchange {
                     }
                     _ => {}
                 }
-                let queue = session
-                    .queue(id)
-                    .ok_or_else(|| not_held("the member holds no records of this partition"))?;
-                queue
-                    .acknowledge(session.holder, &settings, &acknowledgements)
-                    .map(|version| (id, queue, version))
+                let queue = match session.queue(id) {
+                    Some(queue) => queue,
+                    // It may hold locks of an earlier leader, and retries until the queue has started.
+                    None if session.is_headwater() => {
+                        parts.shares.queue(&session, &partition, &call.context.connection.usage().user)?
+                    }
+                    None => return Err(not_held("the member holds no records of this partition")),
+                };
+                let version = queue.acknowledge(session.holder, &settings, &acknowledgements)?;
+                session.count(&acknowledgements, parts.env.now());
+                Ok((id, queue, version))
             });
             match outcome {
                 Ok(change) => applied.push(change),

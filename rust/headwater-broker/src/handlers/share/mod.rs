@@ -1,10 +1,11 @@
-//! The APIs of share groups (KIP-932). ShareFetch and ShareAcknowledge go to the leaders of partitions, and all others
-//! to the coordinator of the group.
+//! The APIs of share groups (KIP-932). ShareFetch, ShareAcknowledge and RedriveShareGroup go to the leaders of
+//! partitions, and all others to the coordinator of the group.
 
 pub(super) mod alter_share_group_offsets;
 pub(super) mod delete_share_group_offsets;
 pub(super) mod describe_share_group_offsets;
 mod exchange;
+pub(super) mod redrive_share_group;
 pub(super) mod share_acknowledge;
 pub(super) mod share_fetch;
 pub(super) mod share_group_describe;

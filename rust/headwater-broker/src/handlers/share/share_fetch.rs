@@ -1,4 +1,4 @@
-//! ShareFetch: acknowledges records and acquires others. As in Fetch, the batches are ranges of segment files.
+//! ShareFetch: acknowledges records and acquires others. As in Fetch, whole batches are ranges of segment files.
 //!
 //! A request that acquires nothing waits for new or released records. The next request of its session ends that wait,
 //! so that a renewal does not queue behind it. `BatchSize` is advice that this broker does not need.
@@ -10,8 +10,8 @@ use std::time::Duration;
 use headwater_coordinator::share::Demand;
 use headwater_log::ReadError;
 use headwater_protocol::messages::share_fetch::{
-    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest, ShareFetchResponse,
-    ShareFetchableTopicResponse,
+    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, Retries, ShareFetchRequest,
+    ShareFetchResponse, ShareFetchableTopicResponse,
 };
 use headwater_protocol::{ErrorCode, Message, Piece};
 use tokio::sync::Notify;
@@ -26,7 +26,7 @@ use crate::handlers::{HandlerResult, error_codes};
 use crate::request::call::Call;
 use crate::request::context::Order;
 use crate::request::reply::{Chunk, Failure, Reply};
-use crate::share::{Delivery, FINAL_EPOCH, PartitionId, Queue, Session};
+use crate::share::{CUT_BYTES_MAX, Delivery, FINAL_EPOCH, PartitionId, Queue, Session};
 
 /// The acquire mode in which `MaxRecords` is exact (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
@@ -51,6 +51,10 @@ struct Fetch {
     /// The partitions that the request names, and those with records or an error.
     answers: BTreeMap<PartitionId, Answer>,
     notify: Arc<Notify>,
+    /// Whether the consumer has said that it holds other records.
+    is_busy: bool,
+    /// Whether it was passed over for a last delivery because of that.
+    needs_idle_consumer: bool,
 }
 
 /// Handles a ShareFetch request.
@@ -77,6 +81,7 @@ pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &P
         records: request.max_records.into(),
         bytes: number(request.max_bytes.min(parts.config.int("fetch.max.bytes"))).min(allowance),
         is_record_limit: request.share_acquire_mode == RECORD_LIMIT,
+        failures_max: i16::MAX,
         has_records: false,
     };
     let bytes_min = number(request.min_bytes).min(demand.bytes);
@@ -91,8 +96,10 @@ pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &P
     for (id, error) in fetch.exchange.confirm(deadline).await {
         fetch.answers.entry(id).or_default().acknowledge_error = Some(error);
     }
+    let mut cut_bytes_left = CUT_BYTES_MAX;
     for answer in fetch.answers.values_mut() {
-        if let Some(delivery) = answer.delivery.take() {
+        if let Some(mut delivery) = answer.delivery.take() {
+            parts.shares.cut(&mut delivery, call.user(), &mut cut_bytes_left).await;
             let is_stored =
                 matches!(timeout_at(deadline, delivery.queue.stored(delivery.version)).await, Ok(Ok(())));
             answer.delivery = is_stored.then_some(delivery);
@@ -140,6 +147,8 @@ impl Fetch {
             partitions,
             answers: named.into_iter().map(|id| (id, Answer::default())).collect(),
             notify,
+            is_busy: request.is_busy,
+            needs_idle_consumer: false,
         })
     }
 
@@ -152,12 +161,21 @@ impl Fetch {
         bytes_min: u64,
         deadline: Instant,
     ) {
-        let Fetch { exchange, partitions, answers, notify } = self;
+        let Fetch { exchange, partitions, answers, notify, is_busy, needs_idle_consumer } = self;
         let (session, settings) = (&exchange.session, &exchange.settings);
         let (start_deadline, mut may_wait) = (deadline.max(parts.env.now() + START_WAIT), false);
-        let mut takes_one_partition = false;
+        let (mut takes_one_partition, rules) = (false, settings.rules());
+        let failures_max = |id| parts.shares.sessions.failures_max(session, id, &rules, parts.env.now());
         loop {
-            let queues = find_queues(call, parts, session, partitions, answers);
+            let mut queues = find_queues(call, parts, session, partitions, answers);
+            // A last delivery comes first, because any other record would make the consumer busy.
+            if session.is_headwater()
+                && let Some(index) = queues
+                    .iter()
+                    .position(|(id, queue)| queue.has_last_delivery() && failures_max(*id) == i16::MAX)
+            {
+                if *is_busy { *needs_idle_consumer = true } else { queues.swap(0, index) }
+            }
             // Before looking for records, so that no change in between is missed.
             let waiters: Vec<_> =
                 queues.iter().filter(|_| may_wait).map(|(_, queue)| queue.wait(notify)).collect();
@@ -175,6 +193,8 @@ impl Fetch {
                 if has_enough || (bytes_min > 1 && !is_last) {
                     break;
                 }
+                demand.failures_max =
+                    failures_max(*id).min(if *is_busy { rules.shared_failures_max() } else { i16::MAX });
                 match queue.acquire(session, settings, &mut demand, notify) {
                     Ok(None) => {}
                     Ok(delivery) => answers.entry(*id).or_default().delivery = delivery,
@@ -209,6 +229,13 @@ impl Fetch {
     fn respond(self, call: &mut Call, parts: &Parts<'_>) -> HandlerResult {
         let acquisition_lock_timeout_ms = self.exchange.settings.lock_duration_ms;
         let mut response = ShareFetchResponse { acquisition_lock_timeout_ms, ..Default::default() };
+        let settings = &self.exchange.settings;
+        response.retries = self.exchange.session.is_headwater().then(|| Retries {
+            delivery_count_limit: settings.delivery_count_limit,
+            has_backoff: settings.backoff_ms > 0,
+            has_dead_letters: settings.dead_letter_topic.is_some(),
+            needs_idle_consumer: self.needs_idle_consumer,
+        });
         let (mut hints, mut records, mut bytes) = (LeaderHints::new(call, parts.cluster), Vec::new(), 0);
         for ((topic_id, partition_index), answer) in self.answers {
             let mut data = PartitionData { partition_index, ..PartitionData::default() };
@@ -224,8 +251,8 @@ impl Fetch {
                 last_offset: range.offsets.end - 1,
                 delivery_count: range.delivery_count,
             }));
-            bytes += batches.iter().map(|range| range.length as u64).sum::<u64>();
-            records.push(batches.into_iter().map(Chunk::File).collect());
+            bytes += batches.iter().map(|chunk| chunk.length() as u64).sum::<u64>();
+            records.push(batches);
             match response.responses.last_mut() {
                 Some(last) if last.topic_id == topic_id => last.partitions.push(data),
                 _ => {
@@ -244,8 +271,7 @@ impl Fetch {
     }
 }
 
-/// Returns the queues of partitions, and sets the errors of the others. All queues start at once, so that `latest` means
-/// the same moment in all partitions.
+/// Returns the queues of partitions, and sets the errors of the others.
 fn find_queues(
     call: &Call,
     parts: &Parts<'_>,

@@ -151,7 +151,7 @@ impl Clients {
         }
     }
 
-    /// As in Kafka, share groups never expire, and configs outlive their group. So the program deletes both.
+    /// A share group ends with its topics. Its configs and its dead letters outlive it, so the program deletes them.
     async fn share(&self, day: u32, daily: &str) {
         let temporary = format!("queue-{day:03}");
         for group in ["queue", &temporary] {
@@ -162,8 +162,14 @@ impl Clients {
             assert!(record.lock.acknowledge(Acknowledgement::Accept));
             worker.close(PATIENCE).await.unwrap();
         }
-        all_ok(self.admin().delete_groups(&[&temporary]).await);
-        let unset = vec![ConfigChange::Delete("share.auto.offset.reset".into())];
+        all_ok(self.admin().delete_topics(&[&format!("dlq.{temporary}")]).await);
+        let names = [
+            "share.auto.offset.reset",
+            "headwater.retry.backoff.ms",
+            "errors.deadletterqueue.topic.name",
+            "errors.deadletterqueue.copy.record.enable",
+        ];
+        let unset = names.map(|name| ConfigChange::Delete(name.into())).to_vec();
         all_ok(self.admin().alter_configs(&[(ConfigResource::Group(temporary), unset)].into(), false).await);
     }
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use headwater_client::admin::{GroupType, TotalLag};
+use headwater_client::admin::{GivenUp, GroupType, TotalLag};
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
@@ -42,6 +42,8 @@ struct Described {
     coordinator: Option<i32>,
     #[serde(flatten)]
     total: TotalLag,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    given_up: Option<GivenUp>,
     members: Vec<Member>,
     offsets: Vec<Row>,
 }
@@ -100,6 +102,7 @@ impl Describe {
             protocol: description.map(|group| group.protocol.clone()).unwrap_or_default(),
             coordinator: description.and_then(|group| Some(group.coordinator.as_ref()?.id)),
             total: group.total(),
+            given_up: group.given_up(),
             members: members.collect(),
             offsets: offsets.collect(),
         };
@@ -122,6 +125,9 @@ fn show(group: &Described) -> String {
         let _ = write!(text, "  type {}  epoch {epoch}", group.kind);
     }
     let _ = writeln!(text, "  lag {}", group.total);
+    if let Some(given_up) = group.given_up.filter(|given_up| given_up.total() > 0) {
+        let _ = writeln!(text, "given up: {given_up}");
+    }
     if !group.offsets.is_empty() {
         let is_share = group.kind == GroupType::Share.name();
         let mut table = match is_share {

@@ -3,6 +3,7 @@
 mod delete;
 mod describe;
 mod list;
+mod redrive;
 mod reset;
 
 use clap::{Args, Subcommand};
@@ -33,6 +34,7 @@ enum Action {
     List(list::List),
     Describe(describe::Describe),
     Reset(reset::Reset),
+    Redrive(redrive::Redrive),
     Delete(delete::Delete),
 }
 
@@ -42,6 +44,7 @@ impl Group {
             Action::List(list) => list.run(session).await,
             Action::Describe(describe) => describe.run(session).await,
             Action::Reset(reset) => reset.run(session).await,
+            Action::Redrive(redrive) => redrive.run(session).await,
             Action::Delete(delete) => delete.run(session).await,
         }
     }

@@ -87,21 +87,12 @@ pub struct StartOffsets {
 }
 
 /// Where a share group is in a partition.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareOffsets {
-    /// The oldest record that is not finished.
-    pub start_offset: i64,
     /// The epoch of the last leader that has delivered records, or 0.
     pub leader_epoch: i32,
-    pub(super) next_offset: i64,
-    pub(super) unfinished: i64,
-}
-
-impl ShareOffsets {
-    /// Returns the number of offsets below `end` that are unfinished or were never acquired (KIP-1226).
-    pub fn lag(&self, end: i64) -> i64 {
-        self.unfinished + end.saturating_sub(self.next_offset).max(0)
-    }
+    /// What that leader has stored.
+    pub progress: Progress,
 }
 
 /// A request of a leader for the stored progress of its partition.
@@ -122,8 +113,8 @@ pub enum StateChange {
     Claim {
         /// It must not be lower than that of an earlier claim.
         leader_epoch: i32,
-        /// Used if nothing is stored yet.
-        start: Option<Progress>,
+        /// Used for all partitions of the group for which nothing is stored yet.
+        starts: BTreeMap<Partition, Progress>,
     },
     /// Replaces the progress.
     Write {
@@ -139,8 +130,8 @@ pub enum StateChange {
 pub enum StateReply {
     /// The claim is committed. Continue from here.
     Claimed(Progress),
-    /// Nothing is stored yet: claim again with a start.
-    NeedsStart,
+    /// Nothing is stored yet for these partitions of the group: claim again with their starts.
+    NeedsStarts(Vec<Partition>),
     /// There is no such share group, or it has never subscribed to the topic.
     NotSubscribed,
     /// The write is committed.

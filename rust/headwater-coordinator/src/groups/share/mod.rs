@@ -110,6 +110,10 @@ impl ShareGroup {
         if self.members.is_empty() { GroupState::Empty } else { GroupState::Stable }
     }
 
+    pub(super) fn is_unused(&self) -> bool {
+        self.members.is_empty() && self.topics.is_empty() && self.partitions.is_empty()
+    }
+
     pub(super) fn size(&self, id: &str) -> usize {
         let members: usize = self.members.iter().map(|(member_id, member)| member.size(id, member_id)).sum();
         let ranges: usize = self.partitions.values().map(|stored| stored.progress.unfinished.len()).sum();
@@ -213,11 +217,11 @@ impl GroupShard {
                     .flat_map(|topic| topic.offsets.keys().map(|index| (topic.topic_id, *index)));
                 created + 2 * all.map(progress).sum::<usize>()
             }
-            ShareRequest::State(StateRequest { partition, change: StateChange::Claim { .. }, .. })
-                if group.is_some() =>
-            {
-                progress(*partition)
-            }
+            ShareRequest::State(StateRequest {
+                partition,
+                change: StateChange::Claim { starts, .. },
+                ..
+            }) if group.is_some() => progress(*partition).max(starts.keys().copied().map(progress).sum()),
             _ => 0,
         }
     }

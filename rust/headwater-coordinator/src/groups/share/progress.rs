@@ -8,7 +8,7 @@ use super::records::{self, Stored};
 use super::{
     Outcome, ShareGroup, ShareOffsets, ShareReply, StartOffsets, StateChange, StateReply, StateRequest,
 };
-use crate::groups::{GroupError, GroupShard};
+use crate::groups::{GroupError, GroupShard, Partition};
 use crate::shard::Record;
 use crate::share::Progress;
 
@@ -20,17 +20,29 @@ impl GroupShard {
     ) -> Outcome {
         let unchanged = |reply| Ok((Vec::new(), ShareReply::State(reply)));
         let (group, claim) = (self.share.groups.get(group_id), Some(claim));
+        let mut changed = Vec::new();
         let (new, reply) = match (change, group.and_then(|group| group.partitions.get(&partition))) {
-            (StateChange::Claim { leader_epoch, start }, stored) => {
-                let progress = match (stored, group.and_then(|group| group.topics.get(&partition.0)), start) {
+            (StateChange::Claim { leader_epoch, mut starts }, stored) => {
+                let unstarted = group.into_iter().flat_map(ShareGroup::unstarted);
+                let progress = match (
+                    stored,
+                    group.and_then(|group| group.topics.get(&partition.0)),
+                    starts.remove(&partition),
+                ) {
                     (Some(stored), ..) if leader_epoch < stored.leader_epoch => {
                         return unchanged(StateReply::Fenced);
                     }
                     (Some(stored), ..) => stored.progress.clone(),
                     (None, None, _) => return unchanged(StateReply::NotSubscribed),
                     (None, Some(first_new), _) if partition.1 >= *first_new => Progress::at(0),
-                    (None, Some(_), Some(start)) => start,
-                    (None, Some(_), None) => return unchanged(StateReply::NeedsStart),
+                    (None, Some(_), Some(start)) => {
+                        changed
+                            .extend(unstarted.filter_map(|other| {
+                                Some((other, Stored::unclaimed(starts.remove(&other)?)))
+                            }));
+                        start
+                    }
+                    (None, Some(_), None) => return unchanged(StateReply::NeedsStarts(unstarted.collect())),
                 };
                 (
                     Stored { leader_epoch, claim, sequence: 0, progress: progress.clone() },
@@ -46,29 +58,25 @@ impl GroupShard {
             }
             (StateChange::Write { .. }, _) => return unchanged(StateReply::Fenced),
         };
-        if !new.progress.is_valid() {
+        changed.push((partition, new));
+        if !changed.iter().all(|(_, stored)| stored.progress.is_valid()) {
             return Err(GroupError::InvalidRequest("the unfinished records are out of order"));
         }
-        Ok((vec![records::progress(group_id, partition, Some(&new))], ShareReply::State(reply)))
+        let written =
+            changed.iter().map(|(partition, stored)| records::progress(group_id, *partition, Some(stored)));
+        Ok((written.collect(), ShareReply::State(reply)))
     }
 
     pub(super) fn share_offsets(&self, group_id: &str) -> ShareReply {
         let mut all = BTreeMap::new();
         let Some(group) = self.share.groups.get(group_id) else { return ShareReply::Offsets(all) };
+        let at_zero = || ShareOffsets { leader_epoch: 0, progress: Progress::at(0) };
         for (topic_id, first_new) in &group.topics {
             let count = self.config.catalog.topic_by_id(*topic_id).map_or(0, |topic| topic.partitions);
-            all.extend(
-                (0..count)
-                    .map(|index| ((*topic_id, index), (index >= *first_new).then(ShareOffsets::default))),
-            );
+            all.extend((0..count).map(|index| ((*topic_id, index), (index >= *first_new).then(at_zero))));
         }
         for (partition, Stored { leader_epoch, progress, .. }) in &group.partitions {
-            let offsets = ShareOffsets {
-                start_offset: progress.start_offset(),
-                leader_epoch: *leader_epoch,
-                next_offset: progress.next_offset,
-                unfinished: progress.unfinished_count(),
-            };
+            let offsets = ShareOffsets { leader_epoch: *leader_epoch, progress: progress.clone() };
             all.insert(*partition, Some(offsets));
         }
         ShareReply::Offsets(all)
@@ -89,10 +97,11 @@ impl GroupShard {
                 written.push(records::topic(group_id, *topic_id, Some(*partition_count)));
             }
             for (&index, &offset) in offsets {
-                let leader_epoch =
-                    group.partitions.get(&(*topic_id, index)).map_or(0, |stored| stored.leader_epoch);
-                let stored =
-                    Stored { leader_epoch, claim: None, sequence: 0, progress: Progress::at(offset) };
+                let mut stored = Stored::unclaimed(Progress::at(offset));
+                if let Some(earlier) = group.partitions.get(&(*topic_id, index)) {
+                    stored.leader_epoch = earlier.leader_epoch;
+                    stored.progress.redriven.clone_from(&earlier.progress.redriven);
+                }
                 written.push(records::progress(
                     group_id,
                     (*topic_id, index),
@@ -112,7 +121,19 @@ impl GroupShard {
     }
 }
 
+impl Stored {
+    fn unclaimed(progress: Progress) -> Self {
+        Stored { leader_epoch: 0, claim: None, sequence: 0, progress }
+    }
+}
+
 impl ShareGroup {
+    /// Returns the partitions to which `share.auto.offset.reset` has yet to be applied.
+    fn unstarted(&self) -> impl Iterator<Item = Partition> {
+        let all = self.topics.iter().flat_map(|(id, first_new)| (0..*first_new).map(|index| (*id, index)));
+        all.filter(|partition| !self.partitions.contains_key(partition))
+    }
+
     fn check_empty(&self) -> Result<(), GroupError> {
         if self.members.is_empty() { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
     }

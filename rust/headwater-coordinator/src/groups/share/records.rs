@@ -28,7 +28,7 @@ use crate::share::Progress;
 
 const PROGRESS_TYPE: i16 = 1000;
 const TOPIC_TYPE: i16 = 1001;
-const VERSION: i16 = 0;
+const VERSION: i16 = 1;
 
 const TOO_LONG: GroupError = GroupError::InvalidRequest("a name is longer than 32,767 bytes");
 
@@ -147,8 +147,7 @@ impl GroupShard {
         let existed = self.share.groups.contains_key(&group_id);
         let group = self.share.groups.entry(group_id.clone()).or_default();
         let member = group.apply(change).map(|id| (group.members.contains_key(&id), id));
-        let exists =
-            group.epoch != 0 || group.members.len() + group.topics.len() + group.partitions.len() > 0;
+        let exists = group.epoch != 0 || !group.is_unused();
         if !exists {
             self.share.groups.remove(&group_id);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_coordinator::groups::*;
-use headwater_coordinator::share::{Progress, Unfinished};
+use headwater_coordinator::share::{Pending, Progress, Unfinished};
 use headwater_coordinator::{Rejection, Shard};
 use proptest::prelude::*;
 
@@ -73,7 +73,10 @@ fn state(driver: &mut Driver, index: i32, claim: u64, change: StateChange) -> St
 }
 
 fn claim(leader_epoch: i32, start: Option<i64>) -> StateChange {
-    StateChange::Claim { leader_epoch, start: start.map(Progress::at) }
+    StateChange::Claim {
+        leader_epoch,
+        starts: of_t(3).into_iter().filter_map(|id| Some((id, Progress::at(start?)))).collect(),
+    }
 }
 
 fn write(sequence: u64, offset: i64) -> StateChange {
@@ -153,7 +156,7 @@ fn assignors_give_each_partition_to_the_same_number_of_members() {
 #[test]
 fn only_the_newest_claim_can_write() {
     let driver = &mut joined();
-    assert_eq!(state(driver, 0, 1, claim(5, None)), StateReply::NeedsStart);
+    assert_eq!(state(driver, 0, 1, claim(5, None)), StateReply::NeedsStarts(of_t(2)));
     assert_eq!(state(driver, 0, 2, claim(5, Some(10))), claimed(10));
     assert_eq!(state(driver, 0, 2, write(2, 30)), StateReply::Written);
     state(driver, 0, 2, write(1, 20));
@@ -193,14 +196,16 @@ fn offsets_change_only_in_an_empty_group_and_end_the_claim() {
     let driver = &mut joined();
     state(driver, 0, 1, claim(3, Some(0)));
     let progress = Progress {
-        unfinished: vec![Unfinished { offsets: 4..6, failures: 1, archiving: None }],
+        unfinished: vec![Unfinished { offsets: 4..6, failures: 1, pending: Pending::Delivery }],
         ..Progress::at(90)
     };
     state(driver, 0, 1, StateChange::Write { sequence: 1, progress });
     let Ok(ShareReply::Offsets(offsets)) = ask(driver, ShareRequest::Offsets) else { panic!() };
-    let seen: Vec<_> =
-        offsets.values().map(|known| known.map(|known| (known.start_offset, known.lag(100)))).collect();
-    assert_eq!(seen, [Some((4, 12)), None]);
+    let seen: Vec<_> = offsets
+        .values()
+        .map(|known| known.as_ref().map(|known| (known.progress.start_offset(), known.progress.lag(0..100))))
+        .collect();
+    assert_eq!(seen, [Some((4, 12)), Some((0, 100))]);
 
     let alter = ShareRequest::AlterOffsets(vec![StartOffsets {
         topic_id: topic_id("t"),
@@ -225,10 +230,10 @@ fn deleted_topics_and_groups_leave_no_records() {
     state(driver, 0, 1, claim(0, Some(0)));
     assert_eq!(driver.describe().error, Some(GroupError::WrongType(GroupType::Share)));
     driver.advance(8 * 24 * 3_600_000);
-    assert_eq!(driver.shard.live_records(), 3, "share groups do not expire");
+    assert_eq!(driver.shard.live_records(), 4, "the offsets of share groups do not expire");
     driver.request(GroupRequest::TopicsDeleted(vec![("t".into(), topic_id("t"))]));
     assert_eq!(driver.shard.live_records(), 1);
-    driver.request(GroupRequest::Delete(vec!["g".into()]));
+    driver.advance(3_600_000);
     assert_eq!((driver.shard.live_records(), driver.shard.live()), (0, 0));
 }
 

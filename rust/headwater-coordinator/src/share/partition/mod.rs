@@ -1,28 +1,26 @@
 //! The state machine of a leader. It tracks runs of records with the same state, so a fetch of 500 records and their
 //! acceptance each change one entry.
 
+mod dead_letters;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
-use super::progress::{Cause, Progress, UNFINISHED_MAX, Unfinished};
+pub use dead_letters::{DeadLetter, Letter, Redriven};
 
-/// The settings of the group that apply to its records.
-#[derive(Debug, Clone, Copy)]
-pub struct Rules {
-    /// `share.record.lock.duration.ms`.
-    pub lock_ms: i64,
-    /// `share.delivery.count.limit`.
-    pub deliveries_max: i16,
-    /// `share.partition.max.record.locks`: with this many unfinished records, no new ones are acquired.
-    pub unfinished_max: i64,
-    /// Whether the group has a dead-letter topic.
-    pub has_dead_letters: bool,
-}
+use super::Rules;
+use super::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
+use super::progress::{Cause, GivenUp, Pending, Progress, UNFINISHED_MAX, Unfinished};
+use crate::groups::Partition;
 
 /// Identifies the share session that holds a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holder(pub u64);
+pub struct Holder {
+    /// Unique on this broker.
+    pub session: u64,
+    /// The same on all brokers. Only set for a member that takes its locks to the next leader.
+    pub member: Option<u32>,
+}
 
 /// A batch of the log.
 #[derive(Debug, Clone)]
@@ -57,6 +55,8 @@ pub struct Demand {
     pub bytes: u64,
     /// Whether `records` is exact (KIP-1206). Otherwise it is rounded up to the end of a batch.
     pub is_record_limit: bool,
+    /// Records with more failed deliveries are left to other fetches.
+    pub failures_max: i16,
     /// Whether the fetch has acquired anything.
     pub has_records: bool,
 }
@@ -82,17 +82,6 @@ pub struct Acquisition {
     is_over: bool,
 }
 
-/// A record that waits for its dead letter (KIP-1191).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DeadLetter {
-    /// Its offset.
-    pub offset: i64,
-    /// How often it was delivered.
-    pub delivery_count: i16,
-    /// Why it is not delivered again.
-    pub cause: Cause,
-}
-
 /// Numbers of records, for metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -113,7 +102,18 @@ pub struct Counts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Available,
-    Acquired { holder: Holder, until_ms: i64 },
+    Acquired {
+        holder: Holder,
+        until_ms: i64,
+    },
+    /// Locked by an earlier leader, and not renewed here yet.
+    Inherited {
+        member: u32,
+        until_ms: i64,
+    },
+    BackingOff {
+        until_ms: i64,
+    },
     Archiving(Cause),
 }
 
@@ -139,11 +139,25 @@ impl Run {
     }
 
     fn deadline(&self) -> Option<i64> {
-        if let State::Acquired { until_ms, .. } = self.state { Some(until_ms) } else { None }
+        match self.state {
+            State::Acquired { until_ms, .. }
+            | State::Inherited { until_ms, .. }
+            | State::BackingOff { until_ms } => Some(until_ms),
+            State::Available | State::Archiving(_) => None,
+        }
+    }
+
+    fn belongs_to(&self, holder: Holder) -> bool {
+        self.is_held_by(holder)
+            || matches!(self.state, State::Inherited { member, .. } if Some(member) == holder.member)
+    }
+
+    fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Available | State::BackingOff { .. })
     }
 }
 
-/// The unfinished records of one partition in one share group. Times are milliseconds of any monotonic clock.
+/// The unfinished records of one partition in one share group. Times are milliseconds since 1970, and never fall.
 #[derive(Debug, Clone)]
 pub struct SharePartition {
     /// The current settings. They may change at any time.
@@ -155,16 +169,34 @@ pub struct SharePartition {
     runs: BTreeMap<i64, Run>,
     /// The number of records in `runs`.
     unfinished: i64,
+    given_up: GivenUp,
+    redriven: Vec<(Partition, i64)>,
     version: u64,
 }
 
 impl SharePartition {
-    /// Continues from stored progress, which must be valid. No record is locked.
-    pub fn new(progress: &Progress, rules: Rules) -> Self {
-        let (counts, next_offset, runs) = (Counts::default(), progress.next_offset, BTreeMap::new());
-        let mut partition = SharePartition { rules, counts, next_offset, runs, unfinished: 0, version: 0 };
-        for Unfinished { offsets, failures, archiving } in &progress.unfinished {
-            let state = archiving.map_or(State::Available, State::Archiving);
+    /// Continues from stored progress, which must be valid. Its locks start anew.
+    pub fn new(now_ms: i64, progress: &Progress, rules: Rules) -> Self {
+        let mut partition = SharePartition {
+            rules,
+            counts: Counts::default(),
+            next_offset: progress.next_offset,
+            runs: BTreeMap::new(),
+            unfinished: 0,
+            given_up: progress.given_up,
+            redriven: progress.redriven.clone(),
+            version: 0,
+        };
+        for Unfinished { offsets, failures, pending } in &progress.unfinished {
+            let state = match *pending {
+                // The clock of the earlier leader may have been ahead.
+                Pending::Backoff(until_ms) if until_ms > now_ms => {
+                    State::BackingOff { until_ms: until_ms.min(now_ms + rules.backoff_after(*failures)) }
+                }
+                Pending::Delivery | Pending::Backoff(_) => State::Available,
+                Pending::Member(member) => State::Inherited { member, until_ms: now_ms + rules.lock_ms },
+                Pending::Letter(cause) => State::Archiving(cause),
+            };
             partition.put(Run {
                 start: offsets.start,
                 end: offsets.end,
@@ -195,28 +227,42 @@ impl SharePartition {
     pub fn progress(&self) -> Progress {
         let mut unfinished: Vec<Unfinished> = Vec::new();
         for &Run { start, end, failures, state, .. } in self.runs.values() {
-            let archiving = if let State::Archiving(cause) = state { Some(cause) } else { None };
+            let pending = match state {
+                State::Available => Pending::Delivery,
+                State::Acquired { holder, .. } => holder.member.map_or(Pending::Delivery, Pending::Member),
+                State::Inherited { member, .. } => Pending::Member(member),
+                State::BackingOff { until_ms } => Pending::Backoff(until_ms),
+                State::Archiving(cause) => Pending::Letter(cause),
+            };
             match unfinished.last_mut() {
                 Some(last)
-                    if (last.offsets.end, last.failures, last.archiving) == (start, failures, archiving) =>
+                    if (last.offsets.end, last.failures, last.pending) == (start, failures, pending) =>
                 {
                     last.offsets.end = end;
                 }
-                _ => unfinished.push(Unfinished { offsets: start..end, failures, archiving }),
+                _ => unfinished.push(Unfinished { offsets: start..end, failures, pending }),
             }
         }
-        Progress { unfinished, ..Progress::at(self.next_offset) }
+        Progress {
+            unfinished,
+            given_up: self.given_up,
+            redriven: self.redriven.clone(),
+            ..Progress::at(self.next_offset)
+        }
     }
 
     /// Returns the lowest offset that can be acquired once the log has it.
     pub fn first_available(&self) -> Option<i64> {
-        self.available_from(0).map(|run| run.start)
+        self.available_from(0, i16::MAX).map(|run| run.start)
     }
 
     /// Returns the offset whose batch to [`offer`](Self::offer) next; `None` if the acquisition is complete.
     pub fn wanted(&self, demand: &Demand, acquisition: &Acquisition) -> Option<i64> {
         let is_open = (demand.records > 0 || acquisition.isolated_end.is_some()) && !acquisition.is_over;
-        is_open.then(|| self.available_from(acquisition.position)).flatten().map(|run| run.start)
+        is_open
+            .then(|| self.available_from(acquisition.position, demand.failures_max))
+            .flatten()
+            .map(|run| run.start)
     }
 
     /// Acquires the available records of a batch, and returns whether the response needs the batch.
@@ -230,17 +276,20 @@ impl SharePartition {
         acquisition: &mut Acquisition,
     ) -> bool {
         let Range { start, end } = batch.offsets;
-        self.counts.removed += self.skip(acquisition.position..start);
+        let failures_max = demand.failures_max;
+        if let Some(wanted) = self.available_from(acquisition.position, failures_max) {
+            self.remove(now_ms, wanted.start..start);
+        }
         acquisition.position = end;
         if batch.content != Content::Records {
             let skipped = self.skip(start..end);
-            self.counts.removed += if batch.content == Content::Removed { skipped } else { 0 };
+            self.count_removed(now_ms, if batch.content == Content::Removed { skipped } else { 0 });
             return false;
         }
         let fits = !demand.has_records || batch.bytes <= demand.bytes;
         let mut position = start;
         while !acquisition.is_over
-            && let Some(mut run) = self.available_from(position).filter(|run| run.start < end)
+            && let Some(mut run) = self.available_from(position, failures_max).filter(|run| run.start < end)
         {
             if !demand.has_records
                 && let Some(count) = self.halve(&mut run)
@@ -258,8 +307,8 @@ impl SharePartition {
             self.lock(now_ms, Run { end: position, ..run }, demand, acquisition);
         }
         // Later batches must not overtake what is left of this one.
-        acquisition.is_over |=
-            self.next_offset < end || self.available_from(position).is_some_and(|run| run.start < end);
+        acquisition.is_over |= self.next_offset < end
+            || self.available_from(position, failures_max).is_some_and(|run| run.start < end);
         let is_needed = position > start;
         demand.bytes = demand.bytes.saturating_sub(if is_needed { batch.bytes } else { 0 });
         is_needed
@@ -324,6 +373,7 @@ impl SharePartition {
         for range in acquired {
             for run in self.take(range.offsets.clone(), &|run| run.is_held_by(holder)) {
                 self.put(Run { state: State::Available, ..run });
+                self.version += 1;
             }
         }
     }
@@ -342,24 +392,23 @@ impl SharePartition {
         for (offsets, _) in &acknowledgements.0 {
             let mut offset = offsets.start.max(log_start);
             while offset < offsets.end {
-                let run =
-                    self.runs_from(offset).next().filter(|run| run.start <= offset && run.is_held_by(holder));
+                let run = self.run_at(offset).filter(|run| run.belongs_to(holder));
                 offset = run.ok_or(AcknowledgeError::NotHeld(offset))?.end;
             }
         }
         for (offsets, kind) in &acknowledgements.0 {
-            for run in self.take(offsets.clone(), &|run| run.is_held_by(holder)) {
+            for run in self.take(offsets.clone(), &|run| run.belongs_to(holder)) {
                 let count = run.count() as u64;
                 match kind {
-                    AcknowledgeType::Gap => self.counts.removed += count,
+                    AcknowledgeType::Gap => self.count_removed(now_ms, count),
                     AcknowledgeType::Accept => self.counts.accepted += count,
                     AcknowledgeType::Release => {
                         self.counts.released += count;
-                        self.fail(run);
+                        self.fail(now_ms, run);
                     }
                     AcknowledgeType::Reject => {
                         self.counts.rejected += count;
-                        self.archive(run, Cause::Rejected);
+                        self.archive(now_ms, run, Cause::Rejected);
                     }
                     AcknowledgeType::Renew => self.put(Run { state: self.lock_of(holder, now_ms), ..run }),
                 }
@@ -370,71 +419,90 @@ impl SharePartition {
     }
 
     /// Releases all records of a session that has closed.
-    pub fn release_all(&mut self, holder: Holder) {
+    pub fn release_all(&mut self, now_ms: i64, holder: Holder) {
         for run in self.take(0..i64::MAX, &|run| run.is_held_by(holder)) {
             self.counts.released += run.count() as u64;
-            self.fail(run);
+            self.fail(now_ms, run);
         }
     }
 
-    /// Returns when the next lock expires.
+    /// Returns when the next lock or back-off ends.
     pub fn next_deadline(&self) -> Option<i64> {
         self.runs.values().filter_map(Run::deadline).min()
     }
 
-    /// Releases the records whose locks have expired.
+    /// Returns whether no record is locked or waits for its dead letter.
+    pub fn is_at_rest(&self) -> bool {
+        self.runs.values().all(Run::is_waiting)
+    }
+
+    /// Returns whether a record is available that must be alone in its consumer.
+    pub fn has_last_delivery(&self) -> bool {
+        self.runs
+            .values()
+            .any(|run| run.state == State::Available && run.failures > self.rules.shared_failures_max())
+    }
+
+    /// Ends the locks and back-offs whose time is over.
     pub fn expire(&mut self, now_ms: i64) {
         for run in self.take(0..i64::MAX, &|run| run.deadline().is_some_and(|until_ms| until_ms <= now_ms)) {
-            self.counts.expired += run.count() as u64;
-            self.fail(run);
+            if let State::Acquired { .. } = run.state {
+                self.counts.expired += run.count() as u64;
+                self.fail(now_ms, run);
+            } else {
+                // An inherited lock costs no delivery: the earlier leader may never have sent the record.
+                self.put(Run { state: State::Available, ..run });
+                self.version += 1;
+            }
         }
     }
 
     /// Finishes the records below the start of the log. Members keep those that they hold.
-    pub fn remove_below(&mut self, log_start: i64) {
-        self.counts.removed += self.skip(0..log_start);
+    pub fn remove_below(&mut self, now_ms: i64, log_start: i64) {
+        self.remove(now_ms, 0..log_start);
     }
 
-    /// Returns the records that wait for their dead letters, in ascending order.
-    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
-        let letters = |&Run { start, end, failures, state, .. }: &Run| {
-            let State::Archiving(cause) = state else { return None };
-            Some((start..end).map(move |offset| DeadLetter { offset, delivery_count: failures, cause }))
-        };
-        self.runs.values().filter_map(letters).flatten()
+    fn remove(&mut self, now_ms: i64, offsets: Range<i64>) {
+        let count = self.skip(offsets);
+        self.count_removed(now_ms, count);
     }
 
-    /// Finishes the records of dead letters that are committed.
-    pub fn dead_letters_written(&mut self, letters: &[DeadLetter]) {
-        for letter in letters {
-            self.take(letter.offset..letter.offset + 1, &|run| matches!(run.state, State::Archiving(_)));
-        }
-        self.version += 1;
+    fn count_removed(&mut self, now_ms: i64, count: u64) {
+        self.counts.removed += count;
+        self.given_up.add_removed(now_ms, count);
     }
 
     /// Ends a delivery that has failed.
-    fn fail(&mut self, run: Run) {
+    fn fail(&mut self, now_ms: i64, run: Run) {
         self.version += 1;
-        if run.failures < self.rules.deliveries_max - 1 {
-            return self.put(Run { failures: run.failures + 1, state: State::Available, ..run });
+        if run.failures >= self.rules.deliveries_max - 1 {
+            self.counts.exhausted += run.count() as u64;
+            return self.archive(now_ms, run, Cause::DeliveryLimit);
         }
-        self.counts.exhausted += run.count() as u64;
-        self.archive(run, Cause::DeliveryLimit);
+        let failures = run.failures + 1;
+        let state = match self.rules.backoff_after(failures) {
+            0 => State::Available,
+            wait_ms => {
+                // Rounded up, so that records that fail one after the other form one run.
+                let step_ms = (wait_ms / 10).max(1);
+                State::BackingOff { until_ms: (now_ms + wait_ms + step_ms - 1) / step_ms * step_ms }
+            }
+        };
+        self.put(Run { failures, state, ..run });
     }
 
-    fn archive(&mut self, run: Run, cause: Cause) {
+    fn archive(&mut self, now_ms: i64, run: Run, cause: Cause) {
         if self.rules.has_dead_letters {
             self.put(Run { failures: run.failures.saturating_add(1), state: State::Archiving(cause), ..run });
+        } else {
+            self.given_up.dropped += run.count() as u64;
+            self.given_up.last_at_ms = now_ms;
         }
     }
 
-    /// Finishes the available records at `offsets` without a delivery, and returns their number.
+    /// Finishes the waiting records at `offsets` without a delivery, and returns their number.
     fn skip(&mut self, offsets: Range<i64>) -> u64 {
-        let mut count = self
-            .take(offsets.clone(), &|run| run.state == State::Available)
-            .iter()
-            .map(Run::count)
-            .sum::<i64>();
+        let mut count = self.take(offsets.clone(), &Run::is_waiting).iter().map(Run::count).sum::<i64>();
         if offsets.contains(&self.next_offset) {
             count += offsets.end - self.next_offset;
             self.next_offset = offsets.end;
@@ -452,8 +520,9 @@ impl SharePartition {
     }
 
     /// Returns the first available records from `offset` on. Those that were never acquired form an endless run.
-    fn available_from(&self, offset: i64) -> Option<Run> {
-        let known = self.runs_from(offset).find(|run| run.state == State::Available);
+    fn available_from(&self, offset: i64, failures_max: i16) -> Option<Run> {
+        let known =
+            self.runs_from(offset).find(|run| run.state == State::Available && run.failures <= failures_max);
         let new = Run {
             start: self.next_offset,
             end: i64::MAX,
@@ -463,6 +532,10 @@ impl SharePartition {
         };
         let new = (self.unfinished < self.unfinished_max()).then_some(new);
         known.map(|run| Run { start: run.start.max(offset), ..*run }).or(new)
+    }
+
+    fn run_at(&self, offset: i64) -> Option<&Run> {
+        self.runs_from(offset).next().filter(|run| run.start <= offset)
     }
 
     /// Returns the runs that end after `offset`.

@@ -1,0 +1,49 @@
+//! The settings of a group that apply to its records, and what follows from them.
+
+/// Each back-off is this many times as long as the one before.
+const BACKOFF_FACTOR: i64 = 4;
+/// A member is failing once it has released this many records without accepting one.
+const FAILING_FROM: i64 = 3;
+
+/// The settings of the group that apply to its records.
+#[derive(Debug, Clone, Copy)]
+pub struct Rules {
+    /// `share.record.lock.duration.ms`.
+    pub lock_ms: i64,
+    /// `share.delivery.count.limit`.
+    pub deliveries_max: i16,
+    /// `share.partition.max.record.locks`: with this many unfinished records, no new ones are acquired.
+    pub unfinished_max: i64,
+    /// Whether the group has a dead-letter topic.
+    pub has_dead_letters: bool,
+    /// `headwater.retry.backoff.ms`.
+    pub backoff_ms: i64,
+    /// `headwater.retry.backoff.max.ms`.
+    pub backoff_ms_max: i64,
+}
+
+impl Rules {
+    /// Returns how long a record waits after this many failed deliveries.
+    pub(super) fn backoff_after(&self, failures: i16) -> i64 {
+        let factor = BACKOFF_FACTOR.saturating_pow((failures - 1).max(0) as u32);
+        self.backoff_ms.saturating_mul(factor).min(self.backoff_ms_max.max(self.backoff_ms))
+    }
+
+    /// Returns the most failures of a record that may share its consumer with others. A first retry always may.
+    pub fn shared_failures_max(&self) -> i16 {
+        (self.deliveries_max - 2).max(1)
+    }
+
+    /// Returns whether a member is failing, if it has released this many records since it last accepted one.
+    pub fn is_failing(&self, releases: i64) -> bool {
+        self.backoff_ms > 0 && releases >= FAILING_FROM
+    }
+
+    /// Returns the most failures of a record for a failing member, while another member is not failing.
+    ///
+    /// A broken worker is always free, so it would get every retry, however long the back-off. It therefore gets a
+    /// retry only after a pause, to show that it has recovered, and never a last delivery.
+    pub fn failures_max_while_failing(&self, since_release_ms: i64) -> i16 {
+        if since_release_ms < self.backoff_after(2) { 0 } else { self.deliveries_max - 2 }
+    }
+}
