@@ -54,9 +54,9 @@ pub(super) fn security_key(name: &str) -> Result<&'static Key, ConfigError> {
 pub(super) fn unknown_key(name: &str) -> ConfigError {
     let reason = match name.to_ascii_lowercase() {
         // A placeholder in place of a password would become the password.
-        name if name.starts_with("config.providers") => {
-            "placeholders are not resolved".with_hint("replace each `${…}` with its value")
-        }
+        name if name.starts_with("config.providers") => "placeholders are not resolved".with_hint(
+            "replace each `${…}` with its value, or use `--from-env` with a variable `KAFKA_…_FILE`",
+        ),
         name if configures_security(&name) || starts_with_any(&name, &SIMILAR_KEYS) => {
             "it is unknown here, and ignoring a security setting is not safe"
                 .with_hint("check its spelling, or remove it")

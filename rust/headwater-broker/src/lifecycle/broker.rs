@@ -59,7 +59,7 @@ use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::lifecycle::node::Node;
 use crate::lifecycle::recovery::{self, RecoveryWatch};
-use crate::lifecycle::{certificates, copies, last_run, slow_start};
+use crate::lifecycle::{certificates, copies, initial_topics, last_run, slow_start};
 use crate::metrics::Metrics;
 use crate::network::{Entrance, accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
@@ -119,6 +119,7 @@ impl Broker {
                 "accepted settings that have no effect on this broker"
             );
         }
+        initial_topics::declared(&config)?;
         let security = Security::load(&env, &config).await?;
         certificates::check_at_start(&security, &config)?;
         let entrance = Arc::new(Entrance::new(env.clone(), &config, security));
@@ -251,6 +252,7 @@ async fn start_in(
         return Err(error);
     }
     Box::pin(create_initial_users(&node, &entrance.security)).await;
+    Box::pin(initial_topics::create(&node, is_new)).await;
     entrance.security.warn_of_mismatch(&node.config, &node.cluster.controller.image().access);
     node.startup.finish();
     entrance.open_to_clients();

@@ -5,6 +5,7 @@
 mod broker;
 mod certificates;
 mod copies;
+mod initial_topics;
 mod joining;
 mod last_run;
 mod membership;

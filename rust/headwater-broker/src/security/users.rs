@@ -15,7 +15,7 @@ pub(crate) fn credentials(access: &Access, user: &str) -> Vec<ScramCredential> {
     verifiers.filter_map(|verifier| ScramCredential::parse(&verifier.0)).collect()
 }
 
-/// Reads the setting. Each element is `NAME:PASSWORD` or `NAME:VERIFIER`.
+/// Reads the setting. Each element or line is `NAME:PASSWORD` or `NAME:VERIFIER`.
 pub(super) fn initial(
     env: &Env,
     config: &BrokerConfig,
@@ -26,7 +26,7 @@ pub(super) fn initial(
         expected: "a list of NAME:PASSWORD or NAME:VERIFIER".to_owned(),
     };
     let mut users = Vec::new();
-    for element in elements(&config.text(SETTING).unwrap_or_default()) {
+    for element in config.text(SETTING).unwrap_or_default().lines().flat_map(elements) {
         let entry = element.split_once(':').filter(|(user, secret)| !user.is_empty() && !secret.is_empty());
         let (user, secret) = entry.ok_or_else(invalid)?;
         let credentials = match secret.starts_with("SCRAM-SHA-") {
