@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 22] = [
+const LAYERS: [(&str, u8); 23] = [
     ("headwater-macros", 0),
     ("headwater-env", 0),
     ("headwater-error", 0),
@@ -32,6 +32,7 @@ const LAYERS: [(&str, u8); 22] = [
     ("headwater-doctor", 4),
     ("headwater-arrow", 4),
     ("headwater-http", 5),
+    ("headwater", 5),
     ("headwater-cli", 6),
     ("headwater-python", 7),
 ];
