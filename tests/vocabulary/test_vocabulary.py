@@ -100,7 +100,7 @@ def cli(capfd: pytest.CaptureFixture[str]) -> Calls:
         command = unread.pop()
         assert _headwater.run_cli([*command.split(), "-h"]) == 0
         text = capfd.readouterr().out
-        listed = text.partition("Commands:\n")[2].partition("\n\n")[0]
+        listed = "".join(re.findall(r"[Cc]ommands:\n((?:.+\n)+)", text))
         unread += [f"{command} {name}".strip() for name in re.findall(r"^  (\S+)", listed, re.M)]
         options = re.findall(r"^  (?:-(\w),|   ) --([\w-]+)(?: \[?<(.*?)>)?", text, re.M)
         calls[command] = {name.replace("-", "_"): value for *names, value in options for name in names if name}

@@ -7,6 +7,31 @@ use clap::{Parser, Subcommand};
 use crate::commands;
 use crate::options::examples;
 
+/// The headings of the main help text, with their commands.
+const SUBJECTS: [(&str, &[&str]); 7] = [
+    ("Server", &["start", "console"]),
+    ("Topic", &["topic", "produce", "consume", "group", "schema"]),
+    ("Analytics and integration", &["sql", "export", "connect"]),
+    ("Cluster", &["cluster", "config"]),
+    ("Security", &["secure", "user", "acl", "quota"]),
+    ("Backup and disaster recovery", &["backup", "restore", "clone", "mirror"]),
+    ("Troubleshooting", &["doctor", "verify", "repair"]),
+];
+
+/// Lists the commands by subject in the help text. clap has headings only for options.
+pub(crate) fn with_subjects(root: clap::Command) -> clap::Command {
+    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (subject, names) in SUBJECTS {
+        template += &format!("\n{header}{subject} commands:{header:#}\n");
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            template += &format!("  {literal}{name:7}{literal:#}  {about}\n");
+        }
+    }
+    root.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
+}
+
 #[derive(Debug, Parser)]
 #[command(
     name = "headwater",
@@ -17,7 +42,8 @@ use crate::options::examples;
         including Apache Kafka; `verify`, `repair` and `export --data` use the data directory of a stopped \
         server.\n\n\
         Data goes to stdout, everything else to stderr. Exit codes: 0 success, 1 failure, 2 invalid usage, \
-        130 interrupted; `cluster status` and `doctor` have two more.",
+        130 interrupted. `cluster status` exits with 3 if the cluster is degraded and 4 if it is unavailable; `doctor` \
+        exits with 3 for warnings and 4 for errors.",
     after_help = examples!(
         "headwater start --data ./data",
         "headwater topic create flights --partitions 6",

@@ -32,7 +32,8 @@ const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ClientFlags {
-    /// Bootstrap servers; one reachable server is enough [default: those of the file, or 127.0.0.1:9092]
+    /// Bootstrap servers; one reachable server is enough [default: `bootstrap.servers` from `--client-config-file`, or
+    /// 127.0.0.1:9092]
     #[arg(
         short,
         long,
@@ -65,7 +66,7 @@ pub(crate) struct ClientFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Source")]
 pub(crate) struct SourceFlags {
-    /// Bootstrap servers of the cluster to copy from [default: those of its file]
+    /// Bootstrap servers of the cluster to copy from [default: `bootstrap.servers` from `--source-config-file`]
     #[arg(short, long, value_name = "HOST:PORT[,…]")]
     source: Option<String>,
     /// Client settings for the source in a `client.properties` file, for example for TLS and SASL

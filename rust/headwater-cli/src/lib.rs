@@ -18,6 +18,7 @@ mod client_flags;
 mod commands;
 mod copying;
 mod dispatch;
+mod environment;
 mod escape;
 mod failure;
 mod http;
@@ -35,7 +36,7 @@ mod values;
 
 use std::ffi::OsString;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 pub use copying::copy_bound;
 pub use http::{HttpError, HttpOptions, NodeServer};
 pub use logging::log_to_stderr;
@@ -63,7 +64,8 @@ pub fn run(arguments: Vec<OsString>) -> i32 {
 /// Like [`run`], but returns a command that is implemented in Python instead of failing.
 pub fn run_or_hand_over(arguments: Vec<OsString>) -> Outcome {
     let arguments = std::iter::once(OsString::from("headwater")).chain(arguments);
-    match arguments::Arguments::try_parse_from(arguments) {
+    let matches = command().try_get_matches_from(arguments);
+    match matches.and_then(|mut matches| arguments::Arguments::from_arg_matches_mut(&mut matches)) {
         Ok(arguments) => dispatch::run(arguments),
         Err(error) => {
             // clap reports help and version as errors with code 0. Ignore a closed stdout.
@@ -75,5 +77,5 @@ pub fn run_or_hand_over(arguments: Vec<OsString>) -> Outcome {
 
 /// Returns the clap command tree, for shell completions and reference pages.
 pub fn command() -> clap::Command {
-    arguments::Arguments::command()
+    arguments::with_subjects(arguments::Arguments::command())
 }

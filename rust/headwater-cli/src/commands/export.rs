@@ -37,36 +37,36 @@ pub(crate) struct Export {
     /// Name of the topic
     topic: String,
     /// Directory to write, or `s3://BUCKET/PREFIX`
-    #[arg(short = 'o', long, value_name = "DIR")]
+    #[arg(short = 'o', long, value_name = "DIR", help_heading = "Target table")]
     to: String,
     /// `parquet`, `iceberg` or `delta` [default: that of the existing table, or `parquet`]
-    #[arg(long, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", help_heading = "Target table")]
     format: Option<String>,
     /// Iceberg catalog from `.pyiceberg.yaml`; `--to` is then `NAMESPACE.TABLE`
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "Target table")]
     catalog: Option<String>,
     /// Write a folder for each day (UTC) of this column; the time of the record is `__timestamp`, or `timestamp` in a
     /// raw table
-    #[arg(long, value_name = "COLUMN")]
+    #[arg(long, value_name = "COLUMN", help_heading = "Target table")]
     partition_by: Option<String>,
     /// Replace an existing local Parquet export instead of continuing it
-    #[arg(long)]
+    #[arg(long, help_heading = "Target table")]
     overwrite: bool,
     /// Keep the table up to date until Ctrl-C
-    #[arg(short, long, conflicts_with_all = ["end", "data"])]
+    #[arg(short, long, conflicts_with_all = ["end", "data"], help_heading = "Commits and maintenance")]
     follow: bool,
     /// Time between two commits while following [default: 1m]
-    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = parse_duration, help_heading = "Commits and maintenance")]
     #[serde(serialize_with = "crate::python::seconds")]
     commit_interval: Option<Duration>,
     /// Maximum number of records in one commit [default: 2000000, or all for a new local table without `--follow`]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", help_heading = "Commits and maintenance")]
     commit_records: Option<u64>,
     /// Merge small files into large ones
-    #[arg(long)]
+    #[arg(long, help_heading = "Commits and maintenance")]
     merge: bool,
-    /// Delete each day of `--partition-by` from the table this long after its end [default: never]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    /// Delete a day of `--partition-by` from the table when all of it is older than this [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, help_heading = "Commits and maintenance")]
     #[serde(serialize_with = "crate::python::seconds")]
     retention: Option<Duration>,
     /// Partitions to export [default: all]
@@ -75,45 +75,51 @@ pub(crate) struct Export {
         long,
         value_name = "N[,N…]",
         value_delimiter = ',',
-        value_parser = clap::value_parser!(i32).range(0..)
+        value_parser = clap::value_parser!(i32).range(0..),
+        help_heading = "Records to read"
     )]
     partitions: Option<Vec<i32>>,
     /// Columns to write, in this order; `__fields` selects all fields of typed values [default: all]
-    #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',', help_heading = "Records to read")]
     columns: Option<Vec<String>>,
     /// Where a new table starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition
     /// (`0:17,1:4`, or the `end_offsets` of `--json`), a date and time (UTC by default), or `@MILLISECONDS`
     /// [default: earliest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
     start: Option<ScanBound>,
-    /// Where to stop (exclusive), in the same forms [default: latest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    /// Where to stop (exclusive), in the forms of `--start` [default: latest]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
     end: Option<ScanBound>,
-    /// What to do if the topic lacks records: `fail`, `warn` and continue, or the losses to continue after, from
+    /// What to do if requested records no longer exist: `fail`, `warn` and continue, or a list of the causes to accept:
     /// `deleted,truncated,recreated,not-copied`
-    #[arg(long, value_name = "HOW", default_value = "fail")]
+    #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Records to read")]
     on_data_loss: OnDataLoss,
     /// Send the records that cannot be decoded to this topic, instead of the table
-    #[arg(long, value_name = "TOPIC")]
+    #[arg(long, value_name = "TOPIC", help_heading = "Typed values")]
     dead_letters: Option<String>,
     /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
     /// read_committed]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", help_heading = "Records to read")]
     isolation_level: Option<IsolationLevel>,
     /// Leave the values as bytes, in the column `value`
-    #[arg(long, conflicts_with = "decoded")]
+    #[arg(long, conflicts_with = "decoded", help_heading = "Typed values")]
     raw: bool,
     /// zstd compression level
-    #[arg(long, value_name = "LEVEL", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=22))]
+    #[arg(long, value_name = "LEVEL", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=22), help_heading = "Target table")]
     zstd_level: i32,
     /// Read the data directory of a stopped server instead of connecting to a running one
-    #[arg(short, long, value_name = "DIR")]
+    #[arg(short, long, value_name = "DIR", help_heading = "Reading without a server")]
     data: Option<PathBuf>,
     /// Read a backup in a directory or at `s3://BUCKET/PREFIX` instead of connecting to a server
-    #[arg(long, value_name = "LOCATION", conflicts_with = "data")]
+    #[arg(long, value_name = "LOCATION", conflicts_with = "data", help_heading = "Reading without a server")]
     backup: Option<String>,
     /// Read the backup as it was at a time, such as 2026-07-01T10:15Z, or at the manifest with this number
-    #[arg(long, value_name = "TIME|MANIFEST", requires = "backup")]
+    #[arg(
+        long,
+        value_name = "TIME|MANIFEST",
+        requires = "backup",
+        help_heading = "Reading without a server"
+    )]
     at: Option<String>,
     /// Print the summary as JSON
     #[arg(long)]

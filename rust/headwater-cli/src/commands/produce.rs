@@ -52,31 +52,31 @@ pub(crate) struct Produce {
     /// Name of the topic
     topic: String,
     /// Text between key and value; lines are split at its first occurrence
-    #[arg(short = 'K', long, value_name = "TEXT", value_parser = escape::separator, conflicts_with_all = ["json", "key"])]
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = escape::separator, conflicts_with_all = ["json", "key"], help_heading = "Input")]
     key_separator: Option<Unescaped>,
     /// Key of every record
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Records")]
     key: Option<String>,
     /// Header of every record; without `=` its value is null; may be repeated
-    #[arg(short = 'H', long = "header", visible_alias = "headers", value_name = "NAME=VALUE", value_parser = header)]
+    #[arg(short = 'H', long = "header", visible_alias = "headers", value_name = "NAME=VALUE", value_parser = header, help_heading = "Records")]
     headers: Vec<OwnedHeader>,
     /// Partition of every record
-    #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..), help_heading = "Records")]
     partition: Option<i32>,
     /// Timestamp of every record: `@MILLISECONDS` or a date and time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = timestamp)]
+    #[arg(long, value_name = "TIME", value_parser = timestamp, help_heading = "Records")]
     timestamp: Option<i64>,
     /// Compression codec: none, gzip, snappy, lz4 or zstd
-    #[arg(short = 'z', long, value_name = "CODEC", value_parser = codec)]
+    #[arg(short = 'z', long, value_name = "CODEC", value_parser = codec, help_heading = "Records")]
     compression: Option<Compression>,
     /// Send null for a key or value that is exactly this text
-    #[arg(short = 'Z', long, value_name = "TEXT", value_parser = escape::argument, conflicts_with = "json")]
+    #[arg(short = 'Z', long, value_name = "TEXT", value_parser = escape::argument, conflicts_with = "json", help_heading = "Input")]
     null: Option<Unescaped>,
     /// Byte that ends a line
-    #[arg(short = 'D', long, value_name = "BYTE", default_value = "\\n", value_parser = escape::delimiter)]
+    #[arg(short = 'D', long, value_name = "BYTE", default_value = "\\n", value_parser = escape::delimiter, help_heading = "Input")]
     delimiter: u8,
     /// Read each line as a JSON object
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Input")]
     json: bool,
     /// Do not print a summary
     #[arg(short, long)]

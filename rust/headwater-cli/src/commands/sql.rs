@@ -30,47 +30,52 @@ use crate::values::ValueFlags;
 pub(crate) struct Sql {
     /// Statements in DuckDB's SQL, separated by `;` [default: a prompt, or the statements from stdin]
     query: Option<String>,
-    /// `table`, `csv`, `json` (one object per line) or `parquet` [default: by the name of `--to`, or `table`]
-    #[arg(long, value_name = "FORMAT", value_parser = ["table", "csv", "json", "parquet"], hide_possible_values = true)]
+    /// `table`, `csv`, `json` (one object per line) or `parquet` [default: from the file extension of `--to`, or `table`]
+    #[arg(long, value_name = "FORMAT", value_parser = ["table", "csv", "json", "parquet"], hide_possible_values = true, help_heading = "Output")]
     format: Option<String>,
     /// Write the result of the last statement to this file, replacing it
-    #[arg(short = 'o', long, value_name = "FILE")]
+    #[arg(short = 'o', long, value_name = "FILE", help_heading = "Output")]
     to: Option<PathBuf>,
     /// An exported table that holds the history of its topic; may be repeated
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "Records to read")]
     lake: Vec<String>,
     /// Iceberg catalog from `.pyiceberg.yaml`; `--lake` is then `NAMESPACE.TABLE`
-    #[arg(long, value_name = "NAME", requires = "lake")]
+    #[arg(long, value_name = "NAME", requires = "lake", help_heading = "Records to read")]
     catalog: Option<String>,
     /// Where each topic starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition
     /// (`0:17,1:4`), a date and time (UTC by default), or `@MILLISECONDS` [default: earliest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
     start: Option<ScanBound>,
-    /// Where each topic ends (exclusive), in the same forms [default: latest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    /// Where each topic ends (exclusive), in the forms of `--start` [default: latest]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
     end: Option<ScanBound>,
-    /// What to do if the topic lacks records: `fail`, `warn` and continue, or the losses to continue after, from
+    /// What to do if requested records no longer exist: `fail`, `warn` and continue, or a list of the causes to accept:
     /// `deleted,truncated,recreated,not-copied`
-    #[arg(long, value_name = "HOW", default_value = "fail")]
+    #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Records to read")]
     on_data_loss: OnDataLoss,
     /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
     /// read_committed]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", help_heading = "Records to read")]
     isolation_level: Option<IsolationLevel>,
     /// Leave the values as bytes, in the column `value`
-    #[arg(long, conflicts_with = "decoded")]
+    #[arg(long, conflicts_with = "decoded", help_heading = "Typed values")]
     raw: bool,
     /// An option for one topic only, such as `orders:envelope=debezium` or `logs:raw=true`; may be repeated
-    #[arg(long, value_name = "TOPIC:OPTION=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "TOPIC:OPTION=VALUE", value_parser = key_value, help_heading = "Typed values")]
     topic_option: Vec<(String, String)>,
     /// Read the data directory of a stopped server instead of connecting to a running one
-    #[arg(short, long, value_name = "DIR")]
+    #[arg(short, long, value_name = "DIR", help_heading = "Reading without a server")]
     data: Option<PathBuf>,
     /// Read a backup in a directory or at `s3://BUCKET/PREFIX` instead of connecting to a server
-    #[arg(long, value_name = "LOCATION", conflicts_with = "data")]
+    #[arg(long, value_name = "LOCATION", conflicts_with = "data", help_heading = "Reading without a server")]
     backup: Option<String>,
     /// Read the backup as it was at a time, such as 2026-07-01T10:15Z, or at the manifest with this number
-    #[arg(long, value_name = "TIME|MANIFEST", requires = "backup")]
+    #[arg(
+        long,
+        value_name = "TIME|MANIFEST",
+        requires = "backup",
+        help_heading = "Reading without a server"
+    )]
     at: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]

@@ -1,7 +1,7 @@
 //! `headwater start`: runs a server in the foreground.
 //!
 //! The configuration is assembled and checked before the runtime starts, because it sets the number of runtime threads.
-//! Later sources override earlier ones: `--config FILE`, then each `-c`, then the other options.
+//! Later sources override earlier ones: `--config FILE`, `--from-env`, each `-c`, and then the other options.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,7 @@ use headwater_error::Explain;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::environment;
 use crate::failure::{Failure, print_to_stderr};
 use crate::http::HttpOptions;
 use crate::options::{examples, key_value};
@@ -49,24 +50,28 @@ pub(crate) struct Start {
     data: Option<PathBuf>,
     /// Address to listen on; port 0 picks a free port, an empty host means all interfaces [default: `listeners` of the
     /// configuration, else 127.0.0.1:9092]
-    #[arg(short, long, value_name = "HOST:PORT")]
+    #[arg(short, long, value_name = "HOST:PORT", help_heading = "Network")]
     listen: Option<String>,
     /// Address that clients should connect to [default: the listen address]
-    #[arg(short, long, value_name = "HOST:PORT")]
+    #[arg(short, long, value_name = "HOST:PORT", help_heading = "Network")]
     advertise: Option<String>,
     /// Addresses of the cluster's nodes, separated by commas. Start every node of a new cluster with the same list,
     /// which includes its own address. To join a running cluster, one address is enough
-    #[arg(short, long, value_name = "HOST:PORT,...")]
+    #[arg(short, long, value_name = "HOST:PORT,...", help_heading = "Cluster")]
     join: Option<String>,
     /// Id of this node in its cluster [default: assigned when it joins]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Cluster")]
     node_id: Option<i32>,
     /// Settings file, in the syntax of Kafka's server.properties. Relative paths of key and trust stores can also be
     /// relative to this file
-    #[arg(long = "config", value_name = "FILE")]
+    #[arg(long = "config", value_name = "FILE", help_heading = "Settings")]
     file: Option<PathBuf>,
-    /// Setting by its Kafka name; may be repeated, overrides the file
-    #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
+    /// Read settings from environment variables, which override the file: `KAFKA_NUM_PARTITIONS` sets `num.partitions`.
+    /// A variable that ends in `_FILE` names a file with the value
+    #[arg(long, help_heading = "Settings")]
+    from_env: bool,
+    /// Setting by its Kafka name; may be repeated, overrides the file and the environment
+    #[arg(short, value_name = "KEY=VALUE", value_parser = key_value, help_heading = "Settings")]
     config: Vec<(String, String)>,
     #[command(flatten)]
     http: HttpOptions,
@@ -93,6 +98,13 @@ impl Start {
             Some(path) => read_properties(path)?,
             None => settings_without_file(),
         };
+        if self.from_env {
+            pairs.extend(environment::settings()?);
+        } else if let Some(variable) = environment::first_variable() {
+            print_to_stderr(&format!(
+                "warning: ignoring variables such as `{variable}` without `--from-env`"
+            ));
+        }
         pairs.extend(self.config.iter().cloned());
         let is_set = |pairs: &[(String, String)], name: &str| pairs.iter().any(|(key, _)| key == name);
         if self.listen.is_some() || self.advertise.is_some() {

@@ -24,6 +24,14 @@ fn help_texts() {
 }
 
 #[test]
+fn every_command_is_listed_under_one_subject() {
+    let help = run(&["-h"]).ok();
+    for name in headwater_cli::command().get_subcommands().map(|command| command.get_name()) {
+        assert_eq!(help.text().matches(&format!("\n  {name} ")).count(), 1, "add `{name}` to `SUBJECTS`");
+    }
+}
+
+#[test]
 fn version_is_the_crate_version() {
     assert_eq!(run(&["--version"]).ok().text(), concat!("headwater ", env!("CARGO_PKG_VERSION"), "\n"));
 }

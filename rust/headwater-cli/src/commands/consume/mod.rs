@@ -66,14 +66,26 @@ pub(crate) struct Consume {
     /// Where to start: `earliest`, `latest`, an offset, `-COUNT` before the end, offsets by partition (`0:17,1:4`), a
     /// date and time, or `@MILLISECONDS`; with `--group`, only `earliest` or `latest`, for partitions without a
     /// committed offset
-    #[arg(long, value_name = "WHERE", default_value = "earliest", allow_negative_numbers = true)]
+    #[arg(
+        long,
+        value_name = "WHERE",
+        default_value = "earliest",
+        allow_negative_numbers = true,
+        help_heading = "Records to read"
+    )]
     start: ScanBound,
-    /// Where to stop (exclusive), in the same forms
-    #[arg(long, value_name = "WHERE", default_value = "latest", allow_negative_numbers = true, conflicts_with_all = ["follow", "group"])]
+    /// Where to stop (exclusive), in the forms of `--start`
+    #[arg(long, value_name = "WHERE", default_value = "latest", allow_negative_numbers = true, conflicts_with_all = ["follow", "group"], help_heading = "Records to read")]
     end: ScanBound,
-    /// What to do if the topic lacks records: `fail`, `warn` and continue, or the losses to continue after, from
+    /// What to do if requested records no longer exist: `fail`, `warn` and continue, or a list of the causes to accept:
     /// `deleted,truncated,recreated,not-copied`
-    #[arg(long, value_name = "HOW", default_value = "fail", conflicts_with = "group")]
+    #[arg(
+        long,
+        value_name = "HOW",
+        default_value = "fail",
+        conflicts_with = "group",
+        help_heading = "Records to read"
+    )]
     on_data_loss: OnDataLoss,
     /// Partitions to read [default: all]
     #[arg(
@@ -82,29 +94,30 @@ pub(crate) struct Consume {
         value_name = "N[,N…]",
         value_delimiter = ',',
         value_parser = clap::value_parser!(i32).range(0..),
-        conflicts_with = "group"
+        conflicts_with = "group",
+        help_heading = "Records to read"
     )]
     partitions: Vec<i32>,
     /// Stop after this many records
-    #[arg(short = 'n', long, value_name = "COUNT")]
+    #[arg(short = 'n', long, value_name = "COUNT", help_heading = "Records to read")]
     count: Option<u64>,
     /// Read as a member of this group
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Groups")]
     group: Option<String>,
     /// Take records as a member of this share group; a new group starts at `--start`, `earliest` or `latest`
-    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "end", "on_data_loss", "partitions"])]
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "end", "on_data_loss", "partitions"], help_heading = "Groups")]
     share_group: Option<String>,
     /// Keep waiting for new records
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Records to read")]
     follow: bool,
     /// How to print a record; `--help` lists the placeholders
-    #[arg(long, value_name = "FORMAT", default_value = "%v\\n", value_parser = Format::parse)]
+    #[arg(long, value_name = "FORMAT", default_value = "%v\\n", value_parser = Format::parse, help_heading = "Output")]
     format: Format,
     /// What to print for a key or value that is null
-    #[arg(short = 'Z', long, value_name = "TEXT", default_value = "", value_parser = escape::argument)]
+    #[arg(short = 'Z', long, value_name = "TEXT", default_value = "", value_parser = escape::argument, help_heading = "Output")]
     null: Unescaped,
     /// Print one JSON object per line
-    #[arg(short, long, conflicts_with_all = ["format", "null"])]
+    #[arg(short, long, conflicts_with_all = ["format", "null"], help_heading = "Output")]
     json: bool,
     #[command(flatten)]
     formats: FormatFlags,

@@ -1,0 +1,61 @@
+//! Broker settings from environment variables, named as in the `apache/kafka` image.
+//!
+//! They are only read on request: outside a container, variables such as `KAFKA_COMPRESSION_TYPE` and
+//! `KAFKA_SASL_PASSWORD` usually belong to a client.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use headwater_broker::config::broker_key;
+
+use crate::failure::Failure;
+use crate::input::read_file_blocking;
+
+/// A variable with this suffix names a file that contains the value. No setting ends in `.file`.
+const FILE_SUFFIX: &str = "_FILE";
+const FILE_BYTES_MAX: usize = 1 << 20;
+
+/// Returns the settings in the environment of this process.
+pub(crate) fn settings() -> Result<BTreeMap<String, String>, Failure> {
+    let mut settings = BTreeMap::new();
+    for (variable, value) in std::env::vars_os() {
+        let variable = variable.to_string_lossy();
+        let Some(key) = setting_name(&variable) else { continue };
+        let value = match variable.ends_with(FILE_SUFFIX) {
+            true => read_value(Path::new(&value)),
+            false => value.into_string().map_err(|_| "the value is not UTF-8".to_owned()),
+        };
+        let value = value.map_err(|why| Failure::usage(format!("`{variable}`: {why}")))?;
+        if settings.insert(key, value).is_some() {
+            let plain = variable.trim_end_matches(FILE_SUFFIX);
+            return Err(Failure::usage(format!("both `{plain}` and `{plain}{FILE_SUFFIX}` are set"))
+                .hint("remove one of them"));
+        }
+    }
+    Ok(settings)
+}
+
+/// Returns the first variable that names a setting of the broker.
+pub(crate) fn first_variable() -> Option<String> {
+    let variables = std::env::vars_os().filter_map(|(variable, _)| variable.into_string().ok());
+    variables.filter(|variable| setting_name(variable).is_some_and(|key| broker_key(&key).is_some())).min()
+}
+
+fn setting_name(variable: &str) -> Option<String> {
+    let name = variable.strip_prefix("KAFKA_")?;
+    let name = name.strip_suffix(FILE_SUFFIX).unwrap_or(name);
+    let is_for_java = name.ends_with("OPTS") || name.starts_with("JMX_") || name.contains("LOG4J");
+    (!is_for_java).then(|| name.to_ascii_lowercase().replace("___", "-").replace('_', ".").replace("..", "_"))
+}
+
+fn read_value(path: &Path) -> Result<String, String> {
+    let shown = path.display();
+    let bytes = read_file_blocking(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("cannot read `{shown}`: {error}"))?;
+    let text = String::from_utf8(bytes).map_err(|_| format!("`{shown}` is not UTF-8"))?;
+    match text.trim_end_matches(['\r', '\n']) {
+        // An empty security setting counts as not set.
+        "" => Err(format!("`{shown}` is empty")),
+        value => Ok(value.to_owned()),
+    }
+}
