@@ -55,9 +55,9 @@ const MEMORY_BYTES_BASE: usize = 24 << 20;
 /// The further memory for each byte of the input.
 const MEMORY_BYTES_PER_BYTE: usize = 256;
 
-/// Reads a backup with a forged manifest and data object.
+/// Reads a backup with a forged manifest, index and data.
 pub fn backup(input: &[u8]) {
-    forged::read(input);
+    forged::read(&[input]);
 }
 
 /// Runs a target, and panics if it holds more memory than its input justifies.

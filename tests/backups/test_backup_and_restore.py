@@ -88,8 +88,13 @@ def running(*arguments: str) -> Iterator[subprocess.Popen[bytes]]:
             process.kill()
 
 
+def warnings(restored: headwater.copies.Progress) -> tuple[str, ...]:
+    """Returns the warnings without the one for a recovery point that is not exact."""
+    return tuple(one for one in restored.warnings if not one.startswith("groups may repeat work"))
+
+
 def stored_records(location: Path) -> int:
-    has_begun = any(location.glob("manifests/*.json"))
+    has_begun = any(location.glob("manifests/*"))
     return sum(topic.records for topic in headwater.describe_backup(location).topics) if has_begun else 0
 
 
@@ -108,7 +113,9 @@ def test_rounds_and_an_earlier_time(
 
     assert headwater.restore(location, target).records == 180
     assert log(target) == log(source)
-    headwater.restore(location, source, topics="t", at=first.time, prefix="early-")
+    point = headwater.restore(location, source, topics="t", at=first.time, prefix="early-").recovery_point
+    assert point
+    assert ((point.time_ms, point.exact), point.records_beyond, point.kept) == (first.recovery_point, 90, False)
     assert log(source, "early-t") == early
 
 
@@ -145,7 +152,7 @@ def test_a_secured_cluster_is_restored_without_its_credentials(tmp_path: Path, t
     with headwater.Broker(secure=True) as new, headwater.Admin(new) as admin:
         headwater.restore(location, new, topics="t", prefix="only-", groups=())
         assert (admin.describe_acls(), admin.list_group_offsets("a/b")) == ([], {})
-        (warning,) = headwater.restore(location, new).warnings
+        (warning,) = warnings(headwater.restore(location, new))
         assert "users are missing: alice" in warning
         assert administration(admin) == expected
         assert rows(new, "t", value_format="avro") == records
@@ -200,7 +207,7 @@ def test_a_queue_continues_at_its_start(source: headwater.Broker, target: headwa
             next(iter(consumer))
         admin.alter_group_offsets("workers", {("t", 0): 2})
     headwater.backup(tmp_path, source)
-    assert headwater.restore(tmp_path, target).warnings == (
+    assert warnings(headwater.restore(tmp_path, target)) == (
         "the share group `workers` gets all records after its start offsets, even finished ones",
     )
     with headwater.Admin(target) as admin, headwater.ShareConsumer(target, "t", group="workers") as consumer:
@@ -231,9 +238,10 @@ def test_the_commands_continue_after_ctrl_c_and_report_damage(source: Any, targe
         assert (json.loads(process.communicate()[0])["records"], process.returncode) == (90 - first, 0)
     restored: Any = headwater_json("restore", str(tmp_path), "-b", target.bootstrap_servers)
     assert (restored["records"], restored["topics"][0]["state"]) == (90, "promoted")
+    assert restored["recovery_point"]["records_beyond"] == 0
     assert log(target) == log(source)
 
-    next(tmp_path.glob("data/*/*")).unlink()
+    next(tmp_path.glob("data/*")).unlink()
     checked = command("backup", "check", str(tmp_path), "--json", check=False)
     assert checked.returncode == 1
     assert "is missing" in json.loads(checked.stdout)["problems"][0]
@@ -265,6 +273,8 @@ def test_mistakes(source: headwater.Broker, tmp_path: Path) -> None:
         "no topic to restore": {"topics": "typo*"},
         "is empty": {"topics": []},
         "keeps its names": {"prefix": "x"},
+        "`keep` or `discard`": {"beyond": "all"},
+        "belongs to no selected topic": {"topic_ids": "typo"},
         "no manifest 99": {"at": 99},
         "(?s)exists.*`prefix` or `rename`": {},
     }
@@ -295,7 +305,7 @@ def test_apache_kafka_is_restored_from_s3(s3: str, target: headwater.Broker, tmp
         expected = log(source), current(source, "keys")
     finally:
         kafka.run("stop")
-    assert headwater.restore(location, target).warnings == ()
+    assert warnings(headwater.restore(location, target)) == ()
     assert (log(target), current(target, "keys")) == expected
     with headwater.Admin(target) as admin:
         assert (admin.list_group_offsets("g"), admin.describe_client_quotas()) == (offsets, quotas)

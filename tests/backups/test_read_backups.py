@@ -52,7 +52,7 @@ class Saved:
         return sorted(table["n"].to_pylist())
 
     def objects(self) -> set[Path]:
-        return set(Path(self.location).glob("data/*/*"))
+        return set(Path(self.location).glob("data/*"))
 
     def assert_same(self, **options: Any) -> None:
         ours, theirs = (headwater.scan(self.topic, target, **options) for target in (self.location, self.broker))
@@ -130,6 +130,17 @@ def test_a_scan_keeps_its_manifest(saved: Saved) -> None:
         assert headwater.scan(saved.topic, headwater.Snapshot(saved.location, at=at)).count() == 4
     query = f'SELECT count(*) AS n FROM "{saved.topic}"'
     assert command("sql", query, "--backup", saved.location, "--at", first.manifest, "--format", "csv") == "n\n4\n"
+
+
+def test_a_snapshot_outlasts_the_merging_of_its_objects(saved: Saved) -> None:
+    first, [small] = saved.save(range(4)), saved.objects()
+    for n in range(4, 12):
+        saved.save(range(n, n + 1))
+    assert not small.exists()
+    for snapshot in (first, pickle.loads(pickle.dumps(first))):
+        assert pa.table(headwater.scan(saved.topic, snapshot)).num_rows == 4
+    saved.assert_same()
+    saved.assert_same(start=f"@{TIME_MS + 3}", end=f"@{TIME_MS + 8}")
 
 
 def test_an_export_continues_from_the_backup_and_from_the_broker(saved: Saved, tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from headwater.copies._backup import (
     BackupCheck,
     BackupDescription,
     StoredPartition,
+    StoredPoint,
     StoredTopic,
     backup,
     check_backup,
@@ -16,7 +17,7 @@ from headwater.copies._backup import (
     restore,
 )
 from headwater.copies._clusters import Mirror, clone, cloned_broker, promote, status, unlock
-from headwater.copies._progress import AbortedTransaction, Gap, MirrorPartition, MirrorStatus, Progress, RecoveryPoint
+from headwater.copies._progress import AbortedTransaction, Gap, MirrorPartition, MirrorStatus, Progress, RecoveryPoint, RestoredPoint
 
 __all__ = [
     "AbortedTransaction",
@@ -29,7 +30,9 @@ __all__ = [
     "MirrorStatus",
     "Progress",
     "RecoveryPoint",
+    "RestoredPoint",
     "StoredPartition",
+    "StoredPoint",
     "StoredTopic",
     "backup",
     "check_backup",

@@ -58,6 +58,18 @@ class StoredTopic(NamedTuple):
     partitions: tuple[StoredPartition, ...]
 
 
+class StoredPoint(NamedTuple):
+    """A recovery point in a backup.
+
+    Attributes:
+        time_ms: when it was taken, in ms since 1970.
+        exact: whether it splits no transaction.
+    """
+
+    time_ms: int
+    exact: bool
+
+
 class BackupDescription(NamedTuple):
     """What a backup holds at one manifest.
 
@@ -66,9 +78,10 @@ class BackupDescription(NamedTuple):
         cluster_id: the id of the cluster that was backed up.
         manifest: the number of the manifest, for `restore` and `Snapshot`.
         time_ms: when the cluster was in this state, in ms since 1970.
-        complete: whether the manifest ends a round that reached all parts of the cluster.
+        complete: whether the manifest ends a round that has stored everything, so that no partition has stopped.
+        recovery_point: the last one that all topics have reached, or None.
         objects: the number of data objects.
-        size_bytes: their size.
+        size_bytes: the size of all topics.
         topics: sorted by name, including deleted ones.
         groups: the groups with offsets.
         schemas: the number of schema versions.
@@ -82,6 +95,7 @@ class BackupDescription(NamedTuple):
     manifest: int
     time_ms: int
     complete: bool
+    recovery_point: StoredPoint | None
     objects: int
     size_bytes: int
     topics: tuple[StoredTopic, ...]
@@ -196,7 +210,9 @@ def restore(
     cluster: ClusterLike,
     *,
     topics: str | Collection[str] | None = None,
+    topic_ids: str | Collection[str] = (),
     at: date | str | int | None = None,
+    beyond: Literal["keep", "discard"] = "discard",
     start: Position | None = None,
     exclude: str | Collection[str] = (),
     groups: str | Collection[str] = "*",
@@ -223,8 +239,11 @@ def restore(
         cluster: a Headwater cluster with any number of nodes.
         topics: names or patterns; default: the whole cluster, with its settings, quotas and ACLs. A
             deleted topic is only restored by its name.
-        at: the number of a manifest, or a time; default: the newest manifest. A time selects the last manifest before
-            it, and the batches of the next round up to the first with a later timestamp in each partition.
+        topic_ids: which topics to restore if the backup has several with one name. `describe_backup` lists the ids.
+        at: a time, or the number of a manifest. Records and groups return to the last recovery point before it;
+            default: the last one of all. `recovery_point` of the result describes it.
+        beyond: "discard" leaves the records beyond that point in the backup. "keep" restores them up to `at`, so that
+            groups may repeat work.
         groups: names or patterns of the groups whose offsets are restored. They are never ahead of the records.
         on_data_loss: at a gap or a damaged object, "fail" stops the partition, and "warn" restores the other records.
 
@@ -233,7 +252,7 @@ def restore(
             restored records. Set `retention.ms` in `topic_config` to keep them or to accept that.
         OffsetError: records are missing or damaged. The message names their offsets, and the topics stay read-only.
         StorageError: the store has failed, or a manifest is damaged.
-        MisuseError: an argument is invalid, or there is no backup.
+        MisuseError: an argument is invalid, there is no backup, or a name needs `topic_ids`.
     """
     arguments = dict(locals())
     return Copier("restore", lambda _: start_restore(arguments)).catch_up(timeout=timeout, progress=progress)
@@ -259,7 +278,7 @@ def check_backup(
     timeout: Duration | None = None,
     progress: bool | Callable[[Progress], object] = True,
 ) -> BackupCheck:
-    """Checks that the objects of a backup exist, that their offsets connect, and that no partition has stopped.
+    """Checks that the objects of a backup exist, and that no partition has stopped.
 
     It needs no cluster, and can run during a backup. Damage is returned, not raised.
 
@@ -288,5 +307,8 @@ def _description(job: Copier) -> BackupDescription:
 
     stored = job._result["backup"]
     return BackupDescription(**stored)._replace(
-        topics=tuple(map(topic, stored["topics"])), groups=tuple(stored["groups"]), warnings=job.progress.warnings
+        recovery_point=stored["recovery_point"] and StoredPoint(**stored["recovery_point"]),
+        topics=tuple(map(topic, stored["topics"])),
+        groups=tuple(stored["groups"]),
+        warnings=job.progress.warnings,
     )

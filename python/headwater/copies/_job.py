@@ -12,7 +12,7 @@ from headwater._durations import Duration
 from headwater._headwater import CopyJob, set_stop_check
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal, Worker
-from headwater.copies._progress import Progress, read_status
+from headwater.copies._progress import Progress, RestoredPoint, read_status
 
 log = logging.getLogger("headwater.copies")
 
@@ -102,7 +102,9 @@ class Copier(Runnable[_Watcher, Progress]):
         return self._with_result(progress._replace(state=watcher.state)) if watcher.ended.is_set() else progress
 
     def _with_result(self, progress: Progress) -> Progress:
+        point = self._result.get("recovery_point")
         return progress._replace(
+            recovery_point=RestoredPoint(**point) if point else None,
             topics=tuple(map(read_status, self._result.get("topics", ()))),
             groups=tuple(self._result.get("groups", ())),
             schemas=self._result.get("schemas", 0),

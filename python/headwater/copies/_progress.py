@@ -110,6 +110,26 @@ def read_status(topic: dict[str, Any]) -> MirrorStatus:
     )
 
 
+class RestoredPoint(NamedTuple):
+    """The recovery point to which a restore has returned.
+
+    Attributes:
+        time_ms: when it was taken, in ms since 1970.
+        age_ms: its age at the start of the restore.
+        exact: whether it splits no transaction.
+        kept: whether records beyond it were restored too.
+        records_beyond: the number of those records, or else of all that the backup has beyond it.
+        may_repeat: whether groups may process records again whose results are restored.
+    """
+
+    time_ms: int
+    age_ms: int
+    exact: bool
+    kept: bool
+    records_beyond: int
+    may_repeat: bool
+
+
 class Progress(NamedTuple):
     """What a copy has done in its current or last run.
 
@@ -125,6 +145,7 @@ class Progress(NamedTuple):
         topics: after the run, the state of the topics in the target cluster.
         groups: after the run, the groups whose offsets were copied.
         schemas: after the run, the number of schema versions that the copy has.
+        recovery_point: after a restore, the point that it has used, or None if the backup has none.
     """
 
     state: str = "stopped"
@@ -137,6 +158,7 @@ class Progress(NamedTuple):
     topics: tuple[MirrorStatus, ...] = ()
     groups: tuple[str, ...] = ()
     schemas: int = 0
+    recovery_point: RestoredPoint | None = None
 
     def __str__(self) -> str:
         lag = "unknown" if self.lag is None else f"{self.lag:,}"

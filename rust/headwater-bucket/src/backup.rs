@@ -1,5 +1,6 @@
 //! [`Backup`]: finds and loads the states of a backup, and retries during outages of its store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,22 +8,33 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use headwater_env::Env;
+use headwater_env::sync::Mutex;
 use headwater_env::time::Backoff;
 use headwater_error::Explain;
 use headwater_record::crc32c;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use crate::manifest::{self, Manifest};
-use crate::object::{DATA_FOLDER, Piece, parse_key};
-use crate::{Answer, Bucket, Entry, Error, LogReader, Object, Result, State, StoredLog};
+use crate::catalog::Catalog;
+use crate::index::{Folder, Index, ObjectId, Place};
+use crate::manifest::{self, FORMAT_VERSION, HISTORY, NEWEST, NEWEST_COUNT};
+use crate::{Answer, Bucket, Error, LogReader, Result, State, StoredLog};
 
 /// The object that marks a location as a backup, with the version of the format and the id of the cluster.
 pub const IDENTITY_KEY: &str = "backup.json";
 /// The usual time for which a request is retried.
 pub const RETRY_FOR: Duration = Duration::from_secs(60);
-const FORMAT_VERSION: u64 = 1;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
-const MANIFEST_READS_MAX: usize = 16;
+/// The most requests that one operation has in flight.
+pub(crate) const REQUESTS_MAX: usize = 16;
+/// How often a reader starts again because a writer has moved what it was about to read.
+pub(crate) const RELOADS_MAX: usize = 100;
+
+#[derive(Serialize, Deserialize)]
+struct Identity {
+    version: u32,
+    cluster_id: Option<String>,
+}
 
 /// Selects a state of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,12 +55,21 @@ pub struct Backup {
     pub(crate) env: Env,
     bucket: Arc<dyn Bucket>,
     retry_for: Duration,
+    /// The newest index that a reader has reloaded, so that the readers of other partitions need not.
+    pub(crate) reloaded: Arc<Mutex<Arc<Index>>>,
+    ignores_checksums: bool,
 }
 
 impl Backup {
     /// Uses the backup in `bucket`. A request fails with [`Error::Unavailable`] after retries for `retry_for`.
     pub fn new(env: &Env, bucket: Arc<dyn Bucket>, retry_for: Duration) -> Backup {
-        Backup { env: env.clone(), bucket, retry_for }
+        Backup { env: env.clone(), bucket, retry_for, reloaded: Arc::default(), ignores_checksums: false }
+    }
+
+    /// Lets a fuzzer reach the code behind the checksums of the index.
+    #[doc(hidden)]
+    pub fn ignoring_checksums(self) -> Backup {
+        Backup { ignores_checksums: true, ..self }
     }
 
     /// Returns the directory or URL.
@@ -70,65 +91,53 @@ impl Backup {
                 ),
                 other => other,
             })?;
-            let identity: Value =
+            let identity: Identity =
                 serde_json::from_slice(&bytes).map_err(|error| Error::damaged(IDENTITY_KEY, error))?;
-            match (identity["version"].as_u64(), identity["cluster_id"].as_str()) {
-                (Some(FORMAT_VERSION), Some(id)) => Ok(id.to_owned()),
-                (Some(version), _) if version > FORMAT_VERSION => Err(Error::Invalid(
-                    format!("the backup in `{location}` has the format {version}")
-                        .with_hint("upgrade Headwater"),
-                )),
-                _ => Err(Error::damaged(IDENTITY_KEY, "it has no version or no cluster id")),
-            }
+            manifest::check_version(&format!("the backup in `{location}`"), identity.version)?;
+            identity.cluster_id.ok_or_else(|| Error::damaged(IDENTITY_KEY, "it has no cluster id"))
         })
     }
 
-    /// Returns the numbers of the manifests, in order.
+    /// Returns the numbers of all manifests, in order.
     pub fn manifests(&self) -> Answer<'_, Vec<u64>> {
-        Box::pin(self.manifests_after(""))
+        Box::pin(async move {
+            // In this order, a manifest that is being moved is listed at least once.
+            let mut numbers = BTreeSet::from_iter(self.numbers_in(NEWEST).await?);
+            numbers.extend(self.numbers_in(HISTORY).await?);
+            Ok(numbers.into_iter().collect())
+        })
     }
 
-    /// Loads a state.
+    /// Loads a state. Unless `at` is a number, the manifest before a damaged one takes its place: see [`State::skipped`].
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the backup has no such state. If a manifest that the state needs is missing or damaged,
-    /// that is the error: an older state is never returned in its place.
+    /// [`Error::Invalid`] if the backup has no such state.
     pub fn state(&self, at: At) -> Answer<'_, State> {
         Box::pin(async move {
             self.cluster_id().await?;
-            let number = match at {
-                At::Latest => {
-                    self.manifests().await?.pop().ok_or_else(|| self.lacks("yet", "run the backup first"))?
-                }
-                At::Manifest(number) => number,
-                At::Time(time_ms) => self.last_until(time_ms).await?,
+            let (newest, _) =
+                self.newest().await?.ok_or_else(|| self.lacks("yet", "run the backup first"))?;
+            let index = newest.index.clone();
+            let state = match at {
+                At::Manifest(number) if number != newest.number => self.numbered(number).await?,
+                At::Time(time_ms) if time_ms < newest.time_ms => self.last_until(time_ms).await?,
+                _ => newest,
             };
-            let state = self.load(number).await;
-            if let Err(Error::Missing { .. }) = state
-                && let numbers = self.manifests().await?
-                && let (Some(&first), Some(&last)) = (numbers.first(), numbers.last())
-                && !(first..=last).contains(&number)
-            {
-                return Err(self.lacks(&number.to_string(), &format!("choose one from {first} to {last}")));
-            }
-            state
+            self.with_catalog(State { index, ..state }).await
         })
     }
 
-    /// Applies the manifest that follows `state`.
-    ///
-    /// # Errors
-    /// [`Error::Missing`] if there is none.
-    pub fn next_state(&self, state: State) -> Answer<'_, State> {
-        Box::pin(async move { self.manifest(state.number + 1).await?.apply(state) })
-    }
-
-    /// Lists the data objects in the bucket, including those that no manifest names.
-    pub fn data_objects(&self) -> Answer<'_, Vec<Entry>> {
+    /// Loads the state with this number, and takes from `known` what the two share.
+    pub fn other_state<'a>(&'a self, known: &'a State, number: u64) -> Answer<'a, State> {
         Box::pin(async move {
-            let mut entries = self.retry(&|| self.bucket.list(DATA_FOLDER, "")).await?;
-            entries.retain(|entry| parse_key(&entry.key).is_some());
-            Ok(entries)
+            if number > known.index.number {
+                return self.state(At::Manifest(number)).await;
+            }
+            let state = State { index: known.index.clone(), ..self.manifest(number).await? };
+            if state.catalog == known.catalog {
+                return Ok(State { schemas: known.schemas.clone(), cluster: known.cluster.clone(), ..state });
+            }
+            self.with_catalog(state).await
         })
     }
 
@@ -137,63 +146,107 @@ impl Backup {
         LogReader::new(self.clone(), log)
     }
 
-    /// Verifies the index of an object, which readers of small spans do not fetch.
-    pub fn check_index<'a>(&'a self, object: &'a Object) -> Answer<'a, ()> {
-        Box::pin(async move { self.index(object).await.map(drop) })
-    }
-
     fn lacks(&self, which: &str, hint: &str) -> Error {
         Error::Invalid(format!("the backup in `{}` has no manifest {which}", self.location()).with_hint(hint))
     }
 
-    async fn last_until(&self, time_ms: i64) -> Result<u64> {
-        let mut numbers = self.manifests().await?;
-        // An interrupted deletion leaves manifests whose complete one is gone.
-        let unusable = numbers.iter().position(|number| manifest::base_of(*number) == *number);
-        numbers.drain(..unusable.unwrap_or(0));
+    /// Returns the newest intact manifest without its catalog, and the highest number that is taken.
+    pub(crate) async fn newest(&self) -> Result<Option<(State, u64)>> {
+        let mut reloads = 0;
+        'listing: loop {
+            let Some(last) = self.numbers_in(NEWEST).await?.pop() else { return Ok(None) };
+            let mut skipped = None;
+            for number in (0..=last).rev().take(NEWEST_COUNT as usize) {
+                match self.manifest_in(NEWEST, number).await {
+                    Ok(state) => return Ok(Some((State { skipped, ..state }, last))),
+                    Err(Error::Missing { .. }) if number == last && reloads < RELOADS_MAX => {
+                        reloads += 1;
+                        continue 'listing;
+                    }
+                    Err(error) if error.is_damage() => _ = skipped.get_or_insert(error),
+                    Err(error) => return Err(error),
+                }
+            }
+            return skipped.map_or(Ok(None), Err);
+        }
+    }
+
+    async fn numbered(&self, number: u64) -> Result<State> {
+        let state = self.manifest(number).await;
+        if let Err(Error::Missing { .. }) = state
+            && let numbers = self.manifests().await?
+            && let (Some(&first), Some(&last)) = (numbers.first(), numbers.last())
+            && !(first..=last).contains(&number)
+        {
+            return Err(self.lacks(&number.to_string(), &format!("choose one from {first} to {last}")));
+        }
+        state
+    }
+
+    pub(crate) async fn last_until(&self, time_ms: i64) -> Result<State> {
+        let (mut numbers, mut found) = (self.manifests().await?, None);
         let (mut low, mut high) = (0, numbers.len());
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.manifest(numbers[middle]).await?.time_ms <= time_ms {
-                low = middle + 1
-            } else {
-                high = middle
+            match self.manifest(numbers[middle]).await {
+                Ok(state) if state.time_ms <= time_ms => (low, found) = (middle + 1, Some(state)),
+                Ok(_) => high = middle,
+                Err(error) if error.is_damage() => {
+                    numbers.remove(middle);
+                    high -= 1;
+                }
+                Err(error) => return Err(error),
             }
         }
-        let found = *numbers[..low]
-            .last()
-            .ok_or_else(|| self.lacks("from that time or earlier", "choose a later time"))?;
-        match numbers.get(low) {
-            Some(&next) if next != found + 1 => Err(Error::Missing { key: manifest::key(found + 1) }),
-            _ => Ok(found),
+        let mut found =
+            found.ok_or_else(|| self.lacks("from that time or earlier", "choose a later time"))?;
+        if numbers.get(low).is_some_and(|next| *next != found.number + 1) {
+            found.skipped = self.manifest(found.number + 1).await.err();
         }
+        Ok(found)
     }
 
-    pub(crate) async fn load(&self, last: u64) -> Result<State> {
-        let (numbers, mut state) = (Vec::from_iter(manifest::base_of(last)..=last), State::default());
-        for numbers in numbers.chunks(MANIFEST_READS_MAX) {
-            let reads: Vec<_> = numbers.iter().map(|number| self.manifest(*number)).collect();
-            for manifest in try_join_all(reads).await? {
-                state = manifest.apply(state)?;
-            }
+    /// The history decides, because a superseded writer can create a number in `manifests/` again.
+    async fn manifest(&self, number: u64) -> Result<State> {
+        let is_missing = |outcome: &Result<State>| matches!(outcome, Err(Error::Missing { .. }));
+        let moved = self.manifest_in(HISTORY, number).await;
+        if !is_missing(&moved) {
+            return moved;
         }
-        Ok(state)
+        let (new, moved) = (self.manifest_in(NEWEST, number).await, self.manifest_in(HISTORY, number).await);
+        if is_missing(&moved) && !is_missing(&new) { new } else { moved }
     }
 
-    async fn manifest(&self, number: u64) -> Result<Manifest> {
-        Manifest::decode(number, &self.read(&manifest::key(number), None).await?)
+    async fn manifest_in(&self, folder: &str, number: u64) -> Result<State> {
+        let key = manifest::key(folder, number);
+        manifest::decode(&key, &self.read(&key, None).await?)
     }
 
-    pub(crate) async fn manifests_after(&self, key: &str) -> Result<Vec<u64>> {
-        let entries = self.retry(&|| self.bucket.list(manifest::FOLDER, key)).await?;
+    pub(crate) async fn with_catalog(&self, state: State) -> Result<State> {
+        let Some(place) = &state.catalog else { return Ok(state) };
+        let Catalog { schemas, cluster } =
+            manifest::from_json(&place.object.key(), &self.read_place(place).await?)?;
+        Ok(State { schemas, cluster, ..state })
+    }
+
+    pub(crate) async fn numbers_in(&self, folder: &str) -> Result<Vec<u64>> {
+        let entries = self.retry(&|| self.bucket.list(folder, "")).await?;
         Ok(entries.iter().filter_map(|entry| manifest::number_in(&entry.key)).collect())
+    }
+
+    /// Returns the id and the size of each object in a folder, by key.
+    pub(crate) async fn objects(&self, folder: Folder) -> Result<BTreeMap<String, (ObjectId, u64)>> {
+        let entries = self.retry(&|| self.bucket.list(folder.name(), "")).await?.into_iter();
+        Ok(entries
+            .filter_map(|one| ObjectId::parse(folder, &one.key).map(|id| (one.key, (id, one.size))))
+            .collect())
     }
 
     /// Reserves the location for one cluster, and tests whether the store rejects the second creation of a key.
     pub(crate) async fn claim(&self, cluster_id: &str) -> Result<()> {
         let location = self.location();
-        let identity =
-            [Bytes::from(format!("{}\n", json!({"version": FORMAT_VERSION, "cluster_id": cluster_id})))];
+        let identity = Identity { version: FORMAT_VERSION, cluster_id: Some(cluster_id.to_owned()) };
+        let identity = [Bytes::from(format!("{}\n", json!(identity)))];
         // Reading comes first, so that a store without conditions does not lose the identity of another backup.
         match self.read(IDENTITY_KEY, None).await {
             Err(Error::Missing { .. }) => _ = self.create(IDENTITY_KEY, &identity).await?,
@@ -218,28 +271,53 @@ impl Backup {
         Ok(())
     }
 
-    pub(crate) async fn index(&self, object: &Object) -> Result<Vec<Piece>> {
-        object.pieces(
-            &self.read_verified(&object.key, object.index_position..object.size, object.index_crc).await?,
-        )
+    /// Returns verified bytes, from the second copy of their object if necessary.
+    pub(crate) async fn read_place(&self, place: &Place) -> Result<Bytes> {
+        match (self.read_copy(place.object.key(), place).await, place.object.spare_key()) {
+            (Err(first), Some(spare)) if first.is_damage() => self.read_copy(spare, place).await,
+            (outcome, _) => outcome,
+        }
     }
 
-    pub(crate) async fn read_verified(&self, key: &str, range: Range<u64>, crc: u32) -> Result<Bytes> {
-        let Range { start, end } = range;
-        if start >= end {
-            return Err(Error::damaged(key, format!("it has an empty piece at byte {start}")));
+    pub(crate) async fn read_copy(&self, key: String, place: &Place) -> Result<Bytes> {
+        self.verified(&key, place, self.read_range(key.clone(), place.range()).await?)
+    }
+
+    pub(crate) async fn read_range(&self, key: String, range: Range<u64>) -> Result<Bytes> {
+        if range.is_empty() {
+            return Err(Error::damaged(&key, format!("it has an empty piece at byte {}", range.start)));
         }
-        let bytes = self.read(key, Some(range)).await?;
-        if bytes.len() as u64 != end - start {
+        self.read(&key, Some(range)).await
+    }
+
+    pub(crate) fn verified(&self, key: &str, place: &Place, bytes: Bytes) -> Result<Bytes> {
+        let Range { start, end } = place.range();
+        if bytes.len() as u64 != place.size {
             return Err(Error::damaged(key, format!("it has fewer than {end} bytes")));
         }
-        if crc32c(&bytes) != crc {
-            return Err(Error::damaged(
-                key,
-                format!("the checksum of bytes {start} to {} is wrong", end - 1),
-            ));
+        if crc32c(&bytes) != place.crc && !self.ignores_checksums {
+            let last = end.saturating_sub(1);
+            return Err(Error::damaged(key, format!("the checksum of bytes {start} to {last} is wrong")));
         }
         Ok(bytes)
+    }
+
+    /// Creates all copies of an object. Its key is random, so only an earlier attempt can have taken it.
+    pub(crate) async fn store(&self, id: ObjectId, bytes: Vec<u8>) -> Result<Place> {
+        let (place, content) = (Place::of(id, 0, &bytes), [Bytes::from(bytes)]);
+        for key in id.keys() {
+            self.create(&key, &content).await?;
+        }
+        Ok(place)
+    }
+
+    pub(crate) async fn delete_objects(&self, ids: Vec<ObjectId>) -> Result<()> {
+        let keys = Vec::from_iter(ids.iter().flat_map(ObjectId::keys));
+        for keys in keys.chunks(REQUESTS_MAX) {
+            let deletions = Vec::from_iter(keys.iter().map(|key| self.delete(key)));
+            try_join_all(deletions).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {

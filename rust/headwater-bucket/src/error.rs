@@ -56,7 +56,7 @@ pub enum Error {
         /// [`Error::Missing`] or [`Error::Damaged`].
         cause: Box<Error>,
     },
-    /// The manifest lists no object for these records.
+    /// The index has no object for these records.
     #[error("{partition}: offsets {} to {} are not in the backup", offsets.start, offsets.end.saturating_sub(1))]
     Gap {
         /// Their partition.
@@ -85,6 +85,11 @@ impl Explain for Error {
 }
 
 impl Error {
+    /// Returns whether a part of the backup is lost, while the store works.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Missing { .. } | Self::Damaged { .. } | Self::Records { .. } | Self::Gap { .. })
+    }
+
     pub(crate) fn damaged(key: &str, reason: impl ToString) -> Error {
         Error::Damaged { key: key.to_owned(), reason: reason.to_string() }
     }

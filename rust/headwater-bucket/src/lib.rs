@@ -1,7 +1,7 @@
 //! Buckets, and the format of the backups in them. `docs/reference/backup-format.md` describes the bytes.
 //!
 //! ```text
-//!  batches ─► ObjectBuilder ─► Writer::upload ─► Object ─► State ─► Writer::commit ─┐
+//!  batches ─► ObjectBuilder ─► Writer::upload ─► Object ──────────► Writer::commit ─┐
 //!                                                                                   ▼
 //!                                          Bucket: a directory, S3, or a simulation
 //!                                                                                   │
@@ -12,24 +12,32 @@
 //!
 //! Deliberately absent: clusters and clients, and the decisions of what to copy and what to keep.
 
+mod audit;
 mod backup;
 mod bucket;
+mod catalog;
 mod error;
+mod index;
 mod manifest;
-mod notes;
+mod merge;
 mod object;
+mod point;
 mod reader;
 mod state;
 mod writer;
 
+pub use audit::{Audit, Damage};
 pub use backup::{At, Backup, IDENTITY_KEY, RETRY_FOR};
 pub use bucket::files::{Download, Part};
 pub use bucket::s3::S3;
 pub use bucket::simulated::{Faults, SimulatedBucket};
 pub use bucket::{Answer, Bucket, Entry, bucket_at};
+pub use catalog::{Acl, Cluster, Quotas};
 pub use error::{Error, Result};
-pub use notes::Note;
-pub use object::{OBJECT_BYTES, Object, ObjectBuilder, Span};
+pub use index::LogId;
+pub use merge::READER_DELAY;
+pub use object::{OBJECT_BYTES, Object, ObjectBuilder};
+pub use point::{Group, Point, TopicPoint};
 pub use reader::{Batches, LogReader};
-pub use state::{Aborted, Gap, Partition, State, StoredLog, Topic};
+pub use state::{Aborted, Gap, Partition, Replaced, Round, State, StoredLog, Topic};
 pub use writer::Writer;

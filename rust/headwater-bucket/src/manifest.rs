@@ -1,153 +1,140 @@
-//! Manifests: the difference between two states, as JSON with a checksum.
+//! Manifests. Each has a whole state, so that damage to one affects no other.
+//!
+//! ```text
+//!  │ checksum │ version │ size of the state │ state: JSON, zstd │ index: postcard, zstd │
+//! ```
+//!
+//! Only the newest ones are in `manifests/`, where one short listing finds them. The others move to `history/`, without
+//! their index.
 
-use std::collections::BTreeMap;
+use std::io::Read;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_error::Explain;
 use headwater_record::crc32c;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use serde_json::value::RawValue;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use crate::object::parse_key;
-use crate::{Error, Object, Result, State, Topic};
+use crate::index::{self, Index, are_ordered};
+use crate::{Error, Result, State};
 
-pub(crate) const FOLDER: &str = "manifests";
-/// A manifest whose number is a multiple of this is complete: it is the difference from an empty state.
-const COMPLETE_EVERY: u64 = 100;
+pub(crate) const FORMAT_VERSION: u32 = 2;
+pub(crate) const NEWEST: &str = "manifests";
+pub(crate) const HISTORY: &str = "history";
+/// How many manifests keep their index and its objects. Each can stand in for a damaged later one.
+pub(crate) const NEWEST_COUNT: u64 = 3;
+const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+const COMPRESSION_LEVEL: i32 = 1;
 
-/// The new value of each key that has changed; `None` removes the key.
-type Changes<T> = BTreeMap<String, Option<T>>;
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Manifest {
-    number: u64,
-    generation: u64,
-    /// The random id by which a writer recognizes its manifest after a lost answer.
-    pub(crate) writer: String,
-    pub(crate) time_ms: i64,
-    topics: Changes<Topic>,
-    added: Vec<Object>,
-    removed: Vec<String>,
-    expired: Changes<i64>,
-    schemas: Changes<Value>,
-    cluster: Changes<Value>,
-}
-
-#[derive(Deserialize)]
-struct Envelope<'a> {
-    crc: u32,
-    #[serde(borrow)]
-    manifest: &'a RawValue,
-}
-
-pub(crate) fn key(number: u64) -> String {
-    format!("{FOLDER}/{number:020}.json")
+pub(crate) fn key(folder: &str, number: u64) -> String {
+    format!("{folder}/{number:020}")
 }
 
 pub(crate) fn number_in(name: &str) -> Option<u64> {
+    let (folder, number) = name.split_once('/')?;
     // The range of `i64` leaves room to count on.
-    let number: i64 = name.rsplit('/').next()?.strip_suffix(".json")?.parse().ok()?;
-    u64::try_from(number).ok().filter(|number| key(*number) == name)
+    u64::try_from(number.parse::<i64>().ok()?).ok().filter(|number| key(folder, *number) == name)
 }
 
-/// Returns the complete manifest with which the loading of `number` begins.
-pub(crate) fn base_of(number: u64) -> u64 {
-    number - number % COMPLETE_EVERY
-}
-
-impl Manifest {
-    pub(crate) fn between(old: &State, new: &State, writer: &str) -> Manifest {
-        let empty = State::default();
-        let old = if base_of(new.number) == new.number { &empty } else { old };
-        let is_new = |object: &&Arc<Object>| {
-            old.objects.get(&object.key).is_none_or(|known| !Arc::ptr_eq(known, object) && known != *object)
-        };
-        Manifest {
-            number: new.number,
-            generation: new.generation,
-            writer: writer.to_owned(),
-            time_ms: new.time_ms,
-            topics: changes(&old.topics, &new.topics),
-            added: new.objects.values().filter(is_new).map(|object| Object::clone(object)).collect(),
-            removed: old.objects.keys().filter(|key| !new.objects.contains_key(*key)).cloned().collect(),
-            expired: changes(&old.expired, &new.expired),
-            schemas: changes(&old.schemas, &new.schemas),
-            cluster: changes(&old.cluster, &new.cluster),
-        }
-    }
-
-    pub(crate) fn encode(&self) -> Bytes {
-        let json = serde_json::to_string(self).expect("all keys are text or numbers");
-        format!("{{\"crc\":{},\"manifest\":{json}}}\n", crc32c(json.as_bytes())).into()
-    }
-
-    pub(crate) fn decode(number: u64, bytes: &[u8]) -> Result<Manifest> {
-        let key = key(number);
-        let envelope: Envelope<'_> =
-            serde_json::from_slice(bytes).map_err(|error| Error::damaged(&key, error))?;
-        let json = envelope.manifest.get().as_bytes();
-        if crc32c(json) != envelope.crc {
-            return Err(Error::damaged(&key, "its checksum is wrong"));
-        }
-        let manifest: Manifest = serde_json::from_slice(json).map_err(|error| Error::damaged(&key, error))?;
-        if manifest.number != number {
-            return Err(Error::damaged(&key, format!("it contains manifest {}", manifest.number)));
-        }
-        manifest.defect().map_or(Ok(manifest), |defect| Err(Error::damaged(&key, defect)))
-    }
-
-    /// Checks what readers rely on. In particular, a forged key must not lead outside of the backup.
-    pub(crate) fn defect(&self) -> Option<String> {
-        let mut keys = self.added.iter().map(|object| &object.key).chain(self.expired.keys());
-        if let Some(key) = keys.find(|key| parse_key(key).is_none()) {
-            return Some(format!("`{key}` is not the key of a data object"));
-        }
-        let partitions = || self.topics.values().flatten().flat_map(|topic| &topic.partitions);
-        let gaps = partitions().flat_map(|partition| &partition.gaps).map(|gap| gap.offsets.clone());
-        let spans = self.added.iter().flat_map(|object| &object.spans).map(|span| span.offsets.clone());
-        let mut ranges =
-            partitions().map(|partition| partition.start..partition.end).chain(gaps).chain(spans);
-        let invalid = ranges.find(|range| range.start < 0 || range.start > range.end);
-        invalid.map(|range| format!("the offsets {range:?} are invalid"))
-    }
-
-    /// Returns the state at this manifest, given the one at the previous manifest.
-    pub(crate) fn apply(self, mut state: State) -> Result<State> {
-        let damaged = |reason: &str| Error::damaged(&key(self.number), reason);
-        if base_of(self.number) == self.number {
-            state = State::default();
-        } else if ![state.generation, self.number].contains(&self.generation) {
-            return Err(damaged("it does not continue the manifest before it"));
-        }
-        for (id, topic) in self.topics {
-            set(&mut state.topics, id.parse().map_err(|_| damaged("it has an invalid topic id"))?, topic);
-        }
-        self.removed.into_iter().for_each(|key| set(&mut state.objects, key, None));
-        self.added.into_iter().for_each(|object| state.add(object));
-        self.expired.into_iter().for_each(|(key, time_ms)| set(&mut state.expired, key, time_ms));
-        self.schemas.into_iter().for_each(|(key, value)| set(&mut state.schemas, key, value));
-        self.cluster.into_iter().for_each(|(key, value)| set(&mut state.cluster, key, value));
-        Ok(State { number: self.number, generation: self.generation, time_ms: self.time_ms, ..state })
-    }
-}
-
-fn changes<K: Ord + ToString, T: Clone + PartialEq>(
-    old: &BTreeMap<K, T>,
-    new: &BTreeMap<K, T>,
-) -> Changes<T> {
-    let mut changes = Changes::new();
-    for key in new.keys().chain(old.keys().filter(|key| !new.contains_key(*key))) {
-        if old.get(key) != new.get(key) {
-            changes.insert(key.to_string(), new.get(key).cloned());
-        }
-    }
-    changes
-}
-
-fn set<K: Ord, T>(map: &mut BTreeMap<K, T>, key: K, value: Option<T>) {
-    match value {
-        Some(value) => map.insert(key, value),
-        None => map.remove(&key),
+/// Fails unless this version of Headwater reads the format. `subject` is what has it.
+pub(crate) fn check_version(subject: &str, version: u32) -> Result<()> {
+    let hint = match version {
+        FORMAT_VERSION => return Ok(()),
+        ..FORMAT_VERSION => "read it with the version that wrote it, and back up to another location",
+        _ => "upgrade Headwater",
     };
+    let text = format!(
+        "{subject} has format {version}, but this version of Headwater reads format {FORMAT_VERSION}"
+    );
+    Err(Error::Invalid(text.with_hint(hint)))
+}
+
+pub(crate) fn encode(state: &State) -> Result<Bytes> {
+    if let Some(defect) = defect(state) {
+        return Err(Error::Invalid(format!("cannot write manifest {}: {defect}", state.number).into()));
+    }
+    Ok(join(&to_json(state)?, &compress(&index::encode(&*state.index))?))
+}
+
+/// Returns the state without its catalog. One from the history has an empty index.
+pub(crate) fn decode(key: &str, bytes: &[u8]) -> Result<State> {
+    let (json, index) = split(key, bytes)?;
+    let mut state: State = from_json(key, json)?;
+    if number_in(key) != Some(state.number) {
+        return Err(Error::damaged(key, format!("it contains manifest {}", state.number)));
+    }
+    if key.starts_with(NEWEST) {
+        let index =
+            postcard::from_bytes(&decompress(key, index)?).map_err(|error| Error::damaged(key, error))?;
+        state.index = Arc::new(Index { number: state.number, ..index });
+    }
+    defect(&state).map_or(Ok(state), |defect| Err(Error::damaged(key, defect)))
+}
+
+/// Returns the form for the history. A damaged manifest stays as it is.
+pub(crate) fn without_index(key: &str, bytes: &Bytes) -> Bytes {
+    split(key, bytes).map_or_else(|_| bytes.clone(), |(json, _)| join(json, &[]))
+}
+
+fn join(json: &[u8], index: &[u8]) -> Bytes {
+    let rest = [&FORMAT_VERSION.to_be_bytes(), &(json.len() as u32).to_be_bytes(), json, index].concat();
+    [&crc32c(&rest).to_be_bytes(), &rest[..]].concat().into()
+}
+
+fn split<'a>(key: &str, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
+    let too_short = || Error::damaged(key, "it is too short");
+    let number = |bytes: &'a [u8]| {
+        bytes
+            .split_first_chunk()
+            .map(|(first, rest)| (u32::from_be_bytes(*first), rest))
+            .ok_or_else(too_short)
+    };
+    let (crc, rest) = number(bytes)?;
+    if crc32c(rest) != crc {
+        return Err(Error::damaged(key, "its checksum is wrong"));
+    }
+    let (version, rest) = number(rest)?;
+    check_version(&format!("`{key}`"), version)?;
+    let (size, rest) = number(rest)?;
+    rest.split_at_checked(size as usize).ok_or_else(too_short)
+}
+
+/// Checks what readers rely on.
+fn defect(state: &State) -> Option<String> {
+    let partitions = || state.topics.values().flat_map(|topic| &topic.partitions);
+    let gaps = partitions().flat_map(|partition| &partition.gaps).map(|gap| gap.offsets.clone());
+    let mut ranges = partitions().map(|partition| partition.start..partition.end).chain(gaps);
+    if let Some(range) = ranges.find(|range| range.start < 0 || range.start > range.end) {
+        return Some(format!("the offsets {range:?} are invalid"));
+    }
+    let (log, _) = state.index.roots.iter().find(|(_, extents)| !are_ordered(extents))?;
+    Some(format!("the index of partition {} of topic {} is out of order", log.partition, log.topic))
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Result<Vec<u8>> {
+    compress(&serde_json::to_vec(value).expect("all keys are text or numbers"))
+}
+
+pub(crate) fn from_json<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T> {
+    serde_json::from_slice(&decompress(key, bytes)?).map_err(|error| Error::damaged(key, error))
+}
+
+fn compress(bytes: &[u8]) -> Result<Vec<u8>> {
+    if bytes.len() > DECOMPRESSED_BYTES_MAX {
+        return Err(Error::Failed(
+            format!("the state of the backup would have more than {DECOMPRESSED_BYTES_MAX} bytes")
+                .with_hint("divide the topics among several backups"),
+        ));
+    }
+    zstd::bulk::compress(bytes, COMPRESSION_LEVEL).map_err(|error| Error::Failed(error.to_string().into()))
+}
+
+/// Cuts off what exceeds the limit, so that decoding it fails.
+fn decompress(key: &str, bytes: &[u8]) -> Result<Vec<u8>> {
+    let mut plain = Vec::new();
+    zstd::Decoder::with_buffer(bytes)
+        .and_then(|decoder| decoder.take(DECOMPRESSED_BYTES_MAX as u64).read_to_end(&mut plain))
+        .map_err(|error| Error::damaged(key, error))?;
+    Ok(plain)
 }

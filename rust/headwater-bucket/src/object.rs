@@ -1,25 +1,18 @@
-//! Data objects: unchanged batches of one topic, and an index.
-//!
-//! ```text
-//!  │ span of partition 0   │ span of partition 3 │ index │ position of the index │
-//!  │ piece │ piece │ piece │ piece               │ JSON  │ 8 bytes               │
-//! ```
+//! Data objects: unchanged batches of any topics, sorted by partition and divided into pieces.
 //!
 //! A piece is what a reader fetches at once. It has its own checksum, because that of a batch does not cover the base
 //! offset and the leader epoch.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use bytes::Bytes;
 use headwater_record::control::ControlType;
 use headwater_record::{
-    BatchError, BatchHeader, BatchView, Crc32c, DecompressBuffer, NO_TIMESTAMP, TimestampType,
-    TopicPartition, Uuid, crc32c,
+    BatchError, BatchHeader, BatchView, Crc32c, DecompressBuffer, NO_TIMESTAMP, TimestampType, TopicPartition,
 };
-use serde::{Deserialize, Serialize};
 
-use crate::{Aborted, Error, Partition, Result};
+use crate::index::{Content, Extent, ObjectId, Place};
+use crate::{Aborted, Error, LogId, Partition, Result};
 
 /// The size at which an object is full. It needs no multipart upload.
 pub const OBJECT_BYTES: usize = 32 << 20;
@@ -29,141 +22,31 @@ const PIECE_BYTES_MAX: u64 = 1 << 20;
 const CONTROL_BYTES_MAX: usize = 64 << 10;
 /// The most bytes of a batch that are decompressed to find its smallest timestamp.
 const INSPECTED_BYTES_MAX: usize = 16 << 20;
-const INDEX_VERSION: u32 = 1;
-pub(crate) const DATA_FOLDER: &str = "data";
 
-/// A data object, as a manifest describes it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// A data object that is uploaded, but not committed.
+#[derive(Debug)]
 pub struct Object {
-    /// `data/<topic id>/<generation>-<random id>`.
-    pub key: String,
-    /// Its size in bytes.
-    pub size: u64,
-    /// Where the batches end and the index begins.
-    pub index_position: u64,
-    /// The CRC-32C of the bytes from there on.
-    pub index_crc: u32,
-    /// When it was uploaded, in ms since 1970.
-    pub created_ms: i64,
-    /// Its batches, by partition and offset.
-    pub spans: Vec<Span>,
-}
-
-/// The batches of one partition in one object.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Span {
-    /// The number of the partition.
-    pub partition: i32,
-    /// From the previous end of the partition to the end of the last batch. Compaction may have removed any of them.
-    pub offsets: Range<i64>,
-    /// Where the batches begin in the object.
-    pub position: u64,
-    /// Their size in bytes.
-    pub size: u64,
-    /// Their CRC-32C if they are a single piece. A reader then needs no index.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub crc: Option<u32>,
-    /// The number of records, with aborted ones and without markers.
-    pub records: u64,
-    /// No record or marker has a smaller timestamp, in ms. It is `i64::MIN` if that is unknown.
-    pub timestamp_min: i64,
-    /// The largest timestamp, in ms; -1 without timestamps.
-    pub timestamp_max: i64,
-    /// The transactions whose abort markers are in this span.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub aborted: Vec<Aborted>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Index {
-    version: u32,
-    pieces: Vec<Piece>,
-}
-
-/// Consecutive batches of a span. The fields mean the same as there.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Piece {
-    pub(crate) partition: i32,
-    pub(crate) offsets: Range<i64>,
-    pub(crate) position: u64,
+    pub(crate) id: ObjectId,
     pub(crate) size: u64,
-    pub(crate) crc: u32,
-    pub(crate) timestamp_max: i64,
-}
-
-impl Object {
-    /// Returns the id of the topic; `None` if the key is invalid.
-    pub fn topic(&self) -> Option<Uuid> {
-        parse_key(&self.key).map(|(topic, _)| topic)
-    }
-
-    /// Returns the generation of the writer that has uploaded the object with this key.
-    pub fn generation_of(key: &str) -> Option<u64> {
-        parse_key(key).map(|(_, generation)| generation)
-    }
-
-    pub(crate) fn prefix(topic: Uuid) -> String {
-        format!("{DATA_FOLDER}/{topic}/")
-    }
-
-    /// Decodes the bytes from `index_position` on.
-    pub(crate) fn pieces(&self, index: &[u8]) -> Result<Vec<Piece>> {
-        let json = &index[..index.len().saturating_sub(size_of::<u64>())];
-        let index: Index = serde_json::from_slice(json).map_err(|error| Error::damaged(&self.key, error))?;
-        if index.version != INDEX_VERSION {
-            return Err(Error::damaged(
-                &self.key,
-                format!("its index has the unknown version {}", index.version),
-            ));
-        }
-        Ok(index.pieces)
-    }
-}
-
-/// Returns the topic and the generation in the key of a data object.
-pub(crate) fn parse_key(key: &str) -> Option<(Uuid, u64)> {
-    let (topic, name) = key.strip_prefix(DATA_FOLDER)?.strip_prefix('/')?.split_once('/')?;
-    let (generation, random) = name.split_once('-')?;
-    random.parse::<Uuid>().ok()?;
-    Some((topic.parse().ok()?, generation.parse().ok()?))
-}
-
-impl Span {
-    pub(crate) fn only_piece(&self) -> Option<Piece> {
-        let Span { partition, position, size, timestamp_max, .. } = *self;
-        Some(Piece {
-            partition,
-            offsets: self.offsets.clone(),
-            position,
-            size,
-            crc: self.crc?,
-            timestamp_max,
-        })
-    }
+    pub(crate) created_ms: i64,
+    pub(crate) pieces: Vec<(LogId, Extent)>,
 }
 
 /// Collects the batches of one data object, without copying them.
+#[derive(Default)]
 pub struct ObjectBuilder {
-    pub(crate) topic: Uuid,
     size: usize,
-    /// By partition and first offset: a gap begins another span.
-    spans: BTreeMap<(i32, i64), OpenSpan>,
+    pieces: BTreeMap<LogId, Vec<OpenPiece>>,
 }
 
-struct OpenSpan {
-    span: Span,
+struct OpenPiece {
+    /// Of its place, only the size is known yet.
+    extent: Extent,
     parts: Vec<Bytes>,
-    pieces: Vec<Piece>,
-    /// The checksum of the last piece so far.
     digest: Crc32c,
 }
 
 impl ObjectBuilder {
-    /// Begins an object of the topic with this id.
-    pub fn new(topic: Uuid) -> Self {
-        Self { topic, size: 0, spans: BTreeMap::new() }
-    }
-
     /// Returns the bytes of the batches so far.
     pub fn size(&self) -> usize {
         self.size
@@ -184,8 +67,16 @@ impl ObjectBuilder {
     ///
     /// # Errors
     /// [`Error::Invalid`] if a batch is damaged or out of order. Nothing has changed then.
-    pub fn add(&mut self, partition: &TopicPartition, state: &mut Partition, batches: Bytes) -> Result<()> {
-        let (mut next, mut aborted, mut added) = (state.clone(), Vec::new(), Vec::new());
+    pub fn add(
+        &mut self,
+        log: LogId,
+        partition: &TopicPartition,
+        state: &mut Partition,
+        batches: Bytes,
+    ) -> Result<()> {
+        let (mut next, mut added) = (state.clone(), Vec::<Extent>::new());
+        let mut filled =
+            self.pieces.get(&log).and_then(|all| all.last()).map_or(0, |last| last.extent.size());
         let mut walk = headwater_record::batches(&batches);
         for batch in &mut walk {
             let offset = next.end;
@@ -200,42 +91,65 @@ impl ObjectBuilder {
             if added.is_empty() && batch.header().next_offset() <= next.end {
                 continue;
             }
-            aborted.extend(advance(&mut next, &batch).map_err(invalid)?);
-            added.push(batch);
+            let aborted = Vec::from_iter(advance(&mut next, &batch).map_err(invalid)?);
+            let (header, size) = (batch.header(), batch.bytes().len() as u64);
+            let records = if header.is_control() { 0 } else { header.record_count.max(0) as u64 };
+            (next.records, next.size) =
+                (next.records.saturating_add(records), next.size.saturating_add(size));
+            let piece = Extent {
+                offsets: offset..next.end,
+                records,
+                timestamp_min: i64::MIN,
+                timestamp_max: header.max_timestamp.max(NO_TIMESTAMP),
+                place: Place { size, ..Place::default() },
+                content: Content::Piece { aborted, producers: None },
+            };
+            let fits = filled + size <= PIECE_BYTES_MAX;
+            filled = if fits { filled + size } else { size };
+            match added.last_mut() {
+                Some(last) if fits => join(last, piece),
+                _ => added.push(piece),
+            }
         }
-        let size: usize = added.iter().map(|batch| batch.bytes().len()).sum();
-        if size > 0 {
-            let open = self.span_at(partition.partition, state.end);
-            added.iter().for_each(|batch| open.push(batch));
-            open.parts.push(batches.slice(walk.position() - size..walk.position()));
-            open.span.aborted.append(&mut aborted);
-            self.size += size;
-            *state = next;
+        let size: u64 = added.iter().map(Extent::size).sum();
+        let mut rest = batches.slice(walk.position() - size as usize..);
+        for piece in added {
+            let bytes = rest.split_to(piece.size() as usize);
+            self.push(log, piece, bytes);
         }
+        *state = next;
         Ok(())
     }
 
-    fn span_at(&mut self, partition: i32, offset: i64) -> &mut OpenSpan {
-        let last = self.spans.range((partition, i64::MIN)..=(partition, offset)).next_back();
-        let key = last
-            .filter(|(_, open)| open.span.offsets.end == offset)
-            .map_or((partition, offset), |(key, _)| *key);
-        let (offsets, timestamp_min, timestamp_max) = (offset..offset, i64::MIN, NO_TIMESTAMP);
-        self.spans.entry(key).or_insert_with(|| OpenSpan {
-            span: Span { partition, offsets, timestamp_min, timestamp_max, ..Span::default() },
-            parts: Vec::new(),
-            pieces: Vec::new(),
-            digest: Crc32c::default(),
-        })
+    /// Adds a piece, as a part of the last one if it continues that and fits.
+    pub(crate) fn push(&mut self, log: LogId, piece: Extent, bytes: Bytes) {
+        self.size += bytes.len();
+        let pieces = self.pieces.entry(log).or_default();
+        match pieces.last_mut() {
+            Some(OpenPiece { extent, parts, digest })
+                if extent.offsets.end == piece.offsets.start
+                    && extent.size() + piece.size() <= PIECE_BYTES_MAX =>
+            {
+                join(extent, piece);
+                digest.update(&bytes);
+                parts.push(bytes);
+            }
+            _ => {
+                let mut digest = Crc32c::default();
+                digest.update(&bytes);
+                pieces.push(OpenPiece { extent: piece, parts: vec![bytes], digest });
+            }
+        }
     }
 
-    /// Returns the work that finds the smallest timestamp of each span. It blocks, because it decompresses the batches.
+    /// Returns the work that finds the smallest timestamp of each piece. It blocks, because it decompresses the batches.
     pub(crate) fn smallest_timestamps(&self) -> impl FnOnce() -> Vec<i64> + Send + use<> {
-        let spans =
-            Vec::from_iter(self.spans.values().map(|open| (open.parts.clone(), open.span.timestamp_max)));
+        let pieces =
+            self.pieces.values().flatten().map(|open| (open.parts.clone(), open.extent.timestamp_max));
+        let pieces = Vec::from_iter(pieces);
         move || {
             let (mut buffer, mut all) = (DecompressBuffer::new(), Vec::new());
-            for (parts, mut smallest) in spans {
+            for (parts, mut smallest) in pieces {
                 for batch in parts.iter().flat_map(|part| headwater_record::batches(part)).flatten() {
                     smallest = smallest.min(smallest_timestamp(&batch, &mut buffer).unwrap_or(i64::MIN));
                 }
@@ -246,48 +160,25 @@ impl ObjectBuilder {
     }
 
     /// Returns the description and the content.
-    pub(crate) fn finish(self, key: String, created_ms: i64) -> (Object, Vec<Bytes>) {
-        let (mut spans, mut parts, mut pieces, mut position) = (Vec::new(), Vec::new(), Vec::new(), 0);
-        for open in self.spans.into_values() {
-            let crc = if let [only] = &open.pieces[..] { Some(only.crc) } else { None };
-            spans.push(Span { position, crc, ..open.span });
-            parts.extend(open.parts);
-            for piece in open.pieces {
-                let size = piece.size;
-                pieces.push(Piece { position, ..piece });
-                position += size;
+    pub(crate) fn finish(self, id: ObjectId, created_ms: i64) -> (Object, Vec<Bytes>) {
+        let (mut pieces, mut content, mut position) = (Vec::new(), Vec::new(), 0);
+        for (log, open) in self.pieces {
+            for OpenPiece { mut extent, parts, digest } in open {
+                extent.place = Place { object: id, position, size: extent.size(), crc: digest.value() };
+                position += extent.size();
+                pieces.push((log, extent));
+                content.extend(parts);
             }
         }
-        let mut index =
-            serde_json::to_vec(&Index { version: INDEX_VERSION, pieces }).expect("an index has only numbers");
-        index.extend_from_slice(&u64::to_be_bytes(position));
-        let (size, index_crc) = (position + index.len() as u64, crc32c(&index));
-        parts.push(index.into());
-        (Object { key, size, index_position: position, index_crc, created_ms, spans }, parts)
+        (Object { id, size: position, created_ms, pieces }, content)
     }
 }
 
-impl OpenSpan {
-    fn push(&mut self, batch: &BatchView<'_>) {
-        let (span, header, size) = (&mut self.span, batch.header(), batch.bytes().len() as u64);
-        let mut piece =
-            self.pieces.pop_if(|piece| piece.size + size <= PIECE_BYTES_MAX).unwrap_or_else(|| {
-                self.digest = Crc32c::default();
-                let offsets = span.offsets.end..span.offsets.end;
-                Piece { partition: span.partition, offsets, timestamp_max: NO_TIMESTAMP, ..Piece::default() }
-            });
-        self.digest.update(batch.bytes());
-        piece.crc = self.digest.value();
-        piece.size += size;
-        piece.offsets.end = header.next_offset();
-        piece.timestamp_max = piece.timestamp_max.max(header.max_timestamp);
-        self.pieces.push(piece);
-        span.size += size;
-        span.offsets.end = header.next_offset();
-        span.timestamp_max = span.timestamp_max.max(header.max_timestamp);
-        if !header.is_control() {
-            span.records += u64::try_from(header.record_count).unwrap_or(0);
-        }
+fn join(piece: &mut Extent, next: Extent) {
+    piece.cover(&next);
+    piece.place.size += next.place.size;
+    if let Content::Piece { aborted, .. } = &mut piece.content {
+        aborted.extend_from_slice(next.aborted());
     }
 }
 

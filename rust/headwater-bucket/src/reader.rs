@@ -2,6 +2,9 @@
 //!
 //! The first read fetches one piece. Each read that continues the last one fetches further ahead, so that a look at a
 //! few records is cheap, and a long scan does not wait for each request.
+//!
+//! A node of the index is replaced with its children when they are needed. If an object is missing, a writer may have
+//! merged it, so the reader starts again with the newest index.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -12,8 +15,9 @@ use headwater_record::{
     AbortedTransaction, BatchError, BatchView, DECOMPRESSED_BYTES_MAX, TimestampType, batches,
 };
 
-use crate::object::Piece;
-use crate::{Answer, Backup, Error, Result, Span, StoredLog};
+use crate::backup::RELOADS_MAX;
+use crate::index::{Extent, Place};
+use crate::{Answer, Backup, Error, Result, StoredLog};
 
 /// The most pieces that a reader fetches at a time.
 const FETCHES_MAX: usize = 6;
@@ -21,7 +25,7 @@ const FETCHES_MAX: usize = 6;
 /// Whole batches whose bytes are those that were stored.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batches {
-    /// At least one batch, including markers and aborted records.
+    /// Including markers and aborted records. Only empty after [`LogReader::skip_after`].
     pub bytes: Bytes,
     /// The offset after the last batch.
     pub end_offset: i64,
@@ -33,8 +37,10 @@ pub struct Batches {
 pub struct LogReader {
     backup: Backup,
     log: StoredLog,
-    /// The span whose pieces were looked up last, and these pieces.
-    index: Option<(usize, Vec<Piece>)>,
+    /// The index as far as it is loaded, in the order of offsets.
+    extents: Vec<Extent>,
+    /// Extents whose timestamps are all above this one are not read.
+    timestamp_max: i64,
     /// Consecutive pieces.
     fetches: VecDeque<Fetch>,
     last_end: Option<i64>,
@@ -54,12 +60,26 @@ impl Drop for Fetch {
 
 impl LogReader {
     pub(crate) fn new(backup: Backup, log: StoredLog) -> LogReader {
-        LogReader { backup, log, index: None, fetches: VecDeque::new(), last_end: None, depth: 0 }
+        let extents = log.index.roots.get(&log.id).cloned().unwrap_or_default();
+        LogReader {
+            backup,
+            log,
+            extents,
+            timestamp_max: i64::MAX,
+            fetches: VecDeque::new(),
+            last_end: None,
+            depth: 0,
+        }
     }
 
     /// Returns the partition.
     pub fn log(&self) -> &StoredLog {
         &self.log
+    }
+
+    /// Allows later reads to leave out the records with a timestamp above this one, in ms.
+    pub fn skip_after(&mut self, timestamp: i64) {
+        self.timestamp_max = timestamp;
     }
 
     /// Returns about 1 MiB of batches, from the one that contains or follows the start of `offsets`. The end of
@@ -68,120 +88,248 @@ impl LogReader {
     /// # Errors
     /// After [`Error::Records`] and [`Error::Gap`], reading can continue at the end of their offsets.
     pub fn read(&mut self, offsets: Range<i64>) -> Answer<'_, Batches> {
-        Box::pin(async move {
-            let offset = offsets.start;
-            self.depth = if self.last_end == Some(offset) { FETCHES_MAX.min(self.depth + 1) } else { 1 };
-            let mut current = match self.fetches.pop_front() {
-                Some(fetch) if fetch.offsets.contains(&offset) => fetch,
-                _ => {
-                    self.fetches.clear();
-                    self.fetch(offset).await?
-                }
-            };
-            while self.fetches.len() + 1 < self.depth {
-                let next = self.fetches.back().unwrap_or(&current).offsets.end;
-                if next >= offsets.end {
-                    break;
-                }
-                match self.fetch(next).await {
-                    Ok(fetch) => self.fetches.push_back(fetch),
-                    // The read of these offsets reports it.
-                    Err(Error::Records { .. } | Error::Gap { .. }) => break,
-                    Err(error) => return Err(error),
-                }
-            }
-            let piece = (&mut current.task).await.map_err(|error| Error::Failed(error.to_string().into()))?;
-            let piece = piece.map_err(|error| self.about(&current.offsets, error))?;
-            let earlier = batches(&piece).flatten().take_while(|batch| batch.header().last_offset() < offset);
-            let bytes = piece.slice(earlier.map(|batch| batch.bytes().len()).sum::<usize>()..);
-            let end_offset = current.offsets.end;
-            self.last_end = Some(end_offset);
-            Ok(Batches { bytes, end_offset, aborted: self.log.aborted_within(offset..end_offset) })
-        })
+        Box::pin(self.reloading(move |reader| Box::pin(reader.read_piece(offsets.clone()))))
     }
 
     /// Returns the first offset whose record has at least this timestamp, in ms; `None` if there is none.
     pub fn offset_for_timestamp(&mut self, timestamp: i64) -> Answer<'_, Option<i64>> {
         Box::pin(async move {
-            for span in 0..self.log.spans.len() {
-                let Span { ref offsets, records, timestamp_min, timestamp_max, .. } =
-                    *self.log.spans[span].span();
-                if timestamp_max < timestamp {
-                    continue;
+            let found = self.reloading(move |reader| Box::pin(reader.find_timestamp(timestamp))).await?;
+            let (start, end) = (self.log.state.start, self.log.state.end);
+            let found = found.filter(|offset| *offset < end);
+            // Records that have expired since the manifest may have reached the time too. Reading them reports that.
+            let kept = self.extents.first().map_or(end, |first| first.offsets.start);
+            Ok(if start < kept.min(end) && found.unwrap_or(end) <= kept { Some(start) } else { found })
+        })
+    }
+
+    /// Returns the end of the batches from `offset` on that have no timestamp after `time_ms`.
+    pub fn end_at(&mut self, offset: i64, time_ms: i64) -> Answer<'_, i64> {
+        Box::pin(self.reloading(move |reader| Box::pin(reader.find_end(offset, time_ms))))
+    }
+
+    /// Returns the number of records in the batches from `offset` on, with aborted ones and without markers.
+    pub fn records_from(&mut self, offset: i64) -> Answer<'_, u64> {
+        Box::pin(self.reloading(move |reader| Box::pin(reader.count(offset))))
+    }
+
+    /// Repeats `work` with newer indexes, until it misses no object or the newest index misses the same one.
+    async fn reloading<T>(&mut self, work: impl Fn(&mut LogReader) -> Answer<'_, T>) -> Result<T> {
+        let mut suspected = None;
+        for _ in 0..RELOADS_MAX {
+            let error = match work(self).await {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+            let is_missing =
+                matches!(&error, Error::Records { cause, .. } if matches!(**cause, Error::Missing { .. }));
+            if !is_missing || suspected.as_ref() == Some(&error) {
+                return Err(error);
+            }
+            let mut index = self.backup.reloaded.lock().clone();
+            if index.number <= self.log.index.number {
+                match self.backup.newest().await? {
+                    Some((newest, _)) if newest.number > self.log.index.number => index = newest.index,
+                    _ => return Err(error),
                 }
-                if timestamp_min >= timestamp && records == offsets.end.abs_diff(offsets.start) {
-                    return Ok(Some(offsets.start.max(self.log.state.start)));
+                *self.backup.reloaded.lock() = index.clone();
+                suspected = Some(error);
+            }
+            self.extents = index.roots.get(&self.log.id).cloned().unwrap_or_default();
+            self.log.index = index;
+            self.fetches.clear();
+        }
+        work(self).await
+    }
+
+    async fn read_piece(&mut self, offsets: Range<i64>) -> Result<Batches> {
+        let (offset, end) = (offsets.start, self.log.stored_end);
+        self.depth = if self.last_end == Some(offset) { FETCHES_MAX.min(self.depth + 1) } else { 1 };
+        let mut current = match self.fetches.pop_front() {
+            Some(fetch) if fetch.offsets.contains(&offset) => fetch,
+            _ => {
+                self.fetches.clear();
+                let extent = self.locate(offset).await?;
+                if self.skips(&extent) {
+                    let end_offset = extent.offsets.end.min(end);
+                    return Ok(Batches { bytes: Bytes::new(), end_offset, aborted: Vec::new() });
                 }
-                for piece in self.pieces(span).await? {
-                    let first = piece.offsets.start.max(self.log.state.start);
-                    if piece.timestamp_max < timestamp || first >= piece.offsets.end {
-                        continue;
-                    }
-                    let bytes = self.read(first..first).await?.bytes;
-                    let found = batches(&bytes)
-                        .flatten()
-                        .find_map(|batch| first_reaching(&batch, timestamp, first).transpose());
-                    if let Some(found) = found {
-                        let key = &self.log.spans[span].object.key;
-                        return found
-                            .map(Some)
-                            .map_err(|error| self.about(&piece.offsets, Error::damaged(key, error)));
+                self.fetch(extent)
+            }
+        };
+        while self.fetches.len() + 1 < self.depth {
+            let next = self.fetches.back().unwrap_or(&current).offsets.end;
+            if next >= offsets.end {
+                break;
+            }
+            match self.locate(next).await {
+                Ok(piece) if !self.skips(&piece) => self.fetches.push_back(self.fetch(piece)),
+                Err(error) if !error.is_damage() => return Err(error),
+                // The read of these offsets reports any damage.
+                _ => break,
+            }
+        }
+        let end_offset = current.offsets.end.min(end);
+        let aborted = self.aborted_within(offset..end_offset).await?;
+        let piece = (&mut current.task).await.map_err(|error| Error::Failed(error.to_string().into()))?;
+        let piece = piece.map_err(|error| self.about(&current.offsets, error))?;
+        let size = if end < current.offsets.end { position_of(&piece, end) } else { piece.len() };
+        let bytes = piece.slice(position_of(&piece[..size], offset)..size);
+        self.last_end = Some(end_offset);
+        Ok(Batches { bytes, end_offset, aborted })
+    }
+
+    async fn find_timestamp(&mut self, timestamp: i64) -> Result<Option<i64>> {
+        let mut offset = self.log.state.start;
+        while let Some(extent) = self.extent_from(offset) {
+            let (offsets, first) = (&extent.offsets, extent.offsets.start.max(offset));
+            if extent.timestamp_max >= timestamp {
+                if extent.timestamp_min >= timestamp && extent.records == offsets.end.abs_diff(offsets.start)
+                {
+                    return Ok(Some(first));
+                }
+                let Some(bytes) = self.open(&extent, first).await? else { continue };
+                for batch in batches(&bytes).flatten() {
+                    let damaged =
+                        |error| self.about(offsets, Error::damaged(&extent.place.object.key(), error));
+                    if let Some(found) = first_reaching(&batch, timestamp, first).map_err(damaged)? {
+                        return Ok(Some(found));
                     }
                 }
             }
-            Ok(None)
-        })
+            offset = offsets.end;
+        }
+        Ok(None)
     }
 
-    /// Starts to fetch the piece with `offset`.
-    async fn fetch(&mut self, offset: i64) -> Result<Fetch> {
-        let span = self.log.spans.partition_point(|stored| stored.span().offsets.end <= offset);
-        let next = self.log.spans.get(span).map(|stored| stored.span().offsets.start);
-        if next.is_none_or(|start| start > offset) {
-            let end = next.unwrap_or(self.log.state.end).max(offset.saturating_add(1));
-            return Err(Error::Gap { partition: self.log.partition.clone(), offsets: offset..end });
+    async fn find_end(&mut self, mut offset: i64, time_ms: i64) -> Result<i64> {
+        'extents: while let Some(extent) = self.extent_from(offset) {
+            if extent.timestamp_min > time_ms || (extent.timestamp_max < 0 && extent.records > 0) {
+                break;
+            }
+            if extent.timestamp_max > time_ms {
+                let Some(bytes) = self.open(&extent, offset).await? else { continue };
+                for batch in batches(&bytes).flatten() {
+                    if batch.header().max_timestamp > time_ms {
+                        break 'extents;
+                    }
+                    offset = batch.header().next_offset();
+                }
+            }
+            offset = extent.offsets.end;
         }
-        let piece = self.pieces(span).await?.into_iter().find(|piece| piece.offsets.contains(&offset));
-        let (backup, stored) = (self.backup.clone(), &self.log.spans[span]);
-        let key = stored.object.key.clone();
-        let Some(piece) = piece else {
-            return Err(
-                self.about(&stored.span().offsets, Error::damaged(&key, "its index lacks these offsets"))
-            );
-        };
-        Ok(Fetch {
-            offsets: piece.offsets.clone(),
-            task: self.backup.env.spawn("backup-read", read_piece(backup, key, piece)),
-        })
+        Ok(offset.min(self.log.state.end))
     }
 
-    async fn pieces(&mut self, number: usize) -> Result<Vec<Piece>> {
-        let stored = &self.log.spans[number];
-        let span = stored.span();
-        if let Some(piece) = span.only_piece() {
-            return Ok(vec![piece]);
+    async fn count(&mut self, mut offset: i64) -> Result<u64> {
+        let (end, mut count) = (self.log.state.end, 0_u64);
+        while let Some(extent) = self.extent_from(offset) {
+            let (all, wanted) =
+                (&extent.offsets, extent.offsets.start.max(offset)..extent.offsets.end.min(end));
+            count = count.saturating_add(if wanted == *all {
+                extent.records
+            } else if extent.records == all.end.abs_diff(all.start) {
+                wanted.end.abs_diff(wanted.start)
+            } else {
+                let Some(bytes) = self.open(&extent, offset).await? else { continue };
+                let headers = batches(&bytes).flatten().map(|batch| *batch.header());
+                let data = headers.filter(|header| !header.is_control() && header.base_offset < end);
+                data.map(|header| header.record_count.max(0) as u64).sum()
+            });
+            offset = all.end;
         }
-        if let Some((_, pieces)) = self.index.as_ref().filter(|(known, _)| *known == number) {
-            return Ok(pieces.clone());
-        }
-        let mut pieces =
-            self.backup.index(&stored.object).await.map_err(|error| self.about(&span.offsets, error))?;
-        pieces
-            .retain(|piece| piece.partition == span.partition && span.offsets.contains(&piece.offsets.start));
-        self.index = Some((number, pieces.clone()));
-        Ok(pieces)
+        Ok(count)
     }
 
-    /// Adds the affected records to an error of the piece or span with these offsets.
+    /// Returns the batches of a piece from `offset` on. For a node, it loads the children and returns `None`.
+    async fn open(&mut self, extent: &Extent, offset: i64) -> Result<Option<Bytes>> {
+        let first = extent.offsets.start.max(offset);
+        if extent.is_node() {
+            self.expand(self.position(first)).await.map_err(|error| self.about(&extent.offsets, error))?;
+            return Ok(None);
+        }
+        let bytes = fetch_piece(self.backup.clone(), extent.place, extent.offsets.end).await;
+        let bytes = bytes.map_err(|error| self.about(&extent.offsets, error))?;
+        Ok(Some(bytes.slice(position_of(&bytes, first)..)))
+    }
+
+    /// Returns the piece with `offset`, or a node that is skipped.
+    async fn locate(&mut self, offset: i64) -> Result<Extent> {
+        loop {
+            match self.extent_from(offset) {
+                Some(extent) if extent.offsets.contains(&offset) => {
+                    if !extent.is_node() || self.skips(&extent) {
+                        return Ok(extent);
+                    }
+                    self.open(&extent, offset).await?;
+                }
+                next => {
+                    let end = next
+                        .map_or(self.log.state.end, |next| next.offsets.start)
+                        .max(offset.saturating_add(1));
+                    return Err(Error::Gap { partition: self.log.partition.clone(), offsets: offset..end });
+                }
+            }
+        }
+    }
+
+    fn skips(&self, extent: &Extent) -> bool {
+        // The timestamps in a gap are unknown, so the caller must meet it.
+        extent.timestamp_min > self.timestamp_max
+            && !(extent.is_node()
+                && self.log.state.gaps.iter().any(|gap| extent.offsets.contains(&gap.offsets.start)))
+    }
+
+    fn position(&self, offset: i64) -> usize {
+        self.extents.partition_point(|extent| extent.offsets.end <= offset)
+    }
+
+    /// Returns the extent that contains or follows `offset`, before the end of the log.
+    fn extent_from(&self, offset: i64) -> Option<Extent> {
+        let end = self.log.state.end.min(self.log.stored_end);
+        self.extents
+            .get(self.position(offset))
+            .filter(|extent| extent.offsets.start.max(offset) < end)
+            .cloned()
+    }
+
+    async fn expand(&mut self, position: usize) -> Result<()> {
+        let node = &self.extents[position];
+        let children = node.children(&self.backup.read_place(&node.place).await?)?;
+        self.extents.splice(position..=position, children);
+        Ok(())
+    }
+
+    /// Returns the aborted transactions that overlap `offsets`. Their markers can be in any later extent.
+    async fn aborted_within(&mut self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>> {
+        let first = self.position(offsets.start);
+        let hides_one =
+            |one: &Extent| one.is_node() && one.aborted_from().is_some_and(|from| from < offsets.end);
+        while let Some(later) = self.extents[first..].iter().position(hides_one) {
+            self.expand(first + later).await.map_err(|error| self.about(&offsets, error))?;
+        }
+        let at_gaps = self.log.state.gaps.iter().flat_map(|gap| &gap.aborted);
+        let all = self.extents[first..].iter().flat_map(Extent::aborted).chain(at_gaps);
+        let mut found = Vec::from_iter(
+            all.filter(|one| one.offsets.start < offsets.end && offsets.start < one.offsets.end),
+        );
+        found.sort_unstable_by_key(|one| one.offsets.end);
+        Ok(found
+            .iter()
+            .map(|one| AbortedTransaction { producer_id: one.producer_id, first_offset: one.offsets.start })
+            .collect())
+    }
+
+    fn fetch(&self, piece: Extent) -> Fetch {
+        let read = fetch_piece(self.backup.clone(), piece.place, piece.offsets.end);
+        Fetch { offsets: piece.offsets, task: self.backup.env.spawn("backup-read", read) }
+    }
+
+    /// Adds the affected records to an error of the extent with these offsets.
     fn about(&self, offsets: &Range<i64>, error: Error) -> Error {
-        let offsets = match &error {
-            Error::Damaged { .. } => offsets,
-            Error::Missing { .. } => {
-                let mut spans = self.log.spans().map(|(_, span)| &span.offsets);
-                spans.find(|span| span.start <= offsets.start && offsets.end <= span.end).unwrap_or(offsets)
-            }
-            _ => return error,
-        };
+        if !error.is_damage() {
+            return error;
+        }
         Error::Records {
             partition: self.log.partition.clone(),
             offsets: offsets.clone(),
@@ -190,14 +338,18 @@ impl LogReader {
     }
 }
 
-async fn read_piece(backup: Backup, key: String, piece: Piece) -> Result<Bytes> {
-    let bytes = backup
-        .read_verified(&key, piece.position..piece.position.saturating_add(piece.size), piece.crc)
-        .await?;
+/// Returns where the batch begins that contains or follows `offset`.
+fn position_of(bytes: &[u8], offset: i64) -> usize {
+    let earlier = batches(bytes).flatten().take_while(|batch| batch.header().last_offset() < offset);
+    earlier.map(|batch| batch.bytes().len()).sum()
+}
+
+async fn fetch_piece(backup: Backup, place: Place, end_offset: i64) -> Result<Bytes> {
+    let bytes = backup.read_place(&place).await?;
     let mut walk = batches(&bytes);
     let end = walk.by_ref().flatten().last().map(|batch| batch.header().next_offset());
-    if end != Some(piece.offsets.end) || !walk.remaining().is_empty() {
-        return Err(Error::damaged(&key, "its batches do not match its index"));
+    if end != Some(end_offset) || !walk.remaining().is_empty() {
+        return Err(Error::damaged(&place.object.key(), "its batches do not match its index"));
     }
     Ok(bytes)
 }

@@ -4,32 +4,72 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_mirror::Origin;
-use headwater_record::{AbortedTransaction, TopicPartition, Uuid};
+use headwater_mirror::{Origin, Stopped};
+use headwater_record::{TopicPartition, Uuid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{Object, Span};
+use crate::index::{Extent, Index, Place};
+use crate::{Cluster, Error, LogId, Point, TopicPoint};
 
 /// The content of a backup at one manifest. A writer changes a clone, and commits it.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
     /// The number of the manifest, from 0.
     pub number: u64,
-    /// The number of the manifest with which its writer started.
-    pub generation: u64,
+    /// The random id by which a writer recognizes its manifest after a lost answer.
+    pub(crate) writer: u64,
     /// When the cluster was in this state, in ms since 1970. It never decreases.
     pub time_ms: i64,
+    /// How far the round has come.
+    pub round: Round,
+    /// The last recovery point that all topics have reached.
+    pub point: Option<Point>,
     /// The topics by id, including deleted ones.
+    #[serde(with = "ids_as_text")]
     pub topics: BTreeMap<Uuid, Topic>,
-    /// The data objects by key.
-    pub objects: BTreeMap<String, Arc<Object>>,
-    /// The keys of objects that are only kept for readers of earlier manifests, and when each was removed, in ms.
-    pub expired: BTreeMap<String, i64>,
+    /// The number of data objects.
+    pub objects: u64,
+    /// Where `schemas` and `cluster` are stored, unless they have always been empty.
+    pub(crate) catalog: Option<Place>,
     /// The schema registry, as the keys and values of the topic `_schemas`.
+    #[serde(skip)]
     pub schemas: BTreeMap<String, Value>,
-    /// Further entries, such as group offsets, ACLs, and the outcome of the round.
-    pub cluster: BTreeMap<String, Value>,
+    /// What else belongs to the whole cluster.
+    #[serde(skip)]
+    pub cluster: Cluster,
+    /// The damage of a later manifest, in whose place this one was loaded.
+    #[serde(skip)]
+    pub skipped: Option<Error>,
+    /// The newest index when the state was loaded.
+    #[serde(skip)]
+    pub(crate) index: Arc<Index>,
+}
+
+/// How far the round of a manifest has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Round {
+    /// The first round has stored nothing yet.
+    #[default]
+    None,
+    /// It is running, was interrupted, or has not reached all parts of the cluster.
+    Unfinished,
+    /// It has ended, but a partition has stopped, records are damaged, or it has no recovery point.
+    Degraded,
+    /// It has stored everything.
+    Complete,
+}
+
+/// An earlier copy of a topic, which restores of earlier times need.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// See [`Topic::copy`].
+    pub copy: u64,
+    /// When it was replaced, in ms since 1970.
+    pub time_ms: i64,
+    /// The first offset of each partition.
+    pub starts: Vec<i64>,
 }
 
 /// A topic in a backup.
@@ -44,16 +84,23 @@ pub struct Topic {
     /// When the backup noticed that the source no longer has it, in ms since 1970.
     pub deleted_ms: Option<i64>,
     /// Whether the last round has left it out, so that it is older than the manifest.
-    #[serde(default)]
     pub unselected: bool,
     /// Its origins in the cluster, nearest first. Their ends can be above those of the backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub origins: Vec<Origin>,
     /// Its partitions, by number.
     pub partitions: Vec<Partition>,
+    /// The manifest after which it was last copied again, or 0. Two copies can have different records at an offset.
+    pub copy: u64,
+    /// Its earlier copies.
+    pub replaced: Vec<Replaced>,
+    /// Its part of the last recovery point that all topics of a round have reached.
+    pub point: Option<TopicPoint>,
+    /// Its part of a later point, which another topic has not reached.
+    pub partial_point: Option<TopicPoint>,
 }
 
-/// A partition in a backup. Its spans and gaps cover the offsets from `start` to `end`.
+/// A partition in a backup. Its pieces and gaps cover the offsets from `start` to `end`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Partition {
     /// The first offset. It is independent of the source's log start.
@@ -63,13 +110,26 @@ pub struct Partition {
     /// Each leader epoch of the source with its first offset, in order.
     pub epochs: Vec<(i32, i64)>,
     /// The first offset of each open transaction, by producer id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub open: BTreeMap<i64, i64>,
     /// The offsets that were not copied, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<Gap>,
     /// When the backup last reached the source's end, in ms since 1970.
     pub caught_up_ms: i64,
     /// When this copy of the partition began, in ms since 1970.
     pub copied_ms: i64,
+    /// The number of its records, with aborted ones and without markers.
+    pub records: u64,
+    /// The size of its batches.
+    pub size: u64,
+    /// The offset below which the cluster had removed tombstones when this copy began.
+    pub forgotten: i64,
+    /// Its end when it was last copied again. Below it, an earlier copy may lack tombstones.
+    pub recopied: i64,
+    /// Why it is no longer copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<Stopped>,
 }
 
 /// Offsets that the source removed before they were copied.
@@ -97,40 +157,69 @@ impl State {
         named.max_by_key(|(_, topic)| topic.deleted_ms.unwrap_or(i64::MAX)).map(|(id, topic)| (*id, topic))
     }
 
-    /// Adds an uploaded object.
-    pub fn add(&mut self, object: Object) {
-        self.objects.insert(object.key.clone(), Arc::new(object));
-    }
-
-    /// Returns the partitions of a topic with their objects, by number.
+    /// Returns the partitions of a topic, by number.
     pub fn logs(&self, id: Uuid) -> Vec<StoredLog> {
         let Some(topic) = self.topics.get(&id) else { return Vec::new() };
         let name: Arc<str> = topic.name.as_str().into();
-        let empty = |(state, number): (&Partition, i32)| StoredLog {
-            partition: TopicPartition::new(name.clone(), number),
+        let log = |(state, partition): (&Partition, i32)| StoredLog {
+            id: LogId { topic: id, copy: topic.copy, partition },
+            partition: TopicPartition::new(name.clone(), partition),
             state: state.clone(),
-            spans: Vec::new(),
-            aborted: state.gaps.iter().flat_map(|gap| gap.aborted.clone()).collect(),
+            stored_end: state.end,
+            index: self.index.clone(),
         };
-        let mut logs: Vec<StoredLog> = topic.partitions.iter().zip(0..).map(empty).collect();
-        let prefix = Object::prefix(id);
-        for (_, object) in
-            self.objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix))
-        {
-            for (index, span) in object.spans.iter().enumerate() {
-                if let Some(log) = logs.get_mut(span.partition as usize)
-                    && span.offsets.end > log.state.start
-                {
-                    log.spans.push(StoredSpan { object: object.clone(), index });
-                    log.aborted.extend_from_slice(&span.aborted);
-                }
-            }
+        topic.partitions.iter().zip(0..).map(log).collect()
+    }
+
+    /// Lets its logs reach all records of a later state.
+    pub fn use_index_of(&mut self, later: &State) {
+        self.index = later.index.clone();
+    }
+
+    /// Returns the first offset that the backup keeps of a log; `None` if it keeps nothing.
+    pub fn start_of(&self, log: LogId) -> Option<i64> {
+        let (topic, index) = (self.topics.get(&log.topic)?, log.partition as usize);
+        if topic.copy == log.copy {
+            return Some(topic.partitions.get(index)?.start);
         }
-        for log in &mut logs {
-            log.spans.sort_unstable_by_key(|stored| stored.span().offsets.end);
-            log.aborted.sort_unstable_by_key(|aborted| aborted.offsets.end);
+        topic.replaced.iter().find(|old| old.copy == log.copy)?.starts.get(index).copied()
+    }
+
+    /// Returns whether any of these stored offsets has not expired.
+    pub fn holds(&self, log: LogId, offsets: &Range<i64>) -> bool {
+        self.start_of(log).is_some_and(|start| offsets.end > start)
+    }
+
+    /// Returns whether the manifest ends a round that reached all parts of the cluster.
+    pub fn ends_round(&self) -> bool {
+        matches!(self.round, Round::Degraded | Round::Complete)
+    }
+
+    /// Returns why a partition may lack records that the cluster had; `None` if it has them all.
+    pub fn shortfall(&self, log: &StoredLog) -> Option<&'static str> {
+        if log.state.stopped.is_some() {
+            Some("the backup has stopped copying them")
+        } else if self.topics.get(&log.id.topic).is_some_and(|topic| topic.unselected) {
+            Some("the last round of the backup has left the topic out")
+        } else if self.skipped.is_some() {
+            Some("the next manifest of the backup is damaged")
+        } else {
+            (!self.ends_round()).then_some("this round of the backup was not finished")
         }
-        logs
+    }
+}
+
+impl Topic {
+    /// Returns whether the backup still follows it.
+    pub fn is_active(&self) -> bool {
+        self.deleted_ms.is_none() && !self.unselected
+    }
+
+    /// Sets its records aside, and begins another copy with empty partitions.
+    pub fn begin_copy(&mut self, copy: u64, time_ms: i64) {
+        let starts = self.partitions.iter().map(|partition| partition.start).collect();
+        self.replaced.push(Replaced { copy: std::mem::replace(&mut self.copy, copy), time_ms, starts });
+        self.partitions.fill(Partition::default());
     }
 }
 
@@ -145,6 +234,22 @@ impl Partition {
         self.open.values().copied().fold(self.end, i64::min).max(self.start)
     }
 
+    /// Raises the start past an extent, and past the gaps that follow it.
+    pub(crate) fn expire(&mut self, extent: &Extent) {
+        if extent.offsets.end <= self.start {
+            return;
+        }
+        let start = self.gaps.iter().fold(extent.offsets.end, |start, gap| {
+            if gap.offsets.start == start { gap.offsets.end } else { start }
+        });
+        self.start = start;
+        self.records = self.records.saturating_sub(extent.records);
+        self.size = self.size.saturating_sub(extent.size());
+        self.gaps.retain(|gap| gap.offsets.end > start);
+        let earlier = self.epochs.partition_point(|(_, first)| *first < start);
+        self.epochs.drain(..earlier.saturating_sub(1));
+    }
+
     /// Records a [`Gap`] from the end to `offset`, if that is later.
     pub fn skip_to(&mut self, offset: i64) {
         if offset > self.end {
@@ -157,59 +262,34 @@ impl Partition {
     }
 }
 
-/// A partition together with the places of its batches.
+/// A partition together with the root of its index.
 #[derive(Clone, Debug)]
 pub struct StoredLog {
+    /// Its id.
+    pub id: LogId,
     /// Its name.
     pub partition: TopicPartition,
-    /// Its offsets.
+    /// Its offsets, which the caller may narrow.
     pub state: Partition,
-    // Both are sorted by their end.
-    pub(crate) spans: Vec<StoredSpan>,
-    aborted: Vec<Aborted>,
+    /// Its end in the manifest. The index can have later batches, even in the same piece.
+    pub(crate) stored_end: i64,
+    pub(crate) index: Arc<Index>,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct StoredSpan {
-    pub(crate) object: Arc<Object>,
-    index: usize,
-}
+/// Stores topic ids as Kafka shows them.
+mod ids_as_text {
+    use serde::{Deserializer, Serializer, de};
 
-impl StoredSpan {
-    pub(crate) fn span(&self) -> &Span {
-        &self.object.spans[self.index]
-    }
-}
+    use super::{BTreeMap, Deserialize, Topic, Uuid};
 
-impl StoredLog {
-    /// Returns the spans with their objects, in the order of their offsets.
-    pub fn spans(&self) -> impl Iterator<Item = (&Object, &Span)> {
-        self.spans.iter().map(|stored| (&*stored.object, stored.span()))
+    type Topics = BTreeMap<Uuid, Topic>;
+
+    pub(super) fn serialize<S: Serializer>(topics: &Topics, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(topics.iter().map(|(id, topic)| (id.to_string(), topic)))
     }
 
-    /// Returns the offsets that are in neither a span nor a recorded gap. An intact backup has none.
-    pub fn holes(&self) -> Vec<Range<i64>> {
-        let Partition { start, end, gaps, .. } = &self.state;
-        let covered = self.spans().map(|(_, span)| &span.offsets).chain(gaps.iter().map(|gap| &gap.offsets));
-        let mut covered: Vec<_> =
-            covered.map(|offsets| (offsets.start, offsets.end)).chain([(*end, i64::MAX)]).collect();
-        covered.sort_unstable();
-        let (mut next, mut holes) = (*start, Vec::new());
-        for (first, after) in covered {
-            holes.extend((first > next).then_some(next..first));
-            next = next.max(after);
-        }
-        holes
-    }
-
-    pub(crate) fn aborted_within(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
-        self.aborted[self.aborted.partition_point(|aborted| aborted.offsets.end <= offsets.start)..]
-            .iter()
-            .filter(|aborted| aborted.offsets.start < offsets.end)
-            .map(|aborted| AbortedTransaction {
-                producer_id: aborted.producer_id,
-                first_offset: aborted.offsets.start,
-            })
-            .collect()
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Topics, D::Error> {
+        let topics = BTreeMap::<String, Topic>::deserialize(deserializer)?.into_iter();
+        topics.map(|(id, topic)| Ok((id.parse().map_err(de::Error::custom)?, topic))).collect()
     }
 }

@@ -1,26 +1,42 @@
 //! [`Writer`]: uploads objects and commits manifests.
 //!
-//! Manifest `n + 1` always continues the state of manifest `n`. A new writer takes the next free number, which
+//! Each manifest continues the last intact one before it. A new writer takes the next free number, which
 //! becomes its generation. The previous writer then finds its own next number taken, and stops. So the objects that
 //! earlier generations have not committed will never be committed, and can be deleted.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use futures_util::future::join;
 use headwater_error::Explain;
-use headwater_record::Uuid;
 
-use crate::bucket::READ_BYTES_MAX;
-use crate::manifest::{self, Manifest};
-use crate::object::parse_key;
-use crate::{Answer, Backup, Entry, Error, Object, ObjectBuilder, Result, State};
+use crate::audit::Nodes;
+use crate::catalog::Catalog;
+use crate::index::{Folder, Index, ObjectId, Period};
+use crate::manifest::{self, HISTORY, NEWEST, NEWEST_COUNT};
+use crate::{Answer, Audit, Backup, Error, Object, ObjectBuilder, Result, State};
 
 /// How many numbers a starting writer tries while another one keeps committing.
 const START_ATTEMPTS_MAX: usize = 1000;
 
 /// The one process that changes a backup.
 pub struct Writer {
-    backup: Backup,
-    id: String,
-    state: State,
+    pub(crate) backup: Backup,
+    pub(crate) state: State,
+    generation: u64,
+    pub(crate) nodes: Nodes,
+    /// The index objects that a merge could not read. Their segments stay as they are.
+    pub(crate) unreadable: BTreeSet<ObjectId>,
+    /// The objects that have been unused since this manifest, or longer, are deleted.
+    deleted_until: u64,
+}
+
+/// The outcome of creating a manifest.
+enum Proposal {
+    /// With the numbers that are in `manifests/` now.
+    Accepted(Vec<u64>),
+    /// With the id of the writer that has taken the number, if that is known.
+    Taken(Option<u64>),
 }
 
 impl Writer {
@@ -31,28 +47,27 @@ impl Writer {
     pub fn start(backup: Backup, cluster_id: &str) -> Answer<'_, Writer> {
         Box::pin(async move {
             backup.claim(cluster_id).await?;
-            let (state, first) = match backup.manifests().await?.pop() {
-                Some(last) => (backup.load(last).await?, last + 1),
-                None if backup.data_objects().await?.is_empty() || !backup.manifests().await?.is_empty() => {
-                    (State { time_ms: backup.env.wall_ms(), ..State::default() }, 0)
-                }
-                // A new history would delete all of these objects as strays.
-                None => {
-                    return Err(Error::Invalid(
-                        format!("the backup in `{}` has lost its manifests", backup.location())
-                            .with_hint("bring them back, or choose another location"),
-                    ));
-                }
-            };
-            let mut writer = Writer { id: random_id(&backup), backup, state };
-            for number in (first..).take(START_ATTEMPTS_MAX) {
-                let next = State { number, generation: number, ..writer.state.clone() };
-                match writer.propose(&next).await? {
-                    Some(other) => writer.state = other.apply(writer.state)?,
-                    None => return Ok(Writer { state: next, ..writer }),
+            let id = backup.env.random_u64();
+            for _ in 0..START_ATTEMPTS_MAX {
+                let (mut state, number) = starting_state(&backup).await?;
+                (state.number, state.writer, Arc::make_mut(&mut state.index).number) = (number, id, number);
+                if let Proposal::Accepted(_) = propose(&backup, &state).await? {
+                    let nodes = backup.nodes(&state.index).await;
+                    if nodes.is_err() {
+                        check_last(&backup, number).await?;
+                    }
+                    let (nodes, unreadable) = (nodes?, BTreeSet::new());
+                    return Ok(Writer {
+                        backup,
+                        state,
+                        generation: number,
+                        nodes,
+                        unreadable,
+                        deleted_until: 0,
+                    });
                 }
             }
-            Err(writer.superseded())
+            Err(superseded(&backup))
         })
     }
 
@@ -66,142 +81,206 @@ impl Writer {
         &self.backup
     }
 
-    /// Stores a data object. It becomes part of the backup when this writer commits a state with it.
+    /// Stores a data object that is not empty. It becomes part of the backup when this writer commits it.
     pub fn upload(&self, builder: ObjectBuilder) -> Answer<'static, Object> {
-        let backup = self.backup.clone();
-        let key =
-            format!("{}{}-{}", Object::prefix(builder.topic), self.state.generation, random_id(&backup));
+        let (backup, id) = (self.backup.clone(), self.new_id(Folder::Data));
         Box::pin(async move {
             let timestamps = backup.env.blocking(builder.smallest_timestamps());
-            let (mut object, parts) = builder.finish(key, backup.env.wall_ms());
-            let (created, timestamps) = join(backup.create(&object.key, &parts), timestamps).await;
+            let (mut object, parts) = builder.finish(id, backup.env.wall_ms());
+            let (created, timestamps) = join(backup.create(&id.key(), &parts), timestamps).await;
             // The key is random, so only an earlier attempt can have taken it.
             created?;
-            for (span, timestamp) in object.spans.iter_mut().zip(timestamps) {
-                span.timestamp_min = timestamp;
+            for ((_, piece), timestamp) in object.pieces.iter_mut().zip(timestamps) {
+                piece.timestamp_min = timestamp;
             }
             Ok(object)
         })
     }
 
-    /// Makes `next` the state of the backup, under the next number.
+    /// Deletes objects instead of committing them.
+    pub fn discard(&self, objects: Vec<Object>) -> Answer<'_, ()> {
+        Box::pin(self.backup.delete_objects(objects.iter().map(|object| object.id).collect()))
+    }
+
+    /// Makes `next` the state of the backup, under the next number. `objects` have its new batches, in order.
     ///
     /// # Errors
     /// [`Error::Superseded`]. After any error or a cancellation, the commit may have taken effect. The next commit
-    /// replaces its state.
-    pub fn commit(&mut self, mut next: State) -> Answer<'_, ()> {
+    /// continues [`Writer::state`] in any case.
+    pub fn commit(&mut self, mut next: State, objects: Vec<Object>) -> Answer<'_, ()> {
         Box::pin(async move {
-            loop {
-                (next.number, next.generation) = (self.state.number + 1, self.state.generation);
-                next.time_ms = next.time_ms.max(self.state.time_ms);
-                match self.propose(&next).await? {
-                    Some(earlier) if earlier.writer == self.id => {
-                        self.state = earlier.apply(self.state.clone())?
-                    }
-                    Some(_) => return Err(self.superseded()),
-                    None => {
-                        self.state = next;
-                        return Ok(());
-                    }
+            let mut index = Index::clone(&self.state.index);
+            index.recent.commits = index.recent.commits.saturating_add(u64::from(!objects.is_empty()));
+            for Object { id, size, created_ms, pieces } in objects {
+                let period = Period {
+                    first_ms: created_ms,
+                    last_ms: created_ms,
+                    objects: 1,
+                    pieces: pieces.len() as u64,
+                };
+                index.recent.period = index.recent.period.and(period);
+                index.recent.sizes.insert(id, size);
+                pieces.into_iter().for_each(|(log, piece)| index.roots.entry(log).or_default().push(piece));
+            }
+            for segment in index.segments.iter_mut().filter(|segment| segment.expired_ms.is_none()) {
+                if self.nodes_of(segment).iter().any(|(log, node)| !next.holds(*log, &node.offsets)) {
+                    segment.expired_ms = Some(self.backup.env.wall_ms());
                 }
             }
-        })
-    }
-
-    /// Deletes a data object.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the last commit lists it.
-    pub fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
-        Box::pin(async move {
-            if parse_key(key).is_none() || self.state.objects.contains_key(key) {
-                return Err(Error::Invalid(
-                    format!("cannot delete `{key}`, which is not an unused data object").into(),
-                ));
+            next.catalog = self.state.catalog;
+            if (&next.schemas, &next.cluster) != (&self.state.schemas, &self.state.cluster) {
+                let bytes = manifest::to_json(&Catalog {
+                    schemas: next.schemas.clone(),
+                    cluster: next.cluster.clone(),
+                })?;
+                next.catalog = Some(self.backup.store(self.new_id(Folder::Catalogs), bytes).await?);
             }
-            self.backup.delete(key).await
+            self.publish(next, index, &[]).await
         })
     }
 
-    /// Deletes the objects that earlier writers have left behind, and returns them.
-    pub fn delete_strays(&self) -> Answer<'_, Vec<Entry>> {
+    /// Deletes the objects that earlier writers have left behind, and returns the audit that has found them.
+    pub fn delete_strays(&self) -> Answer<'_, Audit> {
         Box::pin(async move {
-            let mut strays = self.backup.data_objects().await?;
-            strays.retain(|Entry { key, .. }| {
-                Object::generation_of(key).is_some_and(|generation| generation < self.state.generation)
-                    && !self.state.objects.contains_key(key)
-                    && !self.state.expired.contains_key(key)
-            });
-            for stray in &strays {
-                self.backup.delete(&stray.key).await?;
+            let audit = self.backup.audit(&self.state, false).await;
+            // The merges of a later writer would look like damage.
+            check_last(&self.backup, self.state.number).await?;
+            let audit = audit?;
+            for (key, number) in &audit.strays {
+                if *number < self.generation {
+                    self.backup.delete(key).await?;
+                }
             }
-            Ok(strays)
+            Ok(audit)
         })
     }
 
-    /// Deletes the manifests that the states from `number` on do not need, oldest first.
-    pub fn delete_manifests_before(&self, number: u64) -> Answer<'_, ()> {
-        let kept = manifest::base_of(number.min(self.state.number));
+    /// Deletes the manifests and catalogs that only times before `time_ms` need, oldest first.
+    pub fn delete_history_before(&self, time_ms: i64) -> Answer<'_, ()> {
         Box::pin(async move {
-            for old in self.backup.manifests().await? {
-                if old < kept {
-                    self.backup.delete(&manifest::key(old)).await?;
+            let oldest = match self.backup.last_until(time_ms).await {
+                // The backup is younger.
+                Err(Error::Invalid(_)) => return Ok(()),
+                oldest => oldest?,
+            };
+            for number in self.backup.numbers_in(HISTORY).await? {
+                if number < oldest.number {
+                    self.backup.delete(&manifest::key(HISTORY, number)).await?;
+                }
+            }
+            // The newest manifests stay in any case, and may have earlier catalogs.
+            let kept = oldest.catalog.filter(|_| oldest.number + NEWEST_COUNT <= self.state.number);
+            for (key, (id, _)) in self.backup.objects(Folder::Catalogs).await? {
+                if kept.is_some_and(|kept| id.number < kept.object.number) {
+                    self.backup.delete(&key).await?;
                 }
             }
             Ok(())
         })
     }
 
-    /// Tries to create the manifest of `next`. Returns the different manifest that has its number, if there is one.
-    async fn propose(&self, next: &State) -> Result<Option<Manifest>> {
-        let (key, manifest) = (manifest::key(next.number), Manifest::between(&self.state, next, &self.id));
-        let content = [manifest.encode()];
-        if let Some(defect) = manifest.defect() {
-            return Err(Error::Invalid(format!("cannot write `{key}`: {defect}").into()));
-        }
-        if content[0].len() > READ_BYTES_MAX {
-            return Err(Error::Failed(
-                format!("`{key}` would have more than {READ_BYTES_MAX} bytes")
-                    .with_hint("start a new backup with longer intervals or a shorter retention"),
-            ));
-        }
-        if !self.backup.create(&key, &content).await? {
-            match self.backup.read(&key, None).await {
-                Ok(found) if found == content[0] => {}
-                Err(Error::Missing { .. }) => return Err(self.superseded()),
-                found => return Manifest::decode(next.number, &found?).map(Some),
+    pub(crate) fn new_id(&self, folder: Folder) -> ObjectId {
+        ObjectId { folder, number: self.state.number, random: self.backup.env.random_u64() }
+    }
+
+    /// Creates the next manifest, whose index no longer needs the `unused` objects.
+    pub(crate) async fn publish(
+        &mut self,
+        mut next: State,
+        mut index: Index,
+        unused: &[ObjectId],
+    ) -> Result<()> {
+        index.unused.retain(|_, since| *since > self.deleted_until);
+        next.objects =
+            index.segments.iter().map(|one| one.period).fold(index.recent.period, Period::and).objects;
+        next.time_ms = next.time_ms.max(self.state.time_ms);
+        (next.writer, next.skipped, next.index) = (self.state.writer, None, Arc::new(index));
+        loop {
+            let (number, index) = (self.state.number + 1, Arc::make_mut(&mut next.index));
+            (next.number, index.number) = (number, number);
+            index.unused.extend(unused.iter().map(|id| (*id, number)));
+            match propose(&self.backup, &next).await? {
+                Proposal::Taken(writer) if writer == Some(next.writer) => self.state.number = number,
+                Proposal::Taken(_) => return Err(superseded(&self.backup)),
+                Proposal::Accepted(listed) => {
+                    self.state = next;
+                    return self.clean_up(listed).await;
+                }
             }
         }
-        self.check_history(next.number).await.map(|()| None)
     }
 
-    /// Checks that a new manifest is the last one, and that those which it continues still exist.
-    async fn check_history(&self, number: u64) -> Result<()> {
-        let base = manifest::base_of(self.state.number);
-        let listed =
-            self.backup.manifests_after(&base.checked_sub(1).map(manifest::key).unwrap_or_default()).await?;
-        // The number may only have been free because a later writer has deleted its old manifests.
-        if listed.last() > Some(&number) {
-            return Err(self.superseded());
+    /// Moves all but the newest manifests to the history, and deletes the objects that only they have needed.
+    async fn clean_up(&mut self, mut listed: Vec<u64>) -> Result<()> {
+        let oldest = (self.state.number + 1).saturating_sub(NEWEST_COUNT);
+        listed.retain(|number| *number < oldest);
+        for number in listed {
+            let key = manifest::key(NEWEST, number);
+            let content = match self.backup.read(&key, None).await {
+                Err(Error::Missing { .. }) => continue,
+                content => [manifest::without_index(&key, &content?)],
+            };
+            self.backup.create(&manifest::key(HISTORY, number), &content).await?;
+            self.backup.delete(&key).await?;
         }
-        match (base..number).find(|earlier| !listed.contains(earlier)) {
-            Some(lost) => Err(Error::Failed(
-                format!(
-                    "something has deleted `{}` from the backup in `{}`",
-                    manifest::key(lost),
-                    self.backup.location()
-                )
-                .with_hint("bring it back, or choose another location"),
-            )),
-            None => Ok(()),
-        }
-    }
-
-    fn superseded(&self) -> Error {
-        Error::Superseded { location: self.backup.location().to_owned() }
+        let due = Vec::from_iter(
+            self.state.index.unused.iter().filter(|(_, since)| **since <= oldest).map(|(id, _)| *id),
+        );
+        self.backup.delete_objects(due).await?;
+        self.deleted_until = oldest;
+        Ok(())
     }
 }
 
-fn random_id(backup: &Backup) -> String {
-    Uuid::random(|bytes| backup.env.fill_random(bytes)).to_string()
+/// Returns the state that a new writer continues, and the next free number.
+async fn starting_state(backup: &Backup) -> Result<(State, u64)> {
+    if let Some((state, last)) = backup.newest().await? {
+        return Ok((backup.with_catalog(state).await?, last + 1));
+    }
+    let is_empty =
+        backup.objects(Folder::Data).await?.is_empty() && backup.numbers_in(HISTORY).await?.is_empty();
+    if is_empty || !backup.numbers_in(NEWEST).await?.is_empty() {
+        return Ok((State { time_ms: backup.env.wall_ms(), ..State::default() }, 0));
+    }
+    // A new history would delete all objects as strays.
+    Err(Error::Invalid(
+        format!("the backup in `{}` has lost its manifests", backup.location())
+            .with_hint("bring them back, or choose another location"),
+    ))
+}
+
+async fn propose(backup: &Backup, next: &State) -> Result<Proposal> {
+    let (key, content) = (manifest::key(NEWEST, next.number), [manifest::encode(next)?]);
+    if !backup.create(&key, &content).await? {
+        match backup.read(&key, None).await {
+            Ok(found) if found == content[0] => {}
+            Err(Error::Missing { .. }) => return Ok(Proposal::Taken(None)),
+            found => return Ok(Proposal::Taken(Some(manifest::decode(&key, &found?)?.writer))),
+        }
+    }
+    check_last(backup, next.number).await.map(Proposal::Accepted)
+}
+
+/// Checks that a manifest is the last one and follows another. Its number may only have been free because a later
+/// writer has moved its manifests to the history. Returns the listed numbers.
+async fn check_last(backup: &Backup, number: u64) -> Result<Vec<u64>> {
+    let listed = backup.numbers_in(NEWEST).await?;
+    if listed.last() > Some(&number) {
+        return Err(superseded(backup));
+    }
+    match number.checked_sub(1).filter(|previous| !listed.contains(previous)) {
+        Some(lost) => Err(Error::Failed(
+            format!(
+                "something has deleted `{}` from the backup in `{}`",
+                manifest::key(NEWEST, lost),
+                backup.location()
+            )
+            .with_hint("check the backup, and start it again"),
+        )),
+        None => Ok(listed),
+    }
+}
+
+fn superseded(backup: &Backup) -> Error {
+    Error::Superseded { location: backup.location().to_owned() }
 }

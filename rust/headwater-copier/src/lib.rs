@@ -35,6 +35,6 @@ pub use error::{Cause, Error, Result, Stop};
 pub use job::{Job, Progress};
 pub use options::{Beyond, Bound, Options};
 pub use promotion::{Plan, promote, unlock};
-pub use restore::{RestoreReport, restore};
+pub use restore::{RestoreReport, RestoredPoint, restore};
 pub use selection::Selection;
 pub use status::{Report, status};

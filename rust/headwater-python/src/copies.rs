@@ -193,6 +193,8 @@ pub(crate) fn options(arguments: &Bound<'_, PyDict>) -> PyResult<Options> {
                 options.accepts_loss =
                     choice::<OnDataLoss>(py, &name, &value.to_string())?.accepts(LossKind::Deleted)
             }
+            "topic_ids" => options.topic_ids = names()?,
+            "beyond" => options.beyond = Some(choice(py, &name, &value.to_string())?),
             "recopy" => options.recopies = value.is_truthy()?,
             "read_only" => options.read_only = value.is_truthy()?,
             _ => {}

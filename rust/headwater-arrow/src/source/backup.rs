@@ -21,8 +21,6 @@ pub struct BackupSource {
     shortfall: Option<&'static str>,
     /// Nothing is fetched ahead beyond this offset.
     announced_end: i64,
-    /// The spans whose records are all too new for the scan, in order.
-    skipped: Vec<Range<i64>>,
 }
 
 impl BackupSource {
@@ -37,7 +35,7 @@ impl BackupSource {
         let (topic_id, stored) = state.topic(topic)?;
         let origins = Arc::<[Origin]>::from(stored.origins.clone());
         let source = |log: StoredLog| -> Box<dyn PartitionSource> {
-            let shortfall = state.shortfall(topic_id, log.partition.partition);
+            let shortfall = state.shortfall(&log);
             let (reader, runtime) = (backup.reader(log), runtime.clone());
             Box::new(BackupSource {
                 reader,
@@ -47,7 +45,6 @@ impl BackupSource {
                 runtime,
                 shortfall,
                 announced_end: 0,
-                skipped: Vec::new(),
             })
         };
         Some(state.logs(topic_id).into_iter().map(source).collect())
@@ -110,8 +107,7 @@ impl PartitionSource for BackupSource {
     }
 
     fn skip_after(&mut self, timestamp: i64) {
-        let later = self.reader.log().spans().filter(|(_, span)| span.timestamp_min > timestamp);
-        self.skipped = later.map(|(_, span)| span.offsets.clone()).collect();
+        self.reader.skip_after(timestamp);
     }
 
     fn read(&mut self, offset: i64, _: usize, interrupt: &dyn Interrupt) -> Result<RawBatches, SourceError> {
@@ -122,14 +118,7 @@ impl PartitionSource for BackupSource {
         if let Some(gap) = self.reader.log().state.gaps.iter().find(|gap| gap.offsets.contains(&offset)) {
             return Err(SourceError::Gap(gap.offsets.clone()));
         }
-        let ahead = match self.skipped.get(self.skipped.partition_point(|span| span.end <= offset)) {
-            Some(span) if span.contains(&offset) => {
-                return Ok(RawBatches { end_offset: Some(span.end), ..RawBatches::default() });
-            }
-            Some(span) => span.start.min(self.announced_end),
-            None => self.announced_end,
-        };
-        let read = wait(&self.runtime, interrupt, self.reader.read(offset..ahead))?;
+        let read = wait(&self.runtime, interrupt, self.reader.read(offset..self.announced_end))?;
         let aborted = match self.isolation {
             IsolationLevel::ReadCommitted => read.aborted,
             IsolationLevel::ReadUncommitted => Vec::new(),

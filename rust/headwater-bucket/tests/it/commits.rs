@@ -6,24 +6,20 @@ use std::time::Duration;
 use headwater_bucket::{At, Backup, Error, Faults, SimulatedBucket, State, Writer};
 use headwater_env::sim;
 
-use crate::logs::{TOPIC, append, backup, batch, content, start, upload};
+use crate::logs::{append, backup, batch, content, keys, start, upload};
 
 fn manifest_key(number: u64) -> String {
-    format!("manifests/{number:020}.json")
+    format!("manifests/{number:020}")
 }
 
-/// Commits states that add, change and remove entries of all kinds, up to manifest 105.
+/// Commits states that each have another catalog, up to manifest 105.
 async fn history(writer: &mut Writer) -> Vec<State> {
     let mut states = vec![writer.state().clone()];
     for offset in 0..105 - writer.state().number as i64 {
-        let mut next = upload(writer, &[batch(offset, 1, None)]).await.unwrap();
+        let (mut next, objects) = upload(writer, &[batch(offset, 1, None)]).await.unwrap();
         next.time_ms += 1000;
-        next.cluster.insert(format!("groups/{}", offset % 3), offset.into());
         next.schemas = [(offset.to_string(), "schema".into())].into();
-        if offset % 2 == 0 {
-            next.expired = [(next.objects.pop_first().unwrap().0, offset)].into();
-        }
-        writer.commit(next).await.unwrap();
+        writer.commit(next, objects).await.unwrap();
         states.push(writer.state().clone());
     }
     states
@@ -33,24 +29,28 @@ async fn history(writer: &mut Writer) -> Vec<State> {
 fn every_state_is_found_by_number_and_by_time() {
     sim::run(0, |env| async move {
         let (bucket, mut writer) = start(&env).await;
-        let (states, backup) = (history(&mut writer).await, writer.backup());
-        for state in [0, 1, 99, 100, 105].map(|number| &states[number]) {
+        let (mut states, backup) = (history(&mut writer).await, writer.backup());
+        states.iter_mut().for_each(|state| state.use_index_of(writer.state()));
+        for state in [0, 1, 102, 103, 105].map(|number| &states[number]) {
             for at in [At::Manifest(state.number), At::Time(state.time_ms), At::Time(state.time_ms + 999)] {
                 assert_eq!(&backup.state(at).await.unwrap(), state, "{at:?}");
             }
         }
-        assert_eq!(backup.next_state(states[99].clone()).await.unwrap(), states[100]);
 
-        writer.delete_manifests_before(103).await.unwrap();
+        writer.delete_history_before(states[100].time_ms + 1).await.unwrap();
         assert_eq!(backup.manifests().await.unwrap(), Vec::from_iter(100..=105));
-        assert_eq!(backup.state(At::Latest).await.unwrap(), states[105]);
+        assert_eq!(keys(&bucket, "catalogs").len(), 2 * 6);
         for at in [At::Manifest(99), At::Manifest(106), At::Time(states[99].time_ms)] {
             assert!(matches!(backup.state(at).await, Err(Error::Invalid(_))), "{at:?}");
         }
 
-        bucket.replace(&manifest_key(103), None);
-        for at in [At::Latest, At::Time(states[103].time_ms)] {
-            assert_eq!(backup.state(at).await, Err(Error::Missing { key: manifest_key(103) }));
+        let key = keys(&bucket, "history").remove(1);
+        for content in [Some("damaged".into()), None] {
+            bucket.replace(&key, content);
+            let error = backup.state(At::Manifest(101)).await.unwrap_err();
+            let instead = backup.state(At::Time(states[101].time_ms)).await.unwrap();
+            assert_eq!((instead.number, instead.skipped), (100, Some(error)));
+            assert_eq!(backup.state(At::Time(states[102].time_ms)).await.unwrap(), states[102]);
         }
     });
 }
@@ -61,9 +61,9 @@ fn a_writer_that_was_paused_cannot_commit_under_a_freed_number() {
         let (bucket, mut paused) = start(&env).await;
         let mut writer = Writer::start(backup(&env, &bucket), "cluster").await.unwrap();
         history(&mut writer).await;
-        writer.delete_manifests_before(105).await.unwrap();
+        writer.delete_history_before(i64::MAX).await.unwrap();
         assert!(matches!(append(&mut paused, &[batch(0, 1, None)]).await, Err(Error::Superseded { .. })));
-        assert!(paused.delete_strays().await.unwrap().is_empty());
+        assert!(matches!(paused.delete_strays().await, Err(Error::Superseded { .. })));
         assert_eq!(&writer.backup().state(At::Latest).await.unwrap(), writer.state());
     });
 }
@@ -116,11 +116,10 @@ fn competing_writers_on_a_faulty_store_lose_no_commit() {
             let state = backup.state(At::Latest).await.unwrap();
             let content = content(&backup, &state, 1).await.unwrap();
             let stored: Vec<_> = headwater_record::batches(&content).flatten().collect();
-            assert!(state.logs(TOPIC)[1].holes().is_empty());
             for (offset, size) in committed {
                 assert_eq!(stored[offset as usize].bytes(), &batch(offset, size, None)[..]);
             }
-            assert_eq!(backup.data_objects().await.unwrap().len(), stored.len(), "no stray is left");
+            assert_eq!(keys(&bucket, "data").len(), stored.len(), "no stray is left");
         });
     }
 }
@@ -131,13 +130,13 @@ fn a_commit_replaces_one_whose_answer_was_lost() {
         let bucket = SimulatedBucket::new(0);
         let impatient = Backup::new(&env, Arc::new(bucket.clone()), Duration::from_secs(1));
         let mut writer = Writer::start(impatient.clone(), "cluster").await.unwrap();
-        let lost = upload(&writer, &[batch(0, 1, None)]).await.unwrap();
+        let (lost, objects) = upload(&writer, &[batch(0, 1, None)]).await.unwrap();
         bucket.set_faults(Faults { lost_answer_percent: 100, ..Faults::default() });
-        assert!(matches!(writer.commit(lost).await, Err(Error::Unavailable(_))));
+        assert!(matches!(writer.commit(lost, objects).await, Err(Error::Unavailable(_))));
         bucket.set_faults(Faults::default());
         append(&mut writer, &[batch(0, 2, None)]).await.unwrap();
         let state = impatient.state(At::Latest).await.unwrap();
-        assert_eq!((state.number, state.objects.len()), (2, 1));
+        assert_eq!((state.number, state.objects), (2, 1));
         assert_eq!(content(&impatient, &state, 0).await.unwrap(), batch(0, 2, None));
     });
 }
@@ -163,15 +162,42 @@ fn a_writer_that_cannot_start_changes_nothing() {
 }
 
 #[test]
-fn a_forged_key_cannot_lead_out_of_the_backup() {
+fn other_formats_are_refused() {
     sim::run(0, |env| async move {
         let (bucket, writer) = start(&env).await;
-        let mut stored: serde_json::Value =
-            serde_json::from_slice(&bucket.objects()[&manifest_key(0)]).unwrap();
-        stored["manifest"]["expired"]["data/../../file"] = 0.into();
-        stored["crc"] = headwater_record::crc32c(stored["manifest"].to_string().as_bytes()).into();
-        bucket.replace(&manifest_key(0), Some(stored.to_string().into()));
-        let error = writer.backup().state(At::Latest).await.unwrap_err();
-        assert!(error.to_string().contains("is not the key of a data object"), "{error}");
+        let (body, intact) = (3_u32.to_be_bytes(), bucket.objects()["backup.json"].clone());
+        let newer = [headwater_record::crc32c(&body).to_be_bytes(), body].concat();
+        for (key, content, expected) in [
+            ("backup.json", r#"{"version":1}"#.into(), "has format 1"),
+            ("backup.json", r#"{"version":3}"#.into(), "upgrade Headwater"),
+            (&manifest_key(1), newer.into(), "upgrade Headwater"),
+        ] {
+            bucket.replace("backup.json", Some(intact.clone()));
+            bucket.replace(key, Some(content));
+            let (before, error) = (bucket.objects(), writer.backup().state(At::Latest).await.unwrap_err());
+            assert!(error.to_string().contains(expected), "{error}");
+            assert_eq!(Writer::start(backup(&env, &bucket), "cluster").await.err(), Some(error));
+            assert_eq!(bucket.objects(), before);
+        }
+    });
+}
+
+#[test]
+fn a_writer_continues_before_two_damaged_manifests() {
+    sim::run(0, |env| async move {
+        let (bucket, mut writer) = start(&env).await;
+        let all = Vec::from_iter((0..9).map(|offset| batch(offset, 1, None)));
+        for batch in all.chunks(1) {
+            append(&mut writer, batch).await.unwrap();
+            writer.merge(None, &mut Vec::new()).await.unwrap();
+        }
+        // Those of the merge and of the last batch.
+        keys(&bucket, "manifests")[1..].iter().for_each(|key| bucket.replace(key, Some("damaged".into())));
+        let mut writer = Writer::start(backup(&env, &bucket), "cluster").await.unwrap();
+        assert!(writer.state().skipped.is_some());
+        writer.delete_strays().await.unwrap();
+        append(&mut writer, &all).await.unwrap();
+        let state = writer.backup().state(At::Latest).await.unwrap();
+        assert_eq!(content(writer.backup(), &state, 0).await.unwrap(), all.concat());
     });
 }

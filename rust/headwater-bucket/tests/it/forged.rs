@@ -1,52 +1,77 @@
-//! Backups with arbitrary content and correct checksums. The fuzz target `backup` also uses this file.
+//! Backups with arbitrary content, whose checksums do not matter. The fuzz target `backup` also uses this file.
 //!
-//! An input is the JSON of manifest 0, a line break, and the content of its data objects.
+//! An input replaces the parts of a sample backup: the JSON of its state, a line break, each of its data and index
+//! objects with the original size, and the index of its manifest.
 
-use headwater_bucket::{At, Error, LogReader};
-use headwater_env::sim;
+use bytes::Bytes;
+use headwater_bucket::{At, Backup, Error, LogReader, SimulatedBucket};
+use headwater_env::{Env, sim};
 use headwater_record::crc32c;
-use serde_json::{Value, json};
 
-use crate::logs::{append, batch, content, marker, start};
+use crate::logs::{append, backup, batch, keys, marker, merge_now, start};
 
-/// Returns a valid input. Only its first partition is read through the index.
+/// Returns a backup with one segment and one recent object, the keys of its objects, and that of its manifest.
+async fn sample(env: &Env) -> (SimulatedBucket, Vec<String>, String) {
+    let (bucket, mut writer) = start(env).await;
+    append(&mut writer, &[batch(0, 1, Some(7)), marker(1, 7, false)]).await.unwrap();
+    merge_now(&mut writer).await;
+    append(&mut writer, &[batch(2, 1, None)]).await.unwrap();
+    let mut objects = [keys(&bucket, "data"), keys(&bucket, "index")].concat();
+    objects.retain(|key| !key.ends_with(".spare"));
+    let manifest = keys(&bucket, "manifests").pop().unwrap();
+    (bucket, objects, manifest)
+}
+
+/// Returns a valid input.
 pub(crate) fn seed() -> Vec<u8> {
     sim::run(0, |env| async move {
-        let (bucket, mut writer) = start(&env).await;
-        append(&mut writer, &[batch(0, 1, Some(7)), marker(1, 7, false)]).await.unwrap();
-        content(writer.backup(), writer.state(), 0).await.unwrap();
-        let mut objects = bucket.objects();
-        let mut manifest =
-            serde_json::from_slice::<Value>(&objects.pop_last().unwrap().1).unwrap()["manifest"].take();
-        manifest["number"] = 0.into();
-        manifest["added"][0]["spans"][0]["crc"] = Value::Null;
-        [format!("{manifest}\n").as_bytes(), &objects[writer.state().objects.keys().next().unwrap()][..]]
-            .concat()
+        let (bucket, keys, manifest) = sample(&env).await;
+        let objects = bucket.objects();
+        let (size, rest) = objects[&manifest][8..].split_first_chunk().unwrap();
+        let (state, index) = rest.split_at(u32::from_be_bytes(*size) as usize);
+        let content = keys.iter().flat_map(|key| objects[key].to_vec()).collect();
+        [zstd::decode_all(state).unwrap(), vec![b'\n'], content, zstd::decode_all(index).unwrap()].concat()
     })
 }
 
-/// Reads all partitions, and returns the number of successful reads. Panics if a reader does not advance.
-pub(crate) fn read(input: &[u8]) -> usize {
-    let mut parts = input.splitn(2, |byte| *byte == b'\n');
-    let (text, data) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+/// Reads each input in turn, and returns the number of successful reads. Panics if a reader does not advance.
+pub(crate) fn read(inputs: &[&[u8]]) -> usize {
     sim::run(0, |env| async move {
-        let (bucket, writer) = start(&env).await;
-        let manifest =
-            serde_json::from_slice(text).map_or_else(|_| text.to_vec(), |json| with_checksums(json, data));
-        bucket.replace("manifests/00000000000000000000.json", Some(manifest.into()));
-        let Ok(state) = writer.backup().state(At::Latest).await else { return 0 };
-        let (data, mut reads) = (bytes::Bytes::copy_from_slice(data), 0);
-        state.objects.keys().for_each(|key| bucket.replace(key, Some(data.clone())));
-        for log in state.topics.keys().flat_map(|id| state.logs(*id)) {
-            assert!(log.holes().iter().all(|hole| !hole.is_empty()));
-            reads += read_log(writer.backup().reader(log)).await;
+        let (bucket, keys, manifest) = sample(&env).await;
+        let (objects, mut reads) = (bucket.objects(), 0);
+        for input in inputs {
+            let mut parts = input.splitn(2, |byte| *byte == b'\n');
+            let state = parts.next().unwrap_or_default();
+            let mut rest = Bytes::copy_from_slice(parts.next().unwrap_or_default());
+            for key in &keys {
+                bucket.replace(key, Some(rest.split_to(objects[key].len().min(rest.len()))));
+            }
+            let [state, index] = [state, &rest].map(|part| zstd::bulk::compress(part, 1).unwrap());
+            let body =
+                [&2_u32.to_be_bytes(), &(state.len() as u32).to_be_bytes(), &state[..], &index].concat();
+            bucket.replace(&manifest, Some([&crc32c(&body).to_be_bytes(), &body[..]].concat().into()));
+            reads += read_backup(&backup(&env, &bucket).ignoring_checksums()).await;
         }
         reads
     })
 }
 
+async fn read_backup(backup: &Backup) -> usize {
+    let Some(state) = backup.state(At::Latest).await.ok().filter(|state| state.skipped.is_none()) else {
+        return 0;
+    };
+    backup.audit(&state, true).await.ok();
+    let mut reads = 0;
+    for log in state.topics.keys().flat_map(|id| state.logs(*id)) {
+        reads += read_log(backup.reader(log)).await;
+    }
+    reads
+}
+
 async fn read_log(mut reader: LogReader) -> usize {
     reader.offset_for_timestamp(5).await.ok();
+    reader.end_at(0, 5).await.ok();
+    reader.records_from(1).await.ok();
     let (mut left, mut reads) = (reader.log().state.start..reader.log().state.end, 0);
     while !left.is_empty() {
         let next = match reader.read(left.clone()).await {
@@ -63,31 +88,22 @@ async fn read_log(mut reader: LogReader) -> usize {
     reads
 }
 
-fn with_checksums(mut manifest: Value, data: &[u8]) -> Vec<u8> {
-    let from = |position: &Value| data.get(position.as_u64()? as usize..);
-    for object in manifest.get_mut("added").and_then(Value::as_array_mut).into_iter().flatten() {
-        if let Some(index) = from(&object["index_position"]) {
-            (object["size"], object["index_crc"]) = (data.len().into(), crc32c(index).into());
-        }
-        for span in object.get_mut("spans").and_then(Value::as_array_mut).into_iter().flatten() {
-            let bytes = from(&span["position"]).and_then(|rest| rest.get(..span["size"].as_u64()? as usize));
-            if let Some(bytes) = bytes.filter(|_| span["crc"].is_number()) {
-                span["crc"] = crc32c(bytes).into();
-            }
-        }
-    }
-    json!({"crc": crc32c(manifest.to_string().as_bytes()), "manifest": manifest}).to_string().into_bytes()
-}
-
 #[test]
 fn forged_numbers_cause_no_panic_and_no_endless_read() {
-    let seed = seed();
-    assert_eq!(read(&seed), 2);
-    for colon in (0..seed.len()).filter(|position| seed[*position] == b':') {
+    let (seed, mut inputs) = (seed(), Vec::new());
+    assert_eq!(read(&[&seed]), 4);
+    let json_end = seed.iter().position(|byte| *byte == b'\n').unwrap();
+    for colon in (0..json_end).filter(|position| seed[*position] == b':') {
         let (before, rest) = seed.split_at(colon + 1);
         let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         for number in ["-1", "0", "3", "9223372036854775807", "18446744073709551615"] {
-            read(&[before, number.as_bytes(), &rest[digits..]].concat());
+            inputs.push([before, number.as_bytes(), &rest[digits..]].concat());
         }
     }
+    for position in json_end..seed.len() {
+        for varint in [&[0][..], &[6], &[254, 255, 255, 255, 255, 255, 255, 255, 255, 1]] {
+            inputs.push([&seed[..position], varint, &seed[position + 1..]].concat());
+        }
+    }
+    read(&Vec::from_iter(inputs.iter().map(Vec::as_slice)));
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_bucket::{Backup, ObjectBuilder, Partition, Result, SimulatedBucket, State, Topic, Writer};
+use headwater_bucket::{
+    Backup, LogId, Object, ObjectBuilder, Partition, Result, SimulatedBucket, State, Topic, Writer,
+};
 use headwater_env::Env;
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{BatchBuilder, Compression, TopicPartition, Uuid, patch};
@@ -41,26 +43,44 @@ pub(crate) async fn start(env: &Env) -> (SimulatedBucket, Writer) {
     (bucket, writer)
 }
 
-/// Uploads one object with these batches in both partitions, and returns the state that has it.
-pub(crate) async fn upload(writer: &Writer, batches: &[Bytes]) -> Result<State> {
-    let (mut state, mut builder) = (writer.state().clone(), ObjectBuilder::new(TOPIC));
+/// Uploads one object with these batches in both partitions, and returns it with the next state.
+pub(crate) async fn upload(writer: &Writer, batches: &[Bytes]) -> Result<(State, Vec<Object>)> {
+    let (mut state, mut builder) = (writer.state().clone(), ObjectBuilder::default());
     let topic = Topic { name: "t".into(), partitions: vec![Partition::default(); 2], ..Topic::default() };
     let partitions = &mut state.topics.entry(TOPIC).or_insert(topic).partitions;
     for batch in batches {
         for (partition, number) in partitions.iter_mut().zip(0..) {
-            builder.add(&TopicPartition::new("t", number), partition, batch.clone())?;
+            let log = LogId { topic: TOPIC, copy: 0, partition: number };
+            builder.add(log, &TopicPartition::new("t", number), partition, batch.clone())?;
         }
     }
-    state.add(writer.upload(builder).await?);
-    Ok(state)
+    Ok((state, vec![writer.upload(builder).await?]))
 }
 
 pub(crate) async fn append(writer: &mut Writer, batches: &[Bytes]) -> Result<()> {
-    let state = upload(writer, batches).await?;
-    writer.commit(state).await
+    let (state, objects) = upload(writer, batches).await?;
+    writer.commit(state, objects).await
+}
+
+/// Puts the recent objects into a segment.
+pub(crate) async fn merge_now(writer: &mut Writer) {
+    writer.merge(Some(Duration::ZERO), &mut Vec::new()).await.unwrap();
+}
+
+/// Commits until no manifest needs the objects that merges have replaced.
+#[cfg(test)]
+pub(crate) async fn settle(writer: &mut Writer) {
+    for _ in 0..2 {
+        writer.commit(writer.state().clone(), Vec::new()).await.unwrap();
+    }
+}
+
+pub(crate) fn keys(bucket: &SimulatedBucket, folder: &str) -> Vec<String> {
+    bucket.objects().into_keys().filter(|key| key.starts_with(folder)).collect()
 }
 
 /// Returns all batches of a partition.
+#[cfg(test)]
 pub(crate) async fn content(backup: &Backup, state: &State, partition: usize) -> Result<Vec<u8>> {
     let mut reader = backup.reader(state.logs(TOPIC).remove(partition));
     let (mut offsets, mut content) = (reader.log().state.start..reader.log().state.end, Vec::new());

@@ -4,4 +4,6 @@ mod commits;
 mod conformance;
 mod forged;
 mod logs;
+mod merging;
 mod reading;
+mod year;

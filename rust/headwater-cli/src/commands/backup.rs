@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use headwater_arrow::{LossKind, OnDataLoss, parse_duration};
 use headwater_bucket::{At, Bucket, bucket_at};
 use headwater_copier::{
-    BackupDescription, BackupOptions, Job, Options, Progress, RestoreReport, Selection, backup, check_backup,
-    describe_backup, restore,
+    BackupDescription, BackupOptions, Beyond, Job, Options, Progress, RestoreReport, RestoredPoint,
+    Selection, backup, check_backup, describe_backup, restore,
 };
-use indicatif::DecimalBytes;
+use indicatif::{DecimalBytes, HumanDuration};
 
 use crate::client_flags::ClientFlags;
 use crate::copying::{CopyFlags, JobFlags, suggest_subcommand, summary};
@@ -169,8 +169,8 @@ impl Describe {
 
 /// Check a backup without restoring it
 ///
-/// Checks that all objects of the newest manifest exist and have the right size, that their offsets connect, and that no
-/// partition has stopped. It needs no cluster, and can run during a backup. The exit code is 1 if it finds a problem.
+/// Checks that all objects of the newest manifest exist and have the right size, and that no partition has stopped.
+/// It needs no cluster, and can run during a backup. The exit code is 1 if it finds a problem.
 #[derive(Debug, Args)]
 #[command(after_help = examples!("headwater backup check ./backup", "headwater backup check s3://backups/shop --full"))]
 struct Check {
@@ -214,6 +214,8 @@ impl Check {
 /// selects some. Without names, it restores the whole cluster, including its settings, quotas and ACLs, but not its
 /// users. The target can have any number of nodes.
 ///
+/// Records and groups return to the last recovery point, or with `--at` to the last one before that time.
+///
 /// Topics are read-only until the end, when open transactions are aborted and reported. They stay read-only if their
 /// retention would delete restored records, until `--topic-config` sets it. After an interruption, run the same command
 /// again. Existing topics are never overwritten.
@@ -231,6 +233,13 @@ pub(crate) struct Restore {
     topics: Vec<String>,
     #[command(flatten)]
     state: StateFlags,
+    /// What to do with records beyond the recovery point: `discard` leaves them in the backup, and `keep` restores them,
+    /// so that groups may repeat work
+    #[arg(long, value_name = "ACTION", default_value = "discard")]
+    beyond: Beyond,
+    /// Which topics to restore if the backup has several with one name; `backup describe` lists the ids
+    #[arg(long, value_name = "ID[,…]", value_delimiter = ',', allow_hyphen_values = true)]
+    topic_ids: Vec<String>,
     #[command(flatten)]
     copy: CopyFlags,
     /// Keep the topics read-only, so that a later run can add to them
@@ -244,7 +253,12 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let options = Options { read_only: self.read_only, ..self.copy.options(&self.topics)? };
+        let options = Options {
+            read_only: self.read_only,
+            beyond: Some(self.beyond),
+            topic_ids: self.topic_ids.clone(),
+            ..self.copy.options(&self.topics)?
+        };
         let (bucket, job) = (open(session, &self.location)?, Job::new(&session.env, false));
         let target = session.unless_interrupted(self.client.admin(session)).await?;
         let summary = |report: &RestoreReport, progress: &Progress| {
@@ -252,8 +266,9 @@ impl Restore {
             let rest =
                 listed(&[(applied.settings, "setting"), (applied.quotas, "quota"), (applied.acls, "ACL")]);
             format!(
-                "restored from manifest {} of {time}{rest}\n{}",
+                "restored from manifest {} of {time}{rest}\n{}{}",
                 report.manifest,
+                report.recovery_point.map(show_point).unwrap_or_default(),
                 summary(&report.copy, progress)
             )
         };
@@ -294,6 +309,16 @@ fn listed(counts: &[(usize, &str)]) -> String {
         .collect()
 }
 
+fn show_point(point: RestoredPoint) -> String {
+    format!(
+        "the recovery point is {} old and {}; {} {} beyond it\n",
+        HumanDuration(Duration::from_millis(point.age_ms.unsigned_abs())),
+        if point.exact { "exact" } else { "not exact" },
+        if point.kept { "also restored" } else { "the backup has" },
+        counted(point.records_beyond, "record")
+    )
+}
+
 fn contents(stored: &BackupDescription) -> String {
     format!(
         "manifest {} of {}{} has {} ({}){}",
@@ -313,7 +338,7 @@ fn contents(stored: &BackupDescription) -> String {
 
 fn show(stored: &BackupDescription) -> String {
     let (mut table, mut notes) =
-        (Table::new(&["TOPIC", "PARTITIONS", "RECORDS", "SIZE", "DELETED"]), String::new());
+        (Table::new(&["TOPIC", "PARTITIONS", "RECORDS", "SIZE", "DELETED", "ID"]), String::new());
     for topic in &stored.topics {
         table.row([
             topic.topic.clone(),
@@ -321,6 +346,7 @@ fn show(stored: &BackupDescription) -> String {
             topic.records.to_string(),
             DecimalBytes(topic.size_bytes).to_string(),
             table::or_dash(topic.deleted_ms.map(timestamp::show)),
+            topic.topic_id.clone(),
         ]);
         for one in &topic.partitions {
             notes.extend(one.stopped.iter().map(|reason| format!("stopped: {reason}\n")));
@@ -331,9 +357,10 @@ fn show(stored: &BackupDescription) -> String {
     }
     printable(
         &format!(
-            "backup of the cluster {}\n{}\n\n{}{notes}",
+            "backup of the cluster {}\n{}\nlast recovery point: {}\n\n{}{notes}",
             stored.cluster_id,
             contents(stored),
+            stored.recovery_point.map_or("none".into(), |point| timestamp::show(point.time_ms)),
             table.render()
         ),
         &['\n'],

@@ -5,10 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use headwater_bucket::State;
-use headwater_client::admin::{
-    Acl, AclFilter, ConfigChange, ConfigEntry, ConfigResource, QuotaChanges, QuotaEntity,
-};
+use headwater_bucket::{Acl as StoredAcl, Cluster, Quotas, State};
+use headwater_client::admin::{Acl, AclFilter, ConfigChange, ConfigEntry, ConfigResource, QuotaEntity};
 use headwater_client::{Admin, ClientError, ErrorCode, counted};
 use headwater_error::Explain;
 use headwater_registry::{Registry, Request};
@@ -17,13 +15,8 @@ use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
 use crate::job::Job;
+use crate::source::Settings;
 
-pub(crate) const ACLS: &str = "acls";
-pub(crate) const QUOTAS: &str = "quotas";
-const USERS: &str = "users";
-const SETTINGS: &str = "settings";
-const GROUP_SETTINGS: &str = "group_settings";
-const COMPATIBILITY: &str = "compatibility";
 /// Kafka's numbers for settings that were set for all brokers, and for a group.
 const DYNAMIC_SOURCES: [i8; 2] = [3, 8];
 /// The most ACLs or groups in one request.
@@ -42,50 +35,38 @@ pub struct Administration {
     pub acls: usize,
 }
 
-/// Returns the items of [`ACLS`] or [`QUOTAS`].
-pub(crate) fn items<'a>(state: &'a State, key: &str) -> &'a [Value] {
-    state.cluster.get(key).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
-/// Updates the entries of `state`. What the user may not read keeps its last value.
-pub(super) async fn save(admin: &Admin, state: &mut State, job: &Job) -> Result<()> {
-    let mut set = |key: &str, what: &str, reply: Reply<Value>| {
-        match reply {
-            Ok(value) => _ = state.cluster.insert(key.into(), value),
-            Err(error) if error.retriable() => return Err(Error::Source(error)),
-            // The cluster has no such thing.
-            Err(error)
-                if matches!(
-                    error.code(),
-                    Some(ErrorCode::SecurityDisabled | ErrorCode::UnsupportedVersion)
-                ) => {}
-            Err(error) => job.warn(error.context(&format!("cannot back up {what}"))),
-        }
-        Ok(())
-    };
+/// Updates `cluster`. What the user may not read keeps its last value.
+pub(super) async fn save(admin: &Admin, cluster: &mut Cluster, job: &Job) -> Result<()> {
     let acls = admin.describe_acls(&AclFilter::default()).await;
-    set(ACLS, "the ACLs", acls.map(|acls| acls.iter().map(write_acl).collect()))?;
+    update(&mut cluster.acls, "the ACLs", acls.map(|acls| acls.iter().map(write_acl).collect()), job)?;
     let quotas = admin.describe_client_quotas(&QuotaEntity::default()).await;
-    set(
-        QUOTAS,
+    update(
+        &mut cluster.quotas,
         "the quotas",
-        quotas.map(|all| {
-            all.iter().map(|(entity, quotas)| json!({"entity": entity.0, "quotas": quotas})).collect()
-        }),
+        quotas.map(|all| all.into_iter().map(write_quotas).collect()),
+        job,
     )?;
     let users = admin.describe_scram_credentials(None).await;
-    set(USERS, "the names of users", users.map(|users| users.into_keys().collect()))?;
+    update(&mut cluster.users, "the names of users", users.map(|users| users.into_keys().collect()), job)?;
     let settings = admin.describe_configs(&[ConfigResource::Broker(None)]).await;
     let settings = settings.and_then(|all| all.into_values().next().transpose());
-    set(
-        SETTINGS,
-        "the cluster's settings",
-        settings.map(|entries| write_settings(entries.unwrap_or_default())),
-    )?;
-    set(GROUP_SETTINGS, "the settings of groups", group_settings(admin, job).await)
+    let settings = settings.map(|entries| write_settings(entries.unwrap_or_default()));
+    update(&mut cluster.settings, "the cluster's settings", settings, job)?;
+    update(&mut cluster.group_settings, "the settings of groups", group_settings(admin, job).await, job)
 }
 
-async fn group_settings(admin: &Admin, job: &Job) -> Reply<Value> {
+fn update<T>(stored: &mut T, what: &str, reply: Reply<T>, job: &Job) -> Result<()> {
+    match reply {
+        Ok(value) => *stored = value,
+        Err(error) if error.retriable() => return Err(Error::Source(error)),
+        // The cluster has no such thing.
+        Err(error) if error.is(ErrorCode::SecurityDisabled) || error.is(ErrorCode::UnsupportedVersion) => {}
+        Err(error) => job.warn(error.context(&format!("cannot back up {what}"))),
+    }
+    Ok(())
+}
+
+async fn group_settings(admin: &Admin, job: &Job) -> Reply<BTreeMap<String, Settings>> {
     let listed = admin.list_groups().await?;
     // Classic groups use no settings, and brokers that only have those reject the question.
     let groups = Vec::from_iter(
@@ -94,12 +75,12 @@ async fn group_settings(admin: &Admin, job: &Job) -> Reply<Value> {
             .filter(|group| !["", "classic"].contains(&&*group.group_type.to_lowercase()))
             .map(|group| ConfigResource::Group(group.group_id)),
     );
-    let mut all = json!({});
+    let mut all = BTreeMap::new();
     for groups in groups.chunks(ITEMS_MAX) {
         for (resource, entries) in admin.describe_configs(groups).await? {
             match (resource, entries.map(write_settings)) {
-                (ConfigResource::Group(group), Ok(settings)) if settings != json!({}) => {
-                    all[group] = settings
+                (ConfigResource::Group(group), Ok(settings)) if !settings.is_empty() => {
+                    all.insert(group, settings);
                 }
                 (resource, Err(error)) => {
                     job.warn(error.context(&format!("cannot back up the settings of {resource}")))
@@ -113,7 +94,8 @@ async fn group_settings(admin: &Admin, job: &Job) -> Reply<Value> {
 
 pub(super) async fn save_compatibility(registry: &Registry, state: &mut State, job: &Job) -> Result<()> {
     match compatibility(registry).await {
-        Ok(level) => state.cluster.extend(level.is_string().then(|| (COMPATIBILITY.into(), level))),
+        Ok(Value::String(level)) => state.cluster.compatibility = Some(level),
+        Ok(_) => {}
         Err(error) if error.is_temporary() => return Err(error),
         Err(error) => job.warn(error.context("cannot back up the registry's compatibility level")),
     }
@@ -128,7 +110,7 @@ async fn compatibility(registry: &Registry) -> Result<Value> {
 pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<Administration> {
     let mut applied = Administration::default();
     let registry = Registry::in_cluster(admin.clone());
-    if let Some(level) = state.cluster.get(COMPATIBILITY).filter(|level| *level != "BACKWARD") {
+    if let Some(level) = state.cluster.compatibility.as_ref().filter(|level| *level != "BACKWARD") {
         registry
             .call(Request { body: json!({"compatibility": level}), ..Request::at("PUT", "/config") })
             .await?;
@@ -141,9 +123,8 @@ pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<A
         applied.settings +=
             usize::from(is_applied(&what, reply.and_then(|all| all.into_values().collect()), job)?);
     }
-    for item in items(state, QUOTAS) {
-        let (entity, quotas) = read_quotas(item).ok_or_else(|| unknown("quota", item))?;
-        let mut has_any = false;
+    for Quotas { entity, quotas } in state.cluster.quotas.clone() {
+        let (entity, mut has_any) = (QuotaEntity(entity), false);
         for (name, value) in quotas {
             let what = format!("`{name}` of {entity}");
             let reply =
@@ -159,8 +140,8 @@ pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<A
 
 async fn restore_acls(admin: &Admin, state: &State, job: &Job) -> Result<usize> {
     let (mut acls, mut count) = (Vec::new(), 0);
-    for item in items(state, ACLS) {
-        acls.push(read_acl(item).ok_or_else(|| unknown("ACL", item))?);
+    for item in &state.cluster.acls {
+        acls.push(read_acl(item).ok_or_else(|| unknown(item))?);
     }
     // Denials first, so that an interruption never leaves more access than the backup has.
     acls.sort_by_key(|acl| acl.permission);
@@ -186,7 +167,7 @@ async fn restore_acls(admin: &Admin, state: &State, job: &Job) -> Result<usize> 
 async fn warn_of_users(admin: &Admin, state: &State, job: &Job) {
     let existing = admin.describe_scram_credentials(None).await.unwrap_or_default();
     let missing = Vec::from_iter(
-        items(state, USERS).iter().filter_map(Value::as_str).filter(|name| !existing.contains_key(*name)),
+        state.cluster.users.iter().map(String::as_str).filter(|name| !existing.contains_key(*name)),
     );
     if !missing.is_empty() {
         job.warn(
@@ -206,14 +187,14 @@ fn is_applied(what: &str, reply: Reply<()>, job: &Job) -> Result<bool> {
     }
 }
 
-fn unknown(kind: &str, item: &Value) -> Error {
+fn unknown(acl: &StoredAcl) -> Error {
     Error::Conflict(
-        format!("the topics are restored, but this version does not know the {kind} {item}")
+        format!("the topics are restored, but this version does not know the ACL {}", json!(acl))
             .with_hint("upgrade Headwater"),
     )
 }
 
-fn write_settings(entries: Vec<ConfigEntry>) -> Value {
+fn write_settings(entries: Vec<ConfigEntry>) -> Settings {
     let is_local =
         |name: &str| ["listener", "ssl.", "sasl.", "password"].iter().any(|part| name.contains(part));
     let kept = entries.into_iter().filter(|entry| {
@@ -223,49 +204,41 @@ fn write_settings(entries: Vec<ConfigEntry>) -> Value {
 }
 
 fn read_settings(state: &State) -> Vec<(ConfigResource, String, String)> {
-    let cluster = state.cluster.get(SETTINGS).map(|settings| (ConfigResource::Broker(None), settings));
-    let groups = state.cluster.get(GROUP_SETTINGS).and_then(Value::as_object).into_iter().flatten();
+    let Cluster { settings, group_settings, .. } = &state.cluster;
+    let groups =
+        group_settings.iter().map(|(group, settings)| (ConfigResource::Group(group.clone()), settings));
     let mut all = Vec::new();
-    for (resource, settings) in
-        groups.map(|(group, settings)| (ConfigResource::Group(group.clone()), settings)).chain(cluster)
-    {
-        for (name, value) in settings.as_object().into_iter().flatten() {
-            all.extend(value.as_str().map(|value| (resource.clone(), name.clone(), value.to_owned())));
-        }
+    for (resource, settings) in groups.chain([(ConfigResource::Broker(None), settings)]) {
+        all.extend(settings.iter().map(|(name, value)| (resource.clone(), name.clone(), value.clone())));
     }
     all
 }
 
-fn read_quotas(item: &Value) -> Option<(QuotaEntity, QuotaChanges)> {
-    let parts = item["entity"]
-        .as_object()?
-        .iter()
-        .map(|(kind, name)| (kind.clone(), name.as_str().map(str::to_owned)));
-    let quotas =
-        item["quotas"].as_object()?.iter().map(|(name, value)| Some((name.clone(), Some(value.as_f64()?))));
-    Some((QuotaEntity(BTreeMap::from_iter(parts)), quotas.collect::<Option<_>>()?))
+fn write_quotas((entity, quotas): (QuotaEntity, BTreeMap<String, f64>)) -> Quotas {
+    let quotas = quotas.into_iter().map(|(name, value)| (name, value.is_finite().then_some(value)));
+    Quotas { entity: entity.0, quotas: quotas.collect() }
 }
 
-fn write_acl(acl: &Acl) -> Value {
-    json!({
-        "principal": acl.principal,
-        "resource_type": acl.resource_type.name(),
-        "resource_name": acl.resource_name,
-        "pattern_type": acl.pattern_type.name(),
-        "permission": acl.permission.name(),
-        "operation": acl.operation.name(),
-        "host": acl.host,
-    })
+fn write_acl(acl: &Acl) -> StoredAcl {
+    StoredAcl {
+        principal: acl.principal.clone(),
+        resource_type: acl.resource_type.name().into(),
+        resource_name: acl.resource_name.clone(),
+        pattern_type: acl.pattern_type.name().into(),
+        permission: acl.permission.name().into(),
+        operation: acl.operation.name().into(),
+        host: acl.host.clone(),
+    }
 }
 
-fn read_acl(item: &Value) -> Option<Acl> {
+fn read_acl(acl: &StoredAcl) -> Option<Acl> {
     Some(Acl {
-        principal: item["principal"].as_str()?.into(),
-        resource_type: item["resource_type"].as_str()?.parse().ok()?,
-        resource_name: item["resource_name"].as_str()?.into(),
-        pattern_type: item["pattern_type"].as_str()?.parse().ok()?,
-        permission: item["permission"].as_str()?.parse().ok()?,
-        operation: item["operation"].as_str()?.parse().ok()?,
-        host: item["host"].as_str()?.into(),
+        principal: acl.principal.clone(),
+        resource_type: acl.resource_type.parse().ok()?,
+        resource_name: acl.resource_name.clone(),
+        pattern_type: acl.pattern_type.parse().ok()?,
+        permission: acl.permission.parse().ok()?,
+        operation: acl.operation.parse().ok()?,
+        host: acl.host.clone(),
     })
 }

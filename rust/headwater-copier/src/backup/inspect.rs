@@ -5,18 +5,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use headwater_bucket::{At, Backup, Bucket, Error, Object, Span, State, StoredLog};
+use headwater_bucket::{At, Audit, Backup, Bucket, Error, LogId, Point, Round, State, StoredLog};
 use headwater_error::{Explain, Explanation};
 use headwater_record::{Uuid, batches};
 use serde::Serialize;
 
-use super::administration::{ACLS, QUOTAS, items};
 use super::entries;
-use super::retention::MANIFESTS_PER_BASE;
 use super::{store, unless_stopped};
 use crate::error::{Result, offsets_text};
 use crate::job::Job;
 use crate::selection::Selection;
+
+/// How often a check starts again because a running backup may have merged the objects that it misses.
+const AUDITS_MAX: usize = 20;
 
 /// What a backup holds at one manifest.
 #[derive(Clone, Debug, Serialize)]
@@ -29,11 +30,13 @@ pub struct BackupDescription {
     pub manifest: u64,
     /// When the cluster was in this state, in ms since 1970.
     pub time_ms: i64,
-    /// Whether the manifest ends a round that reached all parts of the cluster.
+    /// Whether the manifest ends a round that has stored everything, so that no partition has stopped.
     pub complete: bool,
+    /// The last recovery point that all topics have reached.
+    pub recovery_point: Option<Point>,
     /// The number of data objects.
-    pub objects: usize,
-    /// Their size.
+    pub objects: u64,
+    /// The size of all topics.
     pub size_bytes: u64,
     /// The topics by name, including deleted ones.
     pub topics: Vec<StoredTopic>,
@@ -90,9 +93,12 @@ pub struct BackupCheck {
     pub backup: Option<BackupDescription>,
     /// What is damaged or missing. An intact backup has no problems.
     pub problems: Vec<Explanation>,
-    /// The errors in `problems`, and their causes, so that each is reported once.
+    /// The errors in `problems`, so that each is reported once.
     #[serde(skip)]
     reported: BTreeSet<Explanation>,
+    /// The end of each damaged range in `problems`.
+    #[serde(skip)]
+    lost: BTreeSet<(LogId, i64)>,
     /// The number of objects that no manifest lists. They are being written, or the next run deletes them.
     pub strays: usize,
 }
@@ -101,40 +107,42 @@ impl BackupDescription {
     pub(super) fn of(location: &str, cluster_id: &str, state: &State) -> Self {
         let mut topics = Vec::from_iter(state.topics.keys().map(|id| describe_topic(state, *id)));
         topics.sort_by_cached_key(|topic| (topic.topic.clone(), topic.deleted_ms));
+        let points = state.topics.values().filter_map(|topic| topic.last_point());
+        let groups = BTreeSet::from_iter(points.flat_map(|part| part.groups.keys()));
         Self {
             location: location.into(),
             cluster_id: cluster_id.into(),
             manifest: state.number,
             time_ms: state.time_ms,
-            complete: state.is_complete(),
-            objects: state.objects.len(),
-            size_bytes: state.objects.values().map(|object| object.size).fold(0, u64::saturating_add),
+            complete: state.round == Round::Complete && state.skipped.is_none(),
+            recovery_point: state.point,
+            objects: state.objects,
+            size_bytes: topics.iter().map(|topic| topic.size_bytes).fold(0, u64::saturating_add),
             topics,
-            groups: entries::group_names(state).into_iter().map(str::to_owned).collect(),
+            groups: groups.into_iter().cloned().collect(),
             schemas: entries::schemas(state).versions.len(),
-            acls: items(state, ACLS).len(),
-            quotas: items(state, QUOTAS).len(),
+            acls: state.cluster.acls.len(),
+            quotas: state.cluster.quotas.len(),
         }
     }
 }
 
 fn describe_topic(state: &State, id: Uuid) -> StoredTopic {
-    let (topic, logs) = (&state.topics[&id], state.logs(id));
-    let spans = || logs.iter().flat_map(StoredLog::spans).map(|(_, span)| span);
+    let topic = &state.topics[&id];
     let partitions = topic.partitions.iter().zip(0..).map(|(stored, partition)| StoredPartition {
         partition,
         start: stored.start,
         end: stored.end,
         gaps: stored.gaps.iter().map(|gap| gap.offsets.clone()).collect(),
         open_transactions: stored.open.len(),
-        stopped: entries::stop(state, id, partition).map(|stop| stop.reason().into()),
+        stopped: stored.stopped.as_ref().map(|stop| stop.reason().into()),
     });
     StoredTopic {
         topic: topic.name.clone(),
         topic_id: id.to_string(),
         deleted_ms: topic.deleted_ms,
-        records: spans().map(|span| span.records).fold(0, u64::saturating_add),
-        size_bytes: spans().map(|span| span.size).fold(0, u64::saturating_add),
+        records: topic.partitions.iter().map(|one| one.records).fold(0, u64::saturating_add),
+        size_bytes: topic.partitions.iter().map(|one| one.size).fold(0, u64::saturating_add),
         config: topic.settings.clone(),
         partitions: partitions.collect(),
     }
@@ -148,12 +156,16 @@ pub fn describe_backup(
 ) -> BoxFuture<'_, Result<BackupDescription>> {
     let backup = store::open(bucket, job);
     Box::pin(unless_stopped(job, async move {
-        Ok(BackupDescription::of(backup.location(), &backup.cluster_id().await?, &backup.state(at).await?))
+        let state = backup.state(at).await?;
+        if let Some(damage) = &state.skipped {
+            job.warn(damage.context("showing an earlier manifest"));
+        }
+        Ok(BackupDescription::of(backup.location(), &backup.cluster_id().await?, &state))
     }))
 }
 
-/// Checks that the objects of the newest manifest exist with their sizes, and that their offsets connect. A full check
-/// also verifies their checksums, and all earlier manifests.
+/// Checks that the objects of the newest manifest exist with their sizes. A full check also verifies their checksums,
+/// that their offsets connect, and all earlier manifests.
 ///
 /// # Errors
 /// Only if there is no backup, or the store fails. Damage is part of the result.
@@ -162,174 +174,157 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
     Box::pin(unless_stopped(job, async move {
         let (cluster_id, mut check) = (backup.cluster_id().await?, BackupCheck::default());
         job.update(|progress| progress.state = "running");
-        check.manifests(&backup, is_full).await?;
-        let Some(state) = check.unless_damaged(backup.state(At::Latest).await)? else { return Ok(check) };
+        let Some((state, audit)) = check.unless_damaged(audit(&backup, is_full).await)? else {
+            return Ok(check);
+        };
         check.backup = Some(BackupDescription::of(backup.location(), &cluster_id, &state));
-        if !state.is_complete() {
+        if !state.ends_round() {
             job.warn("the last round is still running or was interrupted, so the backup lacks records");
         }
         check.problems.extend(entries::stopped(&state, &Selection::of(&["*"])));
+        check.manifests(&backup, &state, &audit, is_full).await?;
+        check.objects(&state, audit, job);
         let logs = Vec::from_iter(state.topics.keys().flat_map(|id| state.logs(*id)));
-        let sizes = sizes(&backup).await?;
-        // A writer creates a manifest before its first object. It may have started during this check.
-        let generation = sizes.keys().filter_map(|key| Object::generation_of(key)).max();
-        if generation > Some(state.number) && generation > backup.manifests().await?.pop() {
-            check.problems.push(
-                format!("the manifests after {} are missing, and with them the newest records", state.number)
-                    .into(),
-            );
+        for log in &logs {
+            for gap in &log.state.gaps {
+                let offsets = offsets_text(&gap.offsets);
+                job.warn(format!("{}: the backup has an accepted gap at {offsets}", log.partition));
+            }
         }
-        check.listing(&state, &logs, &sizes, job);
         if is_full {
             let lag =
                 logs.iter().map(|log| log.state.end.abs_diff(log.state.start)).fold(0, u64::saturating_add);
             job.update(|progress| progress.lag = Some(lag));
             for log in &logs {
-                check.records(&backup, log, &sizes, job).await?;
-            }
-            for object in state.objects.values() {
-                if sizes.get(&object.key) == Some(&object.size) {
-                    check.unless_damaged(backup.check_index(object).await)?;
-                }
+                check.records(&backup, log, job).await?;
             }
         }
         Ok(check)
     }))
 }
 
+/// Audits the newest state, until it finds nothing or the same as before.
+async fn audit(backup: &Backup, is_full: bool) -> headwater_bucket::Result<(State, Audit)> {
+    let (mut suspected, mut attempts) = (None, 0);
+    loop {
+        let state = backup.state(At::Latest).await?;
+        let audit = backup.audit(&state, is_full).await;
+        let found = match &audit {
+            Ok(audit) => audit.damage.iter().map(|one| &one.error).chain(&audit.copies).cloned().collect(),
+            Err(error) => vec![error.clone()],
+        };
+        attempts += 1;
+        if !found.iter().any(Error::is_damage) || suspected.as_ref() == Some(&found) || attempts == AUDITS_MAX
+        {
+            return Ok((state, audit?));
+        }
+        suspected = Some(found);
+    }
+}
+
+/// Explains the damage of an object that is stored twice.
+pub(super) fn lost_copy(damage: &Error) -> Explanation {
+    damage.with_hint("replace it with its second copy, which has the same name with or without `.spare`")
+}
+
 impl BackupCheck {
-    fn report(&mut self, damage: Error) {
+    fn report(&mut self, damage: &Error) {
         if self.reported.insert(damage.explain()) {
             self.problems.push(damage.explain());
         }
-        if let Error::Records { cause, .. } = damage {
-            self.reported.insert(cause.explain());
-        }
     }
 
-    async fn manifests(&mut self, backup: &Backup, is_full: bool) -> Result<()> {
+    async fn manifests(
+        &mut self,
+        backup: &Backup,
+        state: &State,
+        audit: &Audit,
+        is_full: bool,
+    ) -> Result<()> {
+        state.skipped.iter().for_each(|damage| self.report(damage));
         let numbers = backup.manifests().await?;
         for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
             self.problems
                 .push(format!("the manifests between {} and {} are missing", pair[0], pair[1]).into());
         }
-        if !is_full {
-            return Ok(());
+        if audit.strays.iter().any(|(_, number)| Some(number) > numbers.last()) {
+            self.problems.push(
+                format!("the manifests after {} are missing, and with them the newest records", state.number)
+                    .into(),
+            );
         }
-        let mut last: Option<State> = None;
-        for number in numbers {
-            last = match last {
-                _ if number % MANIFESTS_PER_BASE == 0 => {
-                    self.unless_damaged(backup.state(At::Manifest(number)).await)?
-                }
-                Some(state) => self.unless_damaged(backup.next_state(state).await)?,
-                None => None,
+        let mut known = state.clone();
+        for number in numbers.into_iter().filter(|number| is_full && *number < state.number) {
+            match backup.other_state(&known, number).await {
+                // It has expired since the listing.
+                Err(Error::Missing { .. }) if !backup.manifests().await?.contains(&number) => {}
+                other => known = self.unless_damaged(other)?.unwrap_or(known),
+            }
+        }
+        Ok(())
+    }
+
+    fn objects(&mut self, state: &State, audit: Audit, job: &Job) {
+        self.strays = audit.strays.len();
+        for damage in audit.damage {
+            if state.topics[&damage.log.topic].copy == damage.log.copy {
+                self.lost.insert((damage.log, damage.offsets.end));
+                self.report(&damage.error);
+            } else {
+                job.warn(damage.error.context("only a restore of an earlier time is affected"));
+            }
+        }
+        self.problems.extend(audit.copies.iter().map(lost_copy));
+    }
+
+    async fn records(&mut self, backup: &Backup, log: &StoredLog, job: &Job) -> Result<()> {
+        let (mut reader, mut offset) = (backup.reader(log.clone()), log.state.start);
+        while offset < log.state.end {
+            let next = match log.state.gaps.iter().find(|gap| gap.offsets.contains(&offset)) {
+                Some(gap) => gap.offsets.end,
+                None => match reader.read(offset..log.state.end).await {
+                    Ok(read) => {
+                        let data =
+                            batches(&read.bytes).flatten().filter(|batch| !batch.header().is_control());
+                        let records: u64 = data.map(|batch| batch.header().record_count.max(0) as u64).sum();
+                        job.update(|progress| {
+                            progress.records += records;
+                            progress.bytes += read.bytes.len() as u64;
+                        });
+                        read.end_offset
+                    }
+                    Err(error) => self.unreadable(backup, log.id, error).await?,
+                },
             };
+            job.update(|progress| {
+                progress.lag = progress.lag.map(|lag| lag.saturating_sub(next.abs_diff(offset)))
+            });
+            offset = next;
         }
         Ok(())
     }
 
-    fn listing(&mut self, state: &State, logs: &[StoredLog], sizes: &BTreeMap<String, u64>, job: &Job) {
-        self.strays = sizes
-            .keys()
-            .filter(|key| !state.objects.contains_key(*key) && !state.expired.contains_key(*key))
-            .count();
-        for key in state.expired.keys().filter(|key| !sizes.contains_key(*key)) {
-            if state.cluster.contains_key(&entries::replaced(key)) {
-                job.warn(format!(
-                    "the object `{key}` is missing, which only a restore of an earlier time needs"
-                ));
-            }
+    /// Reports records, unless they have expired during the check. Returns their end.
+    async fn unreadable(&mut self, backup: &Backup, log: LogId, error: Error) -> Result<i64> {
+        let (end, has_expired) = match &error {
+            Error::Records { offsets, .. } => (offsets.end, false),
+            Error::Gap { offsets, .. } => (offsets.end, !backup.state(At::Latest).await?.holds(log, offsets)),
+            _ => return Err(error.into()),
+        };
+        if !has_expired && self.lost.insert((log, end)) {
+            self.report(&error);
         }
-        for log in logs {
-            let partition = &log.partition;
-            for gap in &log.state.gaps {
-                job.warn(format!(
-                    "{partition}: the backup has an accepted gap at {}",
-                    offsets_text(&gap.offsets)
-                ));
-            }
-            for offsets in log.holes() {
-                self.report(Error::Gap { partition: partition.clone(), offsets });
-            }
-            log.spans()
-                .filter_map(|(object, span)| unlisted(log, object, span, sizes))
-                .for_each(|damage| self.report(damage));
-        }
-    }
-
-    /// Reads the spans in which the listing has shown no problem.
-    async fn records(
-        &mut self,
-        backup: &Backup,
-        log: &StoredLog,
-        sizes: &BTreeMap<String, u64>,
-        job: &Job,
-    ) -> Result<()> {
-        let mut reader = backup.reader(log.clone());
-        let listed = Vec::from_iter(
-            log.spans()
-                .filter(|(object, _)| sizes.get(&object.key) == Some(&object.size))
-                .map(|(_, span)| span.offsets.clone()),
-        );
-        for Range { start: mut offset, end } in listed {
-            while offset < end {
-                let read = reader.read(offset..log.state.end).await;
-                let next = match &read {
-                    Ok(read) => read.end_offset,
-                    Err(Error::Records { offsets, .. }) if offsets.end > offset => offsets.end,
-                    Err(_) => end,
-                };
-                let bytes = self.unless_damaged(read)?.map(|read| read.bytes).unwrap_or_default();
-                job.update(|progress| {
-                    let data = batches(&bytes).flatten().filter(|batch| !batch.header().is_control());
-                    progress.records +=
-                        data.map(|batch| batch.header().record_count.max(0) as u64).sum::<u64>();
-                    progress.bytes += bytes.len() as u64;
-                    progress.lag = progress.lag.map(|lag| lag.saturating_sub(next.abs_diff(offset)));
-                });
-                offset = next;
-            }
-        }
-        Ok(())
+        Ok(end)
     }
 
     /// Records damage as a problem, and passes other errors on.
     fn unless_damaged<T>(&mut self, outcome: headwater_bucket::Result<T>) -> Result<Option<T>> {
         match outcome {
-            Err(
-                damage @ (Error::Missing { .. }
-                | Error::Damaged { .. }
-                | Error::Records { .. }
-                | Error::Gap { .. }),
-            ) => {
-                self.report(damage);
+            Err(damage) if damage.is_damage() => {
+                self.report(&damage);
                 Ok(None)
             }
             other => Ok(Some(other?)),
         }
     }
-}
-
-/// Returns the size of each data object in the bucket.
-pub(super) async fn sizes(backup: &Backup) -> Result<BTreeMap<String, u64>> {
-    Ok(backup.data_objects().await?.into_iter().map(|entry| (entry.key, entry.size)).collect())
-}
-
-/// Describes the loss of a span if its object is missing or has another size.
-pub(super) fn unlisted(
-    log: &StoredLog,
-    object: &Object,
-    span: &Span,
-    sizes: &BTreeMap<String, u64>,
-) -> Option<Error> {
-    let key = object.key.clone();
-    let cause = Box::new(match sizes.get(&key) {
-        Some(size) if *size == object.size => return None,
-        Some(size) => {
-            Error::Damaged { key, reason: format!("it has {size} bytes instead of {}", object.size) }
-        }
-        None => Error::Missing { key },
-    });
-    Some(Error::Records { partition: log.partition.clone(), offsets: span.offsets.clone(), cause })
 }

@@ -1,16 +1,17 @@
 //! Writes a cluster to a bucket, in rounds.
 //!
 //! ```text
-//!  topics ─► group offsets ─► log ends ─► records ─► schemas ─► manifest ─► deletions
+//!  topics ─► recovery point ─► log ends ─► records ─► schemas ─► manifest ─► merges
 //! ```
 //!
-//! This order keeps groups behind the records, and the records behind their schemas. A round skips the parts of the
+//! This order keeps the point behind the records, and the records behind their schemas. A round skips the parts of the
 //! cluster that do not answer, so that one offline partition does not hold back the others. Its manifest is then not
 //! marked as complete, and the next round starts at once.
 
 pub(crate) mod administration;
 pub(crate) mod entries;
 mod inspect;
+mod point;
 mod records;
 pub(crate) mod retention;
 pub(crate) mod store;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_bucket::{At, Bucket, Partition, State, Writer};
+use headwater_bucket::{At, Bucket, Damage, LogId, Object, Partition, Round, State, Writer};
 use headwater_client::{Admin, Origin, counted};
 use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
@@ -32,6 +33,7 @@ pub use inspect::{
 };
 use tokio::time::Instant;
 
+use self::point::RecoveryPoint;
 use crate::cluster::{ClusterSource, check_found};
 use crate::error::{Error, Result};
 use crate::job::Job;
@@ -117,12 +119,14 @@ struct Run<'a> {
     cluster_id: String,
     writer: Writer,
     schemas: Schemas,
-    /// For each topic with objects that were missing or had another size at the start: one key, and the problem.
-    damaged: BTreeMap<Uuid, (String, headwater_bucket::Error)>,
+    /// The last damaged records of each partition, as found at the start or by a merge.
+    damaged: BTreeMap<LogId, Damage>,
     /// When the last attempt to copy a topic again has failed.
     failed_recopies: BTreeMap<Uuid, Instant>,
     /// The state of the next manifest.
     next: State,
+    /// The objects with its new records.
+    uploaded: Vec<Object>,
     /// Whether the current round has skipped nothing so far.
     is_complete: bool,
     /// A topic that has grown during the round, and whose copy has holes. Compaction may have removed the value of a key
@@ -136,6 +140,7 @@ struct Plan {
     time_ms: i64,
     /// By their ids in the backup.
     topics: BTreeMap<Uuid, SourceTopic>,
+    point: Option<RecoveryPoint>,
     /// The logs whose leaders have answered.
     ranges: BTreeMap<TopicPartition, Range<i64>>,
 }
@@ -164,21 +169,13 @@ impl<'a> Run<'a> {
         }
         let writer = Writer::start(backup, &cluster_id).await?;
         let next = writer.state().clone();
-        writer.delete_strays().await?;
-        let (sizes, mut damaged) = (inspect::sizes(writer.backup()).await?, BTreeMap::new());
-        for (id, _) in next
-            .topics
-            .iter()
-            .filter(|(_, topic)| topic.deleted_ms.is_none() && options.topics.matches(&topic.name))
-        {
-            for log in next.logs(*id) {
-                damaged.extend(log.spans().filter_map(|(object, span)| {
-                    Some((*id, (object.key.clone(), inspect::unlisted(&log, object, span, &sizes)?)))
-                }));
-            }
+        if let Some(damage) = &next.skipped {
+            job.warn(damage.context("continuing from an earlier manifest"));
         }
+        let audit = writer.delete_strays().await?;
+        audit.copies.iter().for_each(|damage| job.warn(inspect::lost_copy(damage)));
         let (schemas, failed_recopies) = (entries::schemas(&next), BTreeMap::new());
-        Ok(Self {
+        let mut run = Self {
             admin,
             source,
             options,
@@ -186,12 +183,36 @@ impl<'a> Run<'a> {
             cluster_id,
             writer,
             schemas,
-            damaged,
+            damaged: BTreeMap::new(),
             failed_recopies,
             next,
+            uploaded: Vec::new(),
             is_complete: false,
             overtaken: None,
-        })
+        };
+        run.add_damage(audit.damage);
+        Ok(run)
+    }
+
+    fn add_damage(&mut self, found: Vec<Damage>) {
+        for damage in found {
+            if self.damaged.get(&damage.log).is_none_or(|known| known.offsets.end < damage.offsets.end) {
+                self.damaged.insert(damage.log, damage);
+            }
+        }
+        self.forget_old_damage();
+    }
+
+    /// Keeps only the damage that a new copy can repair.
+    fn forget_old_damage(&mut self) {
+        self.damaged.retain(|log, damage| {
+            self.next.holds(*log, &damage.offsets)
+                && self.next.topics.get(&log.topic).is_some_and(|topic| {
+                    topic.copy == log.copy
+                        && topic.deleted_ms.is_none()
+                        && self.options.topics.matches(&topic.name)
+                })
+        });
     }
 
     async fn rounds(&mut self) -> Result<()> {
@@ -199,13 +220,13 @@ impl<'a> Run<'a> {
         while !job.stopping().is_cancelled() {
             let (goal, began) = (job.open_goal(), job.env().now());
             self.round().await?;
+            let stopped = self.problems();
+            job.update(|progress| progress.stopped.clone_from(&stopped));
             if !self.is_complete {
                 job.pause(RETRY_PAUSE).await;
                 continue;
             }
-            self.delete_manifests(&mut pruned).await?;
-            let stopped = self.problems();
-            job.update(|progress| progress.stopped.clone_from(&stopped));
+            self.delete_manifests(&mut pruned).await;
             if !job.follows() {
                 return match &stopped[..] {
                     [] => Ok(()),
@@ -229,9 +250,10 @@ impl<'a> Run<'a> {
     /// Returns why the backup lacks records, without the losses that the user accepts.
     fn problems(&mut self) -> Vec<Explanation> {
         let mut problems = entries::stopped(&self.next, &self.options.topics);
-        self.damaged.retain(|_, (key, _)| self.next.objects.contains_key(key));
-        for (_, problem) in self.damaged.values() {
-            let problem = problem
+        self.forget_old_damage();
+        for damage in self.damaged.values() {
+            let problem = damage
+                .error
                 .with_hint("put the object back, or copy the topic again with `--recopy`")
                 .mentions("recopy", None);
             if self.options.accepts_loss { self.job.warn(problem) } else { problems.push(problem) }
@@ -241,8 +263,8 @@ impl<'a> Run<'a> {
 
     async fn round(&mut self) -> Result<()> {
         self.is_complete = true;
-        // Deleting comes first, because a full store can take no records.
-        self.delete_objects().await?;
+        // After a long pause, this keeps old records out of the segment of the new ones, so that they expire in time.
+        self.merge().await?;
         let mut repeats = 0;
         let plan = loop {
             let Some(plan) = self.plan().await? else { return Ok(()) };
@@ -259,12 +281,12 @@ impl<'a> Run<'a> {
                 break plan;
             }
             repeats += 1;
-            self.commit(false).await?;
+            self.commit(None).await?;
         };
         if let Some(retention) = self.options.retention {
             self.expire(&plan, retention);
         }
-        self.commit(true).await
+        self.commit(Some(&plan)).await
     }
 
     /// Reads everything but the records and the schemas.
@@ -272,27 +294,22 @@ impl<'a> Run<'a> {
         let found = self.source.topics(&self.options.topics).await;
         let Some(found) = self.unless_unavailable("topics", found)? else { return Ok(None) };
         let topics = self.update_topics(found);
-        let groups = self.source.groups(&Selection::of(&["*"])).await;
-        let groups = self.unless_unavailable("groups", groups)?.unwrap_or_default();
-        let saved = administration::save(self.admin, &mut self.next, self.job).await;
-        self.unless_unavailable("administration", saved)?;
+        let point = self.take_recovery_point(&topics).await?;
         let ranges = self.ranges(&topics).await?;
         let time_ms = self.job.env().wall_ms();
         // After the ranges, so that the origins cover all records of the round.
         self.update_origins(&topics).await?;
+        let saved = administration::save(self.admin, &mut self.next.cluster, self.job).await;
+        self.unless_unavailable("administration", saved)?;
         if self.next.time_ms.saturating_sub(time_ms) > CLOCK_SKEW_MS_MAX {
             self.job.warn(
                 "the backup has a time in the future, so a clock is or was wrong"
                     .with_hint("select its states by manifest, not by time"),
             );
         }
-        self.next.time_ms = self.next.time_ms.max(time_ms);
-        // During an outage, a group may only be unlisted because its coordinator is down.
-        if self.is_complete {
-            topics.keys().for_each(|id| entries::remove_groups(&mut self.next, *id));
-        }
-        entries::set_groups(&mut self.next, &topics, &groups);
-        Ok(Some(Plan { time_ms, topics, ranges }))
+        // With the time of its point, the last manifest before any time has the last point before it.
+        self.next.time_ms = self.next.time_ms.max(point.as_ref().map_or(time_ms, |point| point.time_ms));
+        Ok(Some(Plan { time_ms, topics, point, ranges }))
     }
 
     /// Asks each leader separately, because one that does not answer fails the whole call.
@@ -376,8 +393,9 @@ impl<'a> Run<'a> {
         topics
     }
 
-    /// Reads the schemas, and creates a manifest. All records of `next` must be uploaded.
-    async fn commit(&mut self, ends_round: bool) -> Result<()> {
+    /// Reads the schemas, and creates a manifest. All records of `next` must be uploaded. `ended` is the plan of a
+    /// round that ends with it.
+    async fn commit(&mut self, ended: Option<&Plan>) -> Result<()> {
         let registry = self.source.registry();
         let refreshed = self.schemas.refresh(&registry, &Selection::of(&["*"]), self.job).await;
         if self.unless_unavailable("schemas", refreshed)?.is_some() {
@@ -385,8 +403,30 @@ impl<'a> Run<'a> {
             let saved = administration::save_compatibility(&registry, &mut self.next, self.job).await;
             self.unless_unavailable("compatibility", saved)?;
         }
-        self.next.set_complete(ends_round && self.is_complete);
-        Ok(self.writer.commit(self.next.clone()).await?)
+        // An outage also prevents the point: schemas may be missing, or groups whose coordinator is down.
+        self.next.round = match ended.filter(|_| self.is_complete).map(|plan| self.store_point(plan)) {
+            Some(true) if self.problems().is_empty() => Round::Complete,
+            Some(_) => Round::Degraded,
+            None => Round::Unfinished,
+        };
+        self.writer.commit(self.next.clone(), std::mem::take(&mut self.uploaded)).await?;
+        self.merge().await
+    }
+
+    async fn merge(&mut self) -> Result<()> {
+        if self.job.stopping().is_cancelled() {
+            return Ok(());
+        }
+        let mut damage = Vec::new();
+        match self.writer.merge(self.options.retention, &mut damage).await {
+            // The store may still have room for new records.
+            Err(error @ headwater_bucket::Error::Failed(_)) => {
+                self.job.warn(error.context("cannot merge objects"))
+            }
+            outcome => outcome?,
+        }
+        self.add_damage(damage);
+        Ok(())
     }
 
     /// Returns `None` after a temporary error, which leaves `part` to the next round.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_bucket::{Note, OBJECT_BYTES, Object, ObjectBuilder, Partition};
+use headwater_bucket::{LogId, Object, ObjectBuilder, Partition};
 use headwater_client::mirror::StopKind;
 use headwater_env::TaskHandle;
 use headwater_error::Explain;
@@ -16,17 +16,12 @@ use headwater_record::{
     Uuid, without_records,
 };
 
-use super::entries;
 use super::{Plan, Run, retention};
 use crate::error::{Cause, Error, Result, Stop};
 use crate::reader::{Event, Read, Reader};
 use crate::source::{Position, SourceTopic};
 
-/// An unfinished object is uploaded once this much was read since it began. Its own size would be no limit, because a
-/// small batch keeps its whole response in memory.
-const BUFFERED_BYTES_MAX: usize = 3 * OBJECT_BYTES;
-const UPLOADING_BYTES_MAX: usize = 2 * OBJECT_BYTES;
-const UPLOADS_MAX: usize = 16;
+const UPLOADS_MAX: usize = 2;
 /// The time between checkpoints doubles up to the maximum, so that even a process that is killed often makes progress.
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(30);
@@ -41,8 +36,7 @@ struct Transfer {
     /// The topic id and the number of remaining offsets of each partition.
     partitions: BTreeMap<TopicPartition, (Uuid, u64)>,
     read_bytes: usize,
-    /// The unfinished object of each topic, and `read_bytes` when it began.
-    builders: BTreeMap<Uuid, (ObjectBuilder, usize)>,
+    builder: ObjectBuilder,
     uploads: VecDeque<Upload>,
     /// Topics with partitions that may have missed tombstones, and with ones that have stopped for other reasons.
     outdated: BTreeMap<Uuid, Stop>,
@@ -52,7 +46,6 @@ struct Transfer {
 }
 
 struct Upload {
-    size: usize,
     task: TaskHandle<headwater_bucket::Result<Object>>,
 }
 
@@ -65,7 +58,7 @@ impl Drop for Upload {
 impl Run<'_> {
     pub(super) async fn copy_records(&mut self, plan: &Plan) -> Result<()> {
         let Transfer { outdated, mut stopped, .. } = self.transfer(plan, None).await?;
-        stopped.extend(self.damaged.keys().filter(|_| self.options.recopies));
+        stopped.extend(self.damaged.keys().map(|log| log.topic).filter(|_| self.options.recopies));
         let now = self.job.env().now();
         self.failed_recopies.retain(|_, failed| now - *failed < RECOPY_PAUSE);
         for id in plan.topics.keys() {
@@ -94,25 +87,23 @@ impl Run<'_> {
             self.is_complete = false;
             return Ok(false);
         }
-        self.commit(false).await?;
-        for key in retention::retire_all(&mut self.next, id, self.job.env().wall_ms()) {
-            self.next.cluster.insert(entries::replaced(&key), true.into());
-        }
-        self.next.topics.entry(id).or_default().partitions.fill(Partition::default());
+        self.commit(None).await?;
+        self.next
+            .topics
+            .entry(id)
+            .or_default()
+            .begin_copy(self.writer.state().number, self.job.env().wall_ms());
         let Transfer { outdated, stopped, is_complete, .. } = self.transfer(plan, Some(id)).await?;
         let is_whole = is_complete && outdated.is_empty() && stopped.is_empty();
         if is_whole {
-            self.damaged.remove(&id);
             for partition in plan.topics[&id].partition_names() {
-                let end = self.partition(id, &partition).end;
-                Note::Recopied.set(&mut self.next, id, partition.partition, Some(end.into()));
+                let stored = self.partition(id, &partition);
+                stored.recopied = stored.end;
             }
         } else {
             self.failed_recopies.extend(is_complete.then_some((id, self.job.env().now())));
-            let mut failed = std::mem::replace(&mut self.next, self.writer.state().clone());
-            self.next
-                .expired
-                .extend(retention::retire_all(&mut failed, id, 0).into_iter().map(|key| (key, 0)));
+            self.next = self.writer.state().clone();
+            self.writer.discard(std::mem::take(&mut self.uploaded)).await?;
             self.job
                 .warn(format!("could not copy topic `{}` again: its old copy stays", plan.topics[&id].name));
         }
@@ -147,7 +138,7 @@ impl Run<'_> {
                 }
                 if !is_idle && !transfer.is_recopy {
                     self.upload(&mut transfer, true).await?;
-                    self.commit(false).await?;
+                    self.commit(None).await?;
                 }
                 interval = CHECKPOINT_INTERVAL_MAX.min(2 * interval);
                 (checkpoint, committed_bytes) = (job.env().now() + interval, transfer.read_bytes);
@@ -155,7 +146,7 @@ impl Run<'_> {
             };
             for (partition, event) in events {
                 match event {
-                    Event::Read(read) => self.store(&mut transfer, &partition, read),
+                    Event::Read(read) => self.store(plan, &mut transfer, &partition, read),
                     Event::Stopped { stop, resume } => self.stop(&mut transfer, stop, resume),
                 }
             }
@@ -173,7 +164,7 @@ impl Run<'_> {
             is_recopy: recopied.is_some(),
             partitions: BTreeMap::new(),
             read_bytes: 0,
-            builders: BTreeMap::new(),
+            builder: ObjectBuilder::default(),
             uploads: VecDeque::new(),
             outdated: BTreeMap::new(),
             stopped: BTreeSet::new(),
@@ -182,7 +173,7 @@ impl Run<'_> {
         for (&id, topic) in plan.topics.iter().filter(|(id, _)| recopied.is_none_or(|only| only == **id)) {
             for partition in topic.partition_names() {
                 // Once the log has grown again, a truncation may no longer be visible.
-                let stop = entries::stop(&self.next, id, partition.partition);
+                let stop = self.partition(id, &partition).stopped.as_ref();
                 if !transfer.is_recopy && stop.is_some_and(|stop| stop.kind == StopKind::Truncated) {
                     transfer.stopped.insert(id);
                 } else if let Some(range) = plan.ranges.get(&partition) {
@@ -191,7 +182,7 @@ impl Run<'_> {
                     if position.is_new
                         && range.start > 0
                         && !transfer.is_recopy
-                        && self.writer.state().is_complete()
+                        && self.writer.state().ends_round()
                     {
                         self.job.warn(format!(
                             "{partition} is new in the backup and begins at offset {}, because the cluster has removed the earlier records",
@@ -213,37 +204,36 @@ impl Run<'_> {
 
     /// Returns where the copy of a partition continues, if it has begun.
     fn position(&mut self, id: Uuid, topic: &SourceTopic, partition: &TopicPartition) -> Option<Position> {
-        let forgotten = Note::Forgotten.offset(&self.next, id, partition.partition);
         let stored = self.partition(id, partition);
         (stored.copied_ms != 0).then(|| Position {
             epoch: stored.epochs.last().map(|(epoch, _)| *epoch).filter(|epoch| *epoch != UNKNOWN_EPOCH),
             is_new: false,
             caught_up_ms: stored.caught_up_ms,
-            forgotten,
+            forgotten: stored.forgotten,
             ..Position::new(topic, stored.end)
         })
     }
 
-    fn store(&mut self, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
+    fn store(&mut self, plan: &Plan, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
         let Some((id, lag)) = transfer.partitions.get_mut(partition) else { return };
         let (id, job, Read { from, next, batches, records, log, .. }) = (*id, self.job, read);
-        if log.end > next.end
+        let point_end = plan.point.as_ref().and_then(|point| point.ends.get(partition));
+        if log.end > *point_end.unwrap_or(&next.end)
             && has_holes(&batches, next.offset - from.offset)
             && self.next.topics.get(&id).is_some_and(retention::may_be_compacted)
         {
             self.overtaken = Some(partition.topic.clone());
         }
         *lag = (next.end - next.offset).max(0) as u64;
+        let log = LogId { topic: id, copy: self.next.topics[&id].copy, partition: partition.partition };
         let (stored, size) = (self.partition(id, partition), batches.len());
         if from.is_new {
             *stored = Partition { copied_ms: job.env().wall_ms(), ..Partition::starting_at(from.offset) };
         }
         if next.offset > stored.end {
-            let (builder, _) =
-                transfer.builders.entry(id).or_insert_with(|| (ObjectBuilder::new(id), transfer.read_bytes));
-            let mut added = builder.add(partition, stored, batches);
+            let mut added = transfer.builder.add(log, partition, stored, batches);
             if added.is_ok() && next.offset > stored.end {
-                added = builder.add(partition, stored, empty_batch(next.offset - 1));
+                added = transfer.builder.add(log, partition, stored, empty_batch(next.offset - 1));
             }
             if let Err(error) = added {
                 let cause = Cause::Unreadable(error.to_string());
@@ -255,20 +245,7 @@ impl Run<'_> {
         if next.epoch.is_none() {
             forget_epoch(stored);
         }
-        // Without the threshold, each manifest would repeat all idle topics.
-        if size > 0
-            || from.is_new
-            || next.caught_up_ms.saturating_sub(stored.caught_up_ms) > next.delete_retention_ms / 100
-        {
-            stored.caught_up_ms = next.caught_up_ms;
-        }
-        Note::Forgotten.set(
-            &mut self.next,
-            id,
-            partition.partition,
-            (next.forgotten > 0).then(|| next.forgotten.into()),
-        );
-        Note::Stopped.set(&mut self.next, id, partition.partition, None);
+        (stored.caught_up_ms, stored.forgotten, stored.stopped) = (next.caught_up_ms, next.forgotten, None);
         transfer.read_bytes += size;
         job.update(|progress| {
             progress.records += records;
@@ -293,8 +270,8 @@ impl Run<'_> {
             return transfer.reader.assign(stop.partition, Position { is_new: false, ..position });
         }
         let gap = if resume.is_some() { "accept the gap with `--on-data-loss warn`, or " } else { "" };
-        let (stored, index) =
-            (stop.stored(&format!("{gap}copy the topic again with `--recopy`")), stop.partition.partition);
+        let (stored, partition) =
+            (stop.stored(&format!("{gap}copy the topic again with `--recopy`")), stop.partition.clone());
         match stop.cause {
             // The next round finds out what has become of the topic.
             Cause::Deleted | Cause::Recreated => {
@@ -304,28 +281,18 @@ impl Run<'_> {
             Cause::Tombstones => _ = transfer.outdated.insert(id, stop),
             _ => _ = transfer.stopped.insert(id),
         }
-        Note::Stopped.set(&mut self.next, id, index, Some(serde_json::json!(stored)));
+        self.partition(id, &partition).stopped = Some(stored);
     }
 
     /// Starts the uploads that are due. With `all`, uploads everything and waits for it.
     async fn upload(&mut self, transfer: &mut Transfer, all: bool) -> Result<()> {
-        let Transfer { builders, uploads, read_bytes, .. } = transfer;
-        let due = Vec::from_iter(builders.extract_if(.., |_, (builder, began)| {
-            all || builder.is_full() || *read_bytes - *began >= BUFFERED_BYTES_MAX
-        }));
-        for (_, (builder, _)) in due {
-            while uploads.len() >= UPLOADS_MAX
-                || uploads.iter().map(|one| one.size).sum::<usize>() >= UPLOADING_BYTES_MAX
-            {
+        let Transfer { builder, uploads, .. } = transfer;
+        if builder.is_full() || (all && !builder.is_empty()) {
+            if uploads.len() >= UPLOADS_MAX {
                 self.finish_upload(uploads).await?;
             }
-            if !builder.is_empty() {
-                let size = builder.size();
-                uploads.push_back(Upload {
-                    size,
-                    task: self.job.env().spawn("backup-upload", self.writer.upload(builder)),
-                });
-            }
+            let upload = self.writer.upload(std::mem::take(builder));
+            uploads.push_back(Upload { task: self.job.env().spawn("backup-upload", upload) });
         }
         while all && !uploads.is_empty() {
             self.finish_upload(uploads).await?;
@@ -336,8 +303,9 @@ impl Run<'_> {
     async fn finish_upload(&mut self, uploads: &mut VecDeque<Upload>) -> Result<()> {
         let Some(mut upload) = uploads.pop_front() else { return Ok(()) };
         let object = (&mut upload.task).await.map_err(|error| Error::Conflict(error.to_string().into()))?;
-        self.next
-            .add(object.map_err(|error| headwater_bucket::Error::Failed(error.context(&self.unsaved())))?);
+        let object =
+            object.map_err(|error| headwater_bucket::Error::Failed(error.context(&self.unsaved())))?;
+        self.uploaded.push(object);
         Ok(())
     }
 

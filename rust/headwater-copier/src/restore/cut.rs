@@ -1,126 +1,196 @@
-//! Decides what a restore contains: which topics, and where their partitions start and end.
+//! Decides where the partitions of a restore start and end, and which offsets its groups get.
 //!
 //! ```text
-//!  last manifest before the time ── time ── next complete manifest
-//!  everything                    │ its batches, up to the first one with a later timestamp in each partition
+//!  ─── recovery point ─────────────── requested time ─── end of the backup
+//!      the groups, and the records    the records with `--beyond keep`: up to the first batch with a later timestamp
 //! ```
-//!
-//! Settings, ACLs and group offsets are those of the earlier manifest, so groups are never ahead of the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_bucket::{At, Backup, Note, Partition, State, StoredLog, Topic};
+use futures_util::future::try_join_all;
+use headwater_bucket::{At, Backup, Point, Round, State, StoredLog, Topic, TopicPoint};
 use headwater_error::Explain;
-use headwater_record::{Uuid, batches};
+use headwater_record::Uuid;
 
-use crate::backup::retention::{MANIFESTS_PER_BASE, may_be_compacted};
+use super::choice::choose;
+use crate::backup::retention::may_be_compacted;
 use crate::error::{Error, Result, offsets_text};
 use crate::job::Job;
-use crate::selection::Selection;
+use crate::options::{Beyond, Options};
+use crate::status::Mirrors;
 
-/// The most manifests after a time that are searched for a complete one.
+/// The most manifests after a time that are searched for the end of a round.
 const LATER_MANIFESTS_MAX: usize = 1000;
+const COUNTS_IN_FLIGHT_MAX: usize = 16;
 
 pub(super) struct Cut {
     pub(super) state: State,
     /// The id and the partitions of each topic, by name.
     pub(super) topics: BTreeMap<String, (Uuid, Vec<StoredLog>)>,
+    /// The parts of the recovery point, with the offsets of the groups.
+    pub(super) parts: BTreeMap<Uuid, TopicPoint>,
+    pub(super) point: Option<Point>,
+    /// Whether the records beyond the point are restored.
+    pub(super) keeps: bool,
+    /// The records beyond the point that are restored if they are kept, and otherwise all that the backup has.
+    pub(super) records_beyond: u64,
 }
 
 impl Cut {
-    pub(super) async fn at(backup: &Backup, at: At, selection: &Selection, job: &Job) -> Result<Cut> {
-        let (earlier, state) = match at {
-            At::Time(time_ms) => around(backup, time_ms, job).await?,
-            _ => backup.state(at).await.map(|state| (state.topics.clone(), state))?,
+    pub(super) async fn at(
+        backup: &Backup,
+        at: At,
+        mirrors: &Mirrors,
+        options: &Options,
+        job: &Job,
+    ) -> Result<Cut> {
+        let mut state = match (backup.state(at).await, at) {
+            (Err(headwater_bucket::Error::Invalid(_)), At::Time(_)) => State::default(),
+            (state, _) => state?,
         };
-        if !state.is_complete() {
+        let latest = if at == At::Latest { state.clone() } else { backup.state(At::Latest).await? };
+        if let Some(damage) = &state.skipped {
+            job.warn(damage.context(&format!("restoring manifest {} instead of a later one", state.number)));
+        }
+        let (earlier, mut keeps) = (state.topics.clone(), options.beyond == Some(Beyond::Keep));
+        if let At::Time(time_ms) = at
+            && (keeps
+                || state.round == Round::None
+                || shared_point(&state, &choose(&state.topics, mirrors, options, job)?).0.is_none())
+        {
+            (state, keeps) = (extended(backup, state, &latest, time_ms, job).await?, true);
+        }
+        let ids = choose(&state.topics, mirrors, options, job)?;
+        let (point, parts) = shared_point(&state, &ids);
+        keeps |= point.is_none();
+        if keeps && !state.ends_round() {
             job.warn(format!(
                 "the round at manifest {} is still running or was interrupted, so the backup lacks records",
                 state.number
             ));
         }
-        // An earlier state is also the way around a damaged newest manifest.
-        let latest = if at == At::Latest { None } else { backup.state(At::Latest).await.ok() };
-        let mut topics = BTreeMap::new();
-        for id in candidates(&earlier, &state, selection) {
-            let topic = &state.topics[&id];
-            let (name, known) = (&topic.name, earlier.get(&id));
-            if topics.contains_key(name) {
-                continue;
-            }
-            if known.is_some_and(|topic| topic.deleted_ms.is_some()) && !selection.include.contains(name) {
-                job.warn(
-                    format!("leaving out topic `{name}`, which was deleted")
-                        .with_hint("name it to restore it"),
-                );
-                continue;
-            }
-            if topic.unselected {
-                job.warn(format!(
-                    "the last round of the backup has left out topic `{name}`, so \
-                         its newer records are missing"
-                ));
-            }
-            let mut logs = state.logs(id);
+        let (mut topics, mut beyond) = (BTreeMap::new(), Vec::new());
+        for id in ids {
+            let (topic, part, mut logs) = (&state.topics[&id], parts.get(&id), state.logs(id));
+            warn_of_early_ends(topic, job);
+            let mut newest = latest.logs(id).into_iter();
             for (index, log) in logs.iter_mut().enumerate() {
-                let before =
-                    known.and_then(|topic| topic.partitions.get(index)).filter(|one| one.copied_ms != 0);
-                skip_expired(log, before, topic, latest.as_ref(), job)?;
+                let before = earlier.get(&id).and_then(|topic| topic.partitions.get(index));
+                let before = before.filter(|partition| partition.copied_ms != 0);
+                skip_expired(log, before.map_or(log.state.start, |one| one.start), topic, &latest, job)?;
+                let point_end = end_of(part, log);
+                if !keeps {
+                    let whole = newest.next().filter(|newest| newest.id == log.id);
+                    beyond.push((whole.unwrap_or_else(|| log.clone()), point_end));
+                    log.state.end = point_end;
+                    continue;
+                }
                 if let At::Time(time_ms) = at {
-                    let from = before.map_or(0, |before| before.end).max(log.state.start);
-                    log.state.end = end_at(backup, log, from, time_ms).await?;
-                    if let Some(gap) = log.state.gaps.iter().find(|gap| gap.offsets.start == log.state.end) {
-                        job.warn(format!(
-                            "{}: records from before the requested time may be missing, \
-                                 because the backup has a gap at {}",
-                            log.partition,
-                            offsets_text(&gap.offsets)
-                        ));
-                    }
+                    let is_own = part.is_some_and(|part| part.point.time_ms == state.time_ms);
+                    let from = before.filter(|_| !is_own).map_or(0, |before| before.end).max(point_end);
+                    cut_at_time(backup, log, from, time_ms, job).await?;
                 }
-                if Note::Stopped.get(&state, id, log.partition.partition).is_some() {
-                    job.warn(format!(
-                        "{}: the backup had stopped at offset {}",
-                        log.partition, log.state.end
-                    ));
-                }
+                beyond.push((log.clone(), point_end));
             }
-            if known.is_some() || logs.iter().any(|log| log.state.start < log.state.end) {
-                topics.insert(name.clone(), (id, logs));
+            if earlier.contains_key(&id) || logs.iter().any(|log| log.state.start < log.state.end) {
+                topics.insert(topic.name.clone(), (id, logs));
             }
         }
-        Ok(Cut { state, topics })
+        let records_beyond = if point.is_some() { count_records(backup, &beyond).await? } else { 0 };
+        Ok(Cut { state, topics, parts, point, keeps, records_beyond })
     }
 }
 
-/// Returns the selected topics in the order in which they get a shared name: existing, new, and last deleted.
-fn candidates(earlier: &BTreeMap<Uuid, Topic>, state: &State, selection: &Selection) -> Vec<Uuid> {
-    let mut ids = Vec::from_iter(
-        state.topics.iter().filter(|(_, topic)| selection.matches(&topic.name)).map(|(id, _)| *id),
-    );
-    ids.sort_by_key(|id| {
-        std::cmp::Reverse(earlier.get(id).map_or(i64::MAX - 1, |topic| topic.deleted_ms.unwrap_or(i64::MAX)))
+/// Returns the last point of these topics with its parts. Without one, the groups get their last known offsets.
+fn shared_point(state: &State, ids: &[Uuid]) -> (Option<Point>, BTreeMap<Uuid, TopicPoint>) {
+    let mut parts = state.shared_point(ids);
+    let is_active = |id: &Uuid| state.topics[id].is_active();
+    let newest = parts.iter().max_by_key(|(id, part)| (is_active(id), part.point.time_ms));
+    // The point of a deleted topic says nothing about existing ones.
+    let newest = newest.filter(|(id, _)| is_active(id) || !ids.iter().any(is_active));
+    let point = newest.map(|(_, part)| part.point).map(|point| {
+        let is_one = parts.iter().all(|(id, part)| part.point == point && part.copy == state.topics[id].copy);
+        Point { exact: point.exact && is_one, ..point }
     });
-    ids
+    if point.is_none() {
+        parts.extend(ids.iter().filter_map(|id| Some((*id, state.topics[id].last_point()?))));
+    }
+    (point, parts.into_iter().map(|(id, part)| (id, part.clone())).collect())
 }
 
-/// Returns the topics of the last manifest before a time, and its state with the records of the next round added.
-async fn around(backup: &Backup, time_ms: i64, job: &Job) -> Result<(BTreeMap<Uuid, Topic>, State)> {
-    let numbers = backup.manifests().await?;
-    let (mut state, mut later) = match backup.state(At::Time(time_ms)).await {
-        Err(error @ headwater_bucket::Error::Invalid(_)) => {
-            let first = *numbers.iter().find(|number| **number % MANIFESTS_PER_BASE == 0).ok_or(error)?;
-            (State::default(), backup.state(At::Manifest(first)).await?)
-        }
-        state => state.map(|state| (state.clone(), state))?,
+/// Returns the end of a partition at a point. One that is newer than the point is empty.
+fn end_of(part: Option<&TopicPoint>, log: &StoredLog) -> i64 {
+    let end = match part {
+        // Cutting a later copy would lose the keys whose earlier values it no longer has.
+        Some(part) if part.copy != log.id.copy => log.state.recopied,
+        _ => part.and_then(|part| part.ends.get(log.id.partition as usize).copied()).unwrap_or(0),
     };
-    let (earlier, is_before_first_round) = (state.topics.clone(), state.cluster.is_empty());
-    for _ in 0..LATER_MANIFESTS_MAX {
+    end.clamp(log.state.start, log.state.end)
+}
+
+fn warn_of_early_ends(topic: &Topic, job: &Job) {
+    let name = &topic.name;
+    if topic.unselected {
+        job.warn(format!(
+            "the last round of the backup has left out topic `{name}`, so its newer records are missing"
+        ));
+    }
+    for (index, partition) in topic.partitions.iter().enumerate().filter(|(_, one)| one.stopped.is_some()) {
+        job.warn(format!("{name}-{index}: the backup had stopped at offset {}", partition.end));
+    }
+}
+
+async fn cut_at_time(backup: &Backup, log: &mut StoredLog, from: i64, time_ms: i64, job: &Job) -> Result<()> {
+    log.state.end = backup.reader(log.clone()).end_at(from, time_ms).await?;
+    if let Some(gap) = log.state.gaps.iter().find(|gap| gap.offsets.start == log.state.end) {
+        job.warn(format!(
+            "{}: records from before the requested time may be missing, because the backup has a gap at {}",
+            log.partition,
+            offsets_text(&gap.offsets)
+        ));
+    }
+    Ok(())
+}
+
+/// Counts the records of each log from an offset on.
+async fn count_records(backup: &Backup, logs: &[(StoredLog, i64)]) -> Result<u64> {
+    let mut total = 0;
+    for logs in logs.chunks(COUNTS_IN_FLIGHT_MAX) {
+        let counts = Vec::from_iter(logs.iter().map(|(log, offset)| count(backup, log, *offset)));
+        total = try_join_all(counts).await?.into_iter().fold(total, u64::saturating_add);
+    }
+    Ok(total)
+}
+
+async fn count(backup: &Backup, log: &StoredLog, offset: i64) -> Result<u64> {
+    match backup.reader(log.clone()).records_from(offset.max(log.state.start)).await {
+        // Damage beyond the point must not prevent the restore, so each offset counts as a record.
+        Err(error) if error.is_damage() => Ok(log.state.end.abs_diff(offset)),
+        count => Ok(count?),
+    }
+}
+
+/// Adds the records of the next round to the last state before a time.
+async fn extended(
+    backup: &Backup,
+    mut state: State,
+    latest: &State,
+    time_ms: i64,
+    job: &Job,
+) -> Result<State> {
+    let (is_before_first_round, mut numbers) = (state.round == Round::None, backup.manifests().await?);
+    numbers.retain(|number| (state.number + 1..=latest.number).contains(number));
+    state.use_index_of(latest);
+    let mut later = state.clone();
+    for number in numbers.into_iter().take(LATER_MANIFESTS_MAX) {
+        later = match backup.other_state(&later, number).await {
+            Err(error) if error.is_damage() => continue,
+            other => other?,
+        };
         extend(&mut state, &later);
-        if numbers.last() <= Some(&later.number) || (later.time_ms > time_ms && later.is_complete()) {
+        if later.time_ms > time_ms && later.ends_round() {
             break;
         }
-        later = backup.next_state(later).await?;
     }
     if later.time_ms < time_ms {
         job.warn(format!(
@@ -128,39 +198,30 @@ async fn around(backup: &Backup, time_ms: i64, job: &Job) -> Result<(BTreeMap<Uu
             time_ms.abs_diff(later.time_ms).div_ceil(1000)
         ));
     }
-    state.set_complete(later.is_complete());
+    state.round = later.round;
     if is_before_first_round {
         job.warn("the requested time is before the oldest round of the backup: groups get no offsets, settings are those of \
              that round, and records that the cluster had removed by then are missing");
-        (state.number, state.time_ms) = (later.number, later.time_ms);
-        state.cluster.extend(later.cluster.into_iter().filter(|(key, _)| !key.contains('/')));
+        (state.number, state.time_ms, state.cluster) = (later.number, later.time_ms, later.cluster);
     }
-    Ok((earlier, state))
+    Ok(state)
 }
 
-/// Adds the topics, records and schemas of a later state, except for topics that were copied again.
+/// Adds the topics, records and schemas of a later state, except for topics that were copied or created again.
 fn extend(state: &mut State, later: &State) {
-    let mut continued = BTreeSet::new();
+    let existing = state.topics.values().filter(|topic| topic.deleted_ms.is_none());
+    let names = BTreeSet::from_iter(existing.map(|topic| topic.name.clone()));
     for (id, topic) in &later.topics {
-        let known = state.topics.entry(*id).or_insert_with(|| topic.clone());
-        if known
-            .partitions
-            .iter()
-            .zip(&topic.partitions)
-            .all(|(old, new)| [0, new.copied_ms].contains(&old.copied_ms))
-        {
-            known.partitions.clone_from(&topic.partitions);
-            known.origins.clone_from(&topic.origins);
-            known.unselected = topic.unselected;
-            continued.insert(Some(*id));
-            for partition in 0..topic.partitions.len() as i32 {
-                Note::Stopped.set(state, *id, partition, Note::Stopped.get(later, *id, partition).cloned());
+        match state.topics.get_mut(id) {
+            Some(known) if known.copy == topic.copy => {
+                known.partitions.clone_from(&topic.partitions);
+                known.origins.clone_from(&topic.origins);
+                known.unselected = topic.unselected;
             }
-        }
-    }
-    for (key, object) in &later.objects {
-        if !state.objects.contains_key(key) && continued.contains(&object.topic()) {
-            state.objects.insert(key.clone(), object.clone());
+            None if !names.contains(&topic.name) => {
+                state.topics.insert(*id, Topic { point: None, partial_point: None, ..topic.clone() });
+            }
+            _ => {}
         }
     }
     for (key, value) in &later.schemas {
@@ -168,19 +229,9 @@ fn extend(state: &mut State, later: &State) {
     }
 }
 
-/// Moves the start of a log past the objects that the backup's retention has deleted since.
-fn skip_expired(
-    log: &mut StoredLog,
-    before: Option<&Partition>,
-    topic: &Topic,
-    latest: Option<&State>,
-    job: &Job,
-) -> Result<()> {
-    let is_gone = |key: &String| {
-        latest.is_some_and(|state| !state.objects.contains_key(key) && !state.expired.contains_key(key))
-    };
-    let last = log.spans().filter(|(object, _)| is_gone(&object.key)).map(|(_, span)| span.offsets.end).max();
-    let expired = before.unwrap_or(&log.state).start..last.unwrap_or(log.state.start);
+/// Moves the start of a log past the records from `start` on that have expired since.
+fn skip_expired(log: &mut StoredLog, start: i64, topic: &Topic, latest: &State, job: &Job) -> Result<()> {
+    let expired = start..latest.start_of(log.id).unwrap_or(i64::MAX).clamp(log.state.start, log.state.end);
     if !expired.is_empty() {
         let problem =
             format!("{}: the retention of the backup has removed {}", log.partition, offsets_text(&expired));
@@ -193,28 +244,4 @@ fn skip_expired(
         log.state.start = expired.end;
     }
     Ok(())
-}
-
-/// Returns the end of the batches from `offset` on that have no timestamp after `time_ms`.
-async fn end_at(backup: &Backup, log: &StoredLog, mut offset: i64, time_ms: i64) -> Result<i64> {
-    let is_early = |timestamp: i64| (0..=time_ms).contains(&timestamp);
-    let mut reader = backup.reader(log.clone());
-    let spans = Vec::from_iter(log.spans().map(|(_, span)| span));
-    for span in spans {
-        if is_early(span.timestamp_max) {
-            offset = offset.max(span.offsets.end);
-        } else if offset < span.offsets.end && span.timestamp_min > time_ms {
-            break;
-        }
-        while offset < span.offsets.end {
-            let read = reader.read(offset.max(span.offsets.start)..span.offsets.end).await?;
-            for batch in batches(&read.bytes).flatten() {
-                if batch.header().max_timestamp > time_ms || (span.timestamp_max < 0 && span.records > 0) {
-                    return Ok(offset);
-                }
-                offset = batch.header().next_offset();
-            }
-        }
-    }
-    Ok(offset)
 }

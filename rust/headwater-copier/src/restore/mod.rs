@@ -1,13 +1,14 @@
 //! Restores a backup: a copy whose source is a bucket.
 
+mod choice;
 mod cut;
 mod source;
 
 use std::sync::Arc;
 
-use headwater_bucket::{At, Bucket};
-use headwater_client::Admin;
+use headwater_bucket::{At, Bucket, Point};
 use headwater_client::mirror::MirrorState;
+use headwater_client::{Admin, counted};
 use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_record::TopicPartition;
@@ -20,22 +21,41 @@ use crate::backup::{RETRY_PAUSE, store, unless_stopped};
 use crate::copy::copy_from;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::status::describe;
+use crate::status::Mirrors;
 use crate::{Options, Report};
 
 /// What a restore has done.
 #[derive(Debug, Serialize)]
 pub struct RestoreReport {
-    /// The manifest whose settings and group offsets were restored.
+    /// The manifest whose settings were restored.
     pub manifest: u64,
     /// Its time, in ms since 1970.
     pub time_ms: i64,
+    /// The recovery point, if the restored topics have one.
+    pub recovery_point: Option<RestoredPoint>,
     /// The topics, groups and schemas.
     #[serde(flatten)]
     pub copy: Report,
     /// The rest of a whole cluster.
     #[serde(flatten)]
     pub administration: Administration,
+}
+
+/// The recovery point to which a restore has returned.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct RestoredPoint {
+    /// When it was taken, in ms since 1970.
+    pub time_ms: i64,
+    /// Its age at the start of the restore.
+    pub age_ms: i64,
+    /// Whether it splits no transaction.
+    pub exact: bool,
+    /// Whether records beyond it were restored too.
+    pub kept: bool,
+    /// The number of those records, or else of all that the backup has beyond it. Includes aborted ones.
+    pub records_beyond: u64,
+    /// Whether groups may process records again whose results are restored.
+    pub may_repeat: bool,
 }
 
 /// Restores topics with their schemas and the offsets of their groups, which are all groups unless `options` name some.
@@ -66,11 +86,15 @@ pub async fn restore(
         }
     }
     let backup = store::open(bucket, job);
-    let planning =
-        async { Ok((backup.cluster_id().await?, Cut::at(&backup, at, &options.topics, job).await?)) };
+    let planning = async {
+        let (cluster_id, mirrors) = (backup.cluster_id().await?, mirrors_in(target, job).await?);
+        let cut = Cut::at(&backup, at, &mirrors, &options, job).await?;
+        check_target(&mirrors, &cut, &options)?;
+        Ok((cluster_id, cut))
+    };
     let (cluster_id, cut) = unless_stopped(job, planning).await?;
     let missing = options.topics.names().find(|name| !cut.topics.contains_key(*name));
-    let is_empty_cluster = is_whole && cut.state.is_complete() && !matches!(at, At::Time(_));
+    let is_empty_cluster = is_whole && cut.state.ends_round() && !matches!(at, At::Time(_));
     if missing.is_some() || (cut.topics.is_empty() && !is_empty_cluster) {
         let which = missing.map_or("to restore".into(), |name| format!("`{name}`"));
         let when = if at == At::Latest { "" } else { " at that time" };
@@ -79,27 +103,64 @@ pub async fn restore(
                 .with_hint("`headwater backup describe` lists its topics"),
         ));
     }
-    unless_stopped(job, check_target(target, &cut, &options, job)).await?;
+    let point = report_point(&cut, at, job);
     let source = Arc::new(BackupSource::new(backup, cluster_id, cut));
     let copy = copy_from(source.clone(), target, &options, job).await?;
+    if !copy.groups.is_empty() && point.is_some_and(|point| point.may_repeat) {
+        job.warn(
+            "groups may repeat work, because the topics can have results of records after their offsets",
+        );
+    }
     let state = &source.cut.state;
     let administration = if is_whole {
         unless_stopped(job, administration::restore(target, state, job)).await?
     } else {
         Administration::default()
     };
-    Ok(RestoreReport { manifest: state.number, time_ms: state.time_ms, copy, administration })
+    Ok(RestoreReport {
+        manifest: state.number,
+        time_ms: state.time_ms,
+        recovery_point: point,
+        copy,
+        administration,
+    })
+}
+
+/// Describes the point, and warns if the restore is not what the user expects without options.
+fn report_point(cut: &Cut, at: At, job: &Job) -> Option<RestoredPoint> {
+    let Cut { point, keeps: kept, records_beyond, .. } = *cut;
+    if point.is_none() && !cut.topics.is_empty() {
+        job.warn(
+            "the backup has no recovery point for these topics, so all their records are restored: \
+             transactions may be split, and groups may repeat or skip work",
+        );
+    }
+    let Point { time_ms, exact } = point?;
+    let age_ms = job.env().wall_ms().saturating_sub(time_ms).max(0);
+    if at == At::Latest && !kept && records_beyond > 0 {
+        let (records, age) = (counted(records_beyond as usize, "record"), age_ms / 1000);
+        job.warn(
+            format!("leaving out {records} beyond the last recovery point, which is {age} s old")
+                .with_hint("they stay in the backup, and `--beyond keep` restores them too")
+                .mentions("beyond", Some("keep")),
+        );
+    }
+    let may_repeat = !exact || (kept && records_beyond > 0);
+    Some(RestoredPoint { time_ms, age_ms, exact, kept, records_beyond, may_repeat })
+}
+
+async fn mirrors_in(target: &Admin, job: &Job) -> Result<Mirrors> {
+    loop {
+        match job.attempted("mirrors", target.describe_mirrors(None).await.map_err(Error::Target))? {
+            Some(mirrors) => return Ok(mirrors),
+            None => tokio::time::sleep(RETRY_PAUSE).await,
+        }
+    }
 }
 
 /// Fails if an earlier restore has left a topic that cannot reach the end of this one: it is longer, or already writable.
-async fn check_target(target: &Admin, cut: &Cut, options: &Options, job: &Job) -> Result<()> {
+fn check_target(mirrors: &Mirrors, cut: &Cut, options: &Options) -> Result<()> {
     let names = Vec::from_iter(cut.topics.keys().map(|name| options.target_name(name)));
-    let mirrors = loop {
-        match job.attempted("mirrors", describe(target, &names).await)? {
-            Some(mirrors) => break mirrors,
-            None => tokio::time::sleep(RETRY_PAUSE).await,
-        }
-    };
     for (name, (id, logs)) in names.iter().zip(cut.topics.values()) {
         let Some(found) = mirrors.get(name).filter(|found| found.mirror.source.topic_id == *id) else {
             continue;

@@ -8,14 +8,14 @@ use std::future::ready;
 use std::ops::Range;
 
 use bytes::Bytes;
-use headwater_bucket::{Backup, Error as BucketError, LogReader, Note, StoredLog};
+use headwater_bucket::{Backup, Error as BucketError, LogReader, StoredLog};
+use headwater_client::OffsetAndMetadata;
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
-use headwater_record::{TopicPartition, Uuid, batches, crc32c};
+use headwater_record::{TopicPartition, batches, crc32c};
 use headwater_registry::Registry;
 
 use super::cut::Cut;
-use crate::backup::entries;
 use crate::error::{Cause, Error, Result};
 use crate::selection::Selection;
 use crate::source::{
@@ -43,9 +43,9 @@ impl BackupSource {
         Self { backup, cluster_id, cut, registry, readers: Mutex::default() }
     }
 
-    fn log(&self, partition: &TopicPartition) -> Result<(Uuid, &StoredLog)> {
+    fn log(&self, partition: &TopicPartition) -> Result<&StoredLog> {
         let topic = self.cut.topics.get(&*partition.topic);
-        let found = topic.and_then(|(id, logs)| Some((*id, logs.get(partition.partition as usize)?)));
+        let found = topic.and_then(|(_, logs)| logs.get(partition.partition as usize));
         found.ok_or_else(|| {
             Error::Conflict(
                 format!("the backup has no partition {partition}").with_hint("restore under another name"),
@@ -84,7 +84,7 @@ impl Source for BackupSource {
     fn ranges<'a>(&'a self, partitions: &'a [TopicPartition]) -> Answer<'a, Each<Range<i64>>> {
         let ranges = partitions
             .iter()
-            .map(|one| (one.clone(), self.log(one).map(|(_, log)| log.state.start..log.state.end)));
+            .map(|one| (one.clone(), self.log(one).map(|log| log.state.start..log.state.end)));
         Box::pin(ready(Ok(ranges.collect())))
     }
 
@@ -96,9 +96,9 @@ impl Source for BackupSource {
         Box::pin(async move {
             let mut offsets = Each::new();
             for partition in partitions {
-                let (_, log) = self.log(partition)?;
+                let log = self.log(partition)?;
                 let offset = self.backup.reader(log.clone()).offset_for_timestamp(time_ms).await?;
-                offsets.insert(partition.clone(), Ok(offset.filter(|offset| *offset < log.state.end)));
+                offsets.insert(partition.clone(), Ok(offset));
             }
             Ok(offsets)
         })
@@ -121,14 +121,14 @@ impl Source for BackupSource {
             });
             let (mut results, mut room) = (Each::new(), request.bytes_max.max(1));
             for (partition, position) in positions {
-                let (id, log) = self.log(partition)?;
+                let log = self.log(partition)?;
                 current.take_if(|reader| reader.log().partition != *partition);
                 let reader = current.get_or_insert_with(|| self.backup.reader(log.clone()));
                 let fetched = read(reader, position, &mut room).await.map(|bytes| Fetched {
                     bytes,
                     log: log.state.start..log.state.end,
                     is_exhausted: false,
-                    forgotten: Some(Note::Recopied.offset(&self.cut.state, id, partition.partition)),
+                    forgotten: Some(log.state.recopied),
                 });
                 results.insert(partition.clone(), fetched);
                 if room == 0 {
@@ -142,9 +142,16 @@ impl Source for BackupSource {
 
     fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>> {
         Box::pin(async move {
-            let mut groups = BTreeMap::new();
+            let mut groups = BTreeMap::<String, SourceGroup>::new();
             for (name, (id, _)) in &self.cut.topics {
-                entries::read_groups(&self.cut.state, *id, name, &mut groups)?;
+                for (group, stored) in self.cut.parts.get(id).iter().flat_map(|part| &part.groups) {
+                    let known = groups.entry(group.clone()).or_default();
+                    known.is_share = stored.share;
+                    for (partition, (offset, metadata)) in stored.offsets.clone() {
+                        let committed = OffsetAndMetadata { offset, leader_epoch: None, metadata };
+                        known.offsets.insert(TopicPartition::new(name.as_str(), partition), committed);
+                    }
+                }
             }
             groups.retain(|group, _| selection.matches(group));
             Ok(groups)

@@ -2,6 +2,7 @@
 
 mod faults;
 mod history;
+mod points;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +10,8 @@ use std::time::Duration;
 use headwater_bucket::{At, SimulatedBucket};
 use headwater_client::{IsolationLevel, ProduceRecord, RecordHeader};
 use headwater_copier::{
-    BackupCheck, BackupDescription, BackupOptions, Error, Job, Options, RestoreReport, Result, Selection,
-    backup, check_backup, restore,
+    BackupCheck, BackupDescription, BackupOptions, Beyond, Error, Job, Options, RestoreReport, Result,
+    Selection, backup, check_backup, restore,
 };
 use headwater_env::sim::{self, SimEnv};
 use tokio::time::sleep;
@@ -26,8 +27,11 @@ struct Sites {
     bucket: SimulatedBucket,
     options: BackupOptions,
     target: Cluster,
-    /// Those of the last backup or restore.
+    /// For `restore_as`.
+    beyond: Option<Beyond>,
+    /// Those of the last backup or restore, without the one that groups may repeat work.
     warnings: String,
+    warns_of_repeats: bool,
 }
 
 impl Sites {
@@ -35,7 +39,16 @@ impl Sites {
         let (source, target) = (Cluster::start(&env, 1).await, Cluster::start(&env, 1).await);
         source.create("t", partitions, settings).await;
         let (bucket, options) = (SimulatedBucket::new(env.random_u64()), BackupOptions::default());
-        Sites { env, source, bucket, options, target, warnings: String::new() }
+        Sites {
+            env,
+            source,
+            bucket,
+            options,
+            target,
+            beyond: None,
+            warnings: String::new(),
+            warns_of_repeats: false,
+        }
     }
 
     async fn back_up(&mut self) -> Result<BackupDescription> {
@@ -49,7 +62,9 @@ impl Sites {
     async fn restore_with(&mut self, at: At, options: Options) -> Result<RestoreReport> {
         let job = Job::new(&self.env, false);
         let outcome = restore(Arc::new(self.bucket.clone()), at, &self.target.admin, &options, &job).await;
-        self.warnings = lines(&job.take_warnings());
+        let (repeats, others): (Vec<_>, Vec<_>) =
+            job.take_warnings().into_iter().partition(|one| one.message().starts_with("groups may repeat"));
+        (self.warnings, self.warns_of_repeats) = (lines(&others), !repeats.is_empty());
         outcome
     }
 
@@ -60,7 +75,7 @@ impl Sites {
     /// Restores `t` under another name.
     async fn restore_as(&mut self, name: &str, at: At) -> Result<RestoreReport> {
         let (topics, rename) = (Selection::of(&["t"]), [("t".into(), name.into())].into());
-        self.restore_with(at, Options { topics, rename, ..Options::default() }).await
+        self.restore_with(at, Options { topics, rename, beyond: self.beyond, ..Options::default() }).await
     }
 
     async fn check(&self, is_full: bool) -> BackupCheck {
@@ -264,9 +279,12 @@ fn damaged_and_missing_objects_are_named_by_checks_and_restores() {
         let last = sites.keys("manifests").pop().unwrap();
         sites.bucket.replace(&last, Some("{".into()));
         assert_says(&lines(&sites.check(false).await.problems), &last);
-        assert_says(&sites.restore_as("older", At::Latest).await.unwrap_err(), &last);
-        sites.restore_as("older", At::Manifest(3)).await.unwrap();
+        sites.restore_as("older", At::Latest).await.unwrap();
+        assert_says(&sites.warnings, &last);
         assert_eq!(sites.target.offsets("older", 0).await, [0, 1, 2, 3]);
+        assert_eq!(sites.back_up().await.unwrap().topics[0].records, 6);
+        assert_says(&sites.warnings, &last);
+        assert_eq!((sites.check(false).await.problems.len(), sites.check(true).await.problems.len()), (0, 1));
     });
 }
 

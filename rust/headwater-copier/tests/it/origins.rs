@@ -142,7 +142,8 @@ fn a_restored_topic_has_the_origins_of_the_one_that_was_backed_up() {
             let expected = [up_to(&b, 7).await, up_to(&a, 7).await];
             tokio::join!(a.delete("t"), b.delete("t"));
             let at = if is_between_rounds { At::Time(time_ms) } else { At::Latest };
-            restore(bucket, at, &c.admin, &Options::default(), &Job::new(&env, false)).await.unwrap();
+            let options = Options { beyond: Some(headwater_copier::Beyond::Keep), ..Options::default() };
+            restore(bucket, at, &c.admin, &options, &Job::new(&env, false)).await.unwrap();
             assert_eq!(origins(&c).await, expected);
         });
     }

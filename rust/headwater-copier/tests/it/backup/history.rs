@@ -1,6 +1,6 @@
 //! Earlier times, deleted topics and the retention of a backup.
 
-use headwater_bucket::{Backup, State, Writer};
+use headwater_bucket::{Backup, Writer};
 
 use super::*;
 
@@ -8,6 +8,7 @@ use super::*;
 fn a_restore_ends_at_any_time_with_groups_behind_the_records() {
     sim::run(0, |env| async move {
         let (mut sites, mut times) = (Sites::start(env, 1, &[]).await, Vec::new());
+        sites.beyond = Some(Beyond::Keep);
         for offset in 0..4 {
             sites.source.write("t", 0, offset..offset + 1).await;
             sites.source.commit("g", "t", 0, offset + 1).await;
@@ -51,6 +52,7 @@ fn a_cut_through_a_committed_transaction_reports_the_aborted_part() {
         let at = sites.moment().await;
         sites.back_up().await.unwrap();
 
+        sites.beyond = Some(Beyond::Keep);
         let partitions = sites.restore_as("t", at).await.unwrap().copy.topics.remove(0).partitions;
         assert_eq!((partitions[0].aborted_count, partitions[1].aborted[0].first_offset), (0, 0));
         assert_eq!(sites.target.offsets("t", 0).await, [0]);
@@ -98,18 +100,16 @@ fn retention_deletes_after_a_delay_and_keeps_the_keys_of_compacted_topics() {
         sites.options.retention = Some(10 * SECOND);
         sites.source.create("keys", 1, COMPACTED).await;
         sites.source.write("keys", 0, 0..2).await;
-        let (mut first, mut manifests) = (Vec::new(), Vec::new());
-        // The object of `t` leaves in the second round and is deleted in the third, and that of `keys` in the fourth.
-        for (offset, remaining) in (0..).zip([2, 2, 1, 0]) {
+        let mut manifests = Vec::new();
+        // The first record of `t` expires in the second round, and is deleted in the third.
+        for (offset, is_stored) in (0..).zip([true, true, false, false]) {
             sleep(11 * SECOND).await;
-            sites.source.write("t", 0, offset..offset + 1).await;
+            send(&sites.source.producer(&[]), "t", 0, &format!("secret {offset}"), Some("")).await;
             let stored = sites.back_up().await.unwrap();
-            assert_eq!((stored.objects, stored.topics[1].partitions[0].start), (2, offset));
+            assert_eq!((stored.topics[1].records, stored.topics[1].partitions[0].start), (1, offset));
             manifests.push(At::Manifest(stored.manifest));
-            if offset == 0 {
-                first = sites.keys("data");
-            }
-            assert_eq!(sites.keys("data").iter().filter(|key| first.contains(key)).count(), remaining);
+            let bytes = Vec::from_iter(sites.bucket.objects().into_values()).concat();
+            assert_eq!(String::from_utf8_lossy(&bytes).contains("secret 0"), is_stored);
         }
         assert_says(
             &sites.warnings,
@@ -138,7 +138,7 @@ fn a_continuous_backup_deletes_its_old_manifests() {
             backup(&sites.source.admin, None, Arc::new(sites.bucket.clone()), &options, &job),
             async {
                 until("manifests are deleted", async || {
-                    sites.keys("manifests").first().is_some_and(|key| key.ends_with("100.json"))
+                    sites.keys("history").first().is_some_and(|key| *key > format!("history/{:020}", 100))
                 })
                 .await;
                 job.stop();
@@ -161,6 +161,7 @@ fn a_restore_warns_if_a_topic_may_end_too_early() {
         sites.source.write("t", 0, 3..4).await;
         sites.source.delete_before("t", 0, 3).await;
         sites.back_up().await.unwrap();
+        sites.beyond = Some(Beyond::Keep);
         sites.restore_as("early", at).await.unwrap();
         assert_says(&sites.warnings, "a gap at offsets 1 to 2");
 
@@ -195,8 +196,9 @@ fn a_clock_that_was_ahead_once_does_not_expire_new_records() {
         let first = sites.back_up().await.unwrap();
         let stored = Backup::new(&sites.env, Arc::new(sites.bucket.clone()), SECOND);
         let mut writer = Writer::start(stored, &first.cluster_id).await.unwrap();
-        let ahead = State { time_ms: first.time_ms + 86_400_000, ..writer.state().clone() };
-        writer.commit(ahead).await.unwrap();
+        let mut ahead = writer.state().clone();
+        ahead.time_ms += 86_400_000;
+        writer.commit(ahead, Vec::new()).await.unwrap();
         sites.options.retention = Some(3600 * SECOND);
         sites.source.write("t", 0, 0..2).await;
         assert_eq!(sites.back_up().await.unwrap().topics[0].records, 2);
@@ -240,13 +242,16 @@ fn lost_manifests_are_noticed_by_a_check_and_by_a_running_writer() {
         let first = sites.back_up().await.unwrap();
         sites.source.write("t", 0, 0..2).await;
         sites.back_up().await.unwrap();
+        let second =
+            sites.bucket.objects().into_iter().find(|(key, _)| key.starts_with("manifests")).unwrap();
         let stored = Backup::new(&sites.env, Arc::new(sites.bucket.clone()), SECOND);
         let mut writer = Writer::start(stored, &first.cluster_id).await.unwrap();
-        for key in &sites.keys("manifests")[2..] {
+        for key in &sites.keys("manifests") {
             sites.bucket.replace(key, None);
         }
+        sites.bucket.replace(&second.0, Some(second.1));
         assert_says(&sites.check(false).await.problems[0], "the manifests after 1 are missing");
         let next = writer.state().clone();
-        assert_says(&writer.commit(next).await.unwrap_err(), "something has deleted `manifests/");
+        assert_says(&writer.commit(next, Vec::new()).await.unwrap_err(), "something has deleted `manifests/");
     });
 }

@@ -1,0 +1,93 @@
+//! Recovery points: the ends of partitions and the offsets of groups that belong together.
+//!
+//! Each topic stores its own part of a point, so a deleted topic keeps its last one.
+
+use std::collections::BTreeMap;
+
+use headwater_record::Uuid;
+use serde::{Deserialize, Serialize};
+
+use crate::{State, Topic};
+
+/// Identifies a recovery point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// When it was taken, in ms since 1970.
+    pub time_ms: i64,
+    /// Whether it splits no transaction. Otherwise groups skip nothing, but may repeat work.
+    pub exact: bool,
+}
+
+/// One topic's part of a recovery point.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TopicPoint {
+    /// The point.
+    pub point: Point,
+    /// The copy of the topic that the offsets belong to.
+    pub copy: u64,
+    /// The end of each partition, by number.
+    pub ends: Vec<i64>,
+    /// The groups with offsets in the topic.
+    pub groups: BTreeMap<String, Group>,
+}
+
+/// The offsets of a group in one topic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Group {
+    /// Whether they are the start offsets of a share group.
+    pub share: bool,
+    /// The offset and its metadata, by partition.
+    pub offsets: BTreeMap<i32, (i64, String)>,
+}
+
+impl Topic {
+    /// Returns the last point whose records in this topic are in the backup.
+    pub fn last_point(&self) -> Option<&TopicPoint> {
+        self.partial_point.as_ref().or(self.point.as_ref())
+    }
+
+    fn has_reached(&self, part: &TopicPoint) -> bool {
+        part.ends.len() == self.partitions.len()
+            && self
+                .partitions
+                .iter()
+                .zip(&part.ends)
+                .all(|(one, end)| one.stopped.is_none() && one.end >= *end)
+    }
+}
+
+impl State {
+    /// Stores a point in the topics that have all its records. Returns whether all of them have.
+    pub fn add_point(&mut self, point: Point, mut parts: BTreeMap<Uuid, TopicPoint>) -> bool {
+        let count = parts.len();
+        parts.retain(|id, part| self.topics.get(id).is_some_and(|topic| topic.has_reached(part)));
+        let is_whole = parts.len() == count;
+        for (id, topic) in &mut self.topics {
+            match parts.remove(id) {
+                Some(part) if is_whole => (topic.point, topic.partial_point) = (Some(part), None),
+                Some(part) => topic.partial_point = Some(part),
+                None => {}
+            }
+        }
+        if is_whole {
+            self.point = Some(point);
+        }
+        is_whole
+    }
+
+    /// Returns the parts of the last point that these topics share. A topic that is newer than that point has none, and
+    /// one that is no longer backed up has its own last one.
+    pub fn shared_point(&self, ids: &[Uuid]) -> BTreeMap<Uuid, &TopicPoint> {
+        let topics = || ids.iter().filter_map(|id| Some((*id, self.topics.get(id)?)));
+        let active = topics().filter(|(_, topic)| topic.is_active());
+        let last = Vec::from_iter(active.map(|(_, topic)| topic.last_point().map(|part| part.point)));
+        let is_shared = last.windows(2).all(|pair| pair[0] == pair[1]);
+        let parts = topics().filter_map(|(id, topic)| {
+            Some((
+                id,
+                if is_shared || !topic.is_active() { topic.last_point()? } else { topic.point.as_ref()? },
+            ))
+        });
+        parts.collect()
+    }
+}
