@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use headwater_client::mirror::{PointGroup, PointPartition, PointTopics, RecoveryPoint};
+use headwater_client::mirror::PointTopics;
 use headwater_client::{Admin, OffsetAndMetadata, Origin};
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::Registry;
@@ -56,29 +56,12 @@ pub(crate) trait Source: Send + Sync {
     /// Reads batches. Partitions that are absent from the result come first in the next request.
     fn read<'a>(&'a self, request: &'a ReadRequest) -> Answer<'a, Each<Fetched>>;
 
-    /// Returns the committed offsets of the selected groups.
-    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>>;
-
     /// Returns a recovery point of the selected topics and groups; `None` while it waits for open transactions.
     fn recovery_point<'a>(
         &'a self,
         topics: &'a Selection,
         groups: &'a Selection,
-    ) -> Answer<'a, Option<PointTopics>> {
-        Box::pin(async move {
-            let mut point = PointTopics::new();
-            for topic in self.topics(topics).await? {
-                let ranges = self.ranges(&Vec::from_iter(topic.partition_names())).await?.into_values();
-                let partitions = ranges
-                    .map(|range| PointPartition { end: range.map_or(0, |range| range.end), stable: 0 })
-                    .collect();
-                point
-                    .insert(topic.name, (topic.id, RecoveryPoint { partitions, ..RecoveryPoint::default() }));
-            }
-            add_groups(&mut point, self.groups(groups).await?);
-            Ok(Some(point))
-        })
-    }
+    ) -> Answer<'a, Option<PointTopics>>;
 
     fn registry(&self) -> Registry;
 
@@ -93,26 +76,6 @@ pub(crate) struct SourceGroup {
     /// Whether the offsets are the start offsets of a share group.
     pub(crate) is_share: bool,
     pub(crate) offsets: GroupOffsets,
-}
-
-/// Adds the offsets that groups have in the topics of a point.
-pub(crate) fn add_groups(point: &mut PointTopics, groups: BTreeMap<String, SourceGroup>) {
-    for (name, SourceGroup { is_share, offsets }) in groups {
-        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
-        for (TopicPartition { topic, partition }, at) in offsets {
-            by_topic.entry(topic).or_default().push((partition, at.offset, at.metadata));
-        }
-        for (topic, offsets) in by_topic {
-            if let Some((_, part)) = point.get_mut(&*topic) {
-                part.groups.push(PointGroup {
-                    name: Some(name.clone()),
-                    is_share,
-                    is_stopped: false,
-                    offsets,
-                });
-            }
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

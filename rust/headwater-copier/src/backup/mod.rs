@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_bucket::{At, Bucket, Damage, LogId, Object, Partition, Round, State, Writer};
+use headwater_client::mirror::PointTopics;
 use headwater_client::{Admin, Origin, counted};
 use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
@@ -33,7 +34,6 @@ pub use inspect::{
 };
 use tokio::time::Instant;
 
-use self::point::RecoveryPoint;
 use crate::cluster::{ClusterSource, check_found};
 use crate::error::{Error, Result};
 use crate::job::Job;
@@ -140,7 +140,7 @@ struct Plan {
     time_ms: i64,
     /// By their ids in the backup.
     topics: BTreeMap<Uuid, SourceTopic>,
-    point: Option<RecoveryPoint>,
+    point: Option<PointTopics>,
     /// The logs whose leaders have answered.
     ranges: BTreeMap<TopicPartition, Range<i64>>,
 }
@@ -267,7 +267,7 @@ impl<'a> Run<'a> {
         self.merge().await?;
         let mut repeats = 0;
         let plan = loop {
-            let Some(plan) = self.plan().await? else { return Ok(()) };
+            let Some(mut plan) = self.plan().await? else { return Ok(()) };
             self.copy_records(&plan).await?;
             let Some(topic) = self.overtaken.take().filter(|_| self.is_complete) else { break plan };
             if repeats == REPEATS_MAX {
@@ -278,6 +278,7 @@ impl<'a> Run<'a> {
                     )
                     .with_hint("raise its `min.compaction.lag.ms`"),
                 );
+                plan.point.iter_mut().flatten().for_each(|(_, (_, part))| part.is_exact = false);
                 break plan;
             }
             repeats += 1;
@@ -291,10 +292,12 @@ impl<'a> Run<'a> {
 
     /// Reads everything but the records and the schemas.
     async fn plan(&mut self) -> Result<Option<Plan>> {
+        // The point comes first, so that the round covers all its topics and records.
+        let point = self.source.recovery_point(&self.options.topics, &Selection::of(&["*"])).await;
+        let point = self.unless_unavailable("recovery point", point)?.flatten();
         let found = self.source.topics(&self.options.topics).await;
         let Some(found) = self.unless_unavailable("topics", found)? else { return Ok(None) };
         let topics = self.update_topics(found);
-        let point = self.take_recovery_point(&topics).await?;
         let ranges = self.ranges(&topics).await?;
         let time_ms = self.job.env().wall_ms();
         // After the ranges, so that the origins cover all records of the round.
@@ -308,7 +311,7 @@ impl<'a> Run<'a> {
             );
         }
         // With the time of its point, the last manifest before any time has the last point before it.
-        self.next.time_ms = self.next.time_ms.max(point.as_ref().map_or(time_ms, |point| point.time_ms));
+        self.next.time_ms = self.next.time_ms.max(point.as_ref().and_then(point::time_of).unwrap_or(time_ms));
         Ok(Some(Plan { time_ms, topics, point, ranges }))
     }
 

@@ -1,59 +1,38 @@
-//! Takes the recovery point of a round, and stores it once the backup has its records.
+//! Stores the recovery point of a round, once the backup has its records.
 
 use std::collections::BTreeMap;
 
 use headwater_bucket::{Point, TopicPoint};
-use headwater_record::{TopicPartition, Uuid};
+use headwater_client::mirror::{PointGroup, PointTopics};
 
 use super::{Plan, Run};
-use crate::error::Result;
-use crate::selection::Selection;
-use crate::source::{SourceGroup, SourceTopic};
 
-/// Offsets of partitions and groups that belong together.
-pub(super) struct RecoveryPoint {
-    pub(super) time_ms: i64,
-    /// Whether it splits no transaction.
-    pub(super) exact: bool,
-    /// The end of a batch in each partition.
-    pub(super) ends: BTreeMap<TopicPartition, i64>,
-    pub(super) groups: BTreeMap<String, SourceGroup>,
+/// Returns the time of a point; `None` if it has no topics.
+pub(super) fn time_of(point: &PointTopics) -> Option<i64> {
+    point.values().next().map(|(_, part)| part.time_ms)
 }
 
 impl Run<'_> {
-    /// Returns `None` if the source cannot give a point now. The round then still copies the records.
-    pub(super) async fn take_recovery_point(
-        &mut self,
-        topics: &BTreeMap<Uuid, SourceTopic>,
-    ) -> Result<Option<RecoveryPoint>> {
-        // The groups come first, so that none is ahead of the results that it wrote.
-        let groups = self.source.groups(&Selection::of(&["*"])).await;
-        let Some(groups) = self.unless_unavailable("groups", groups)? else { return Ok(None) };
-        let ends = self.ranges(topics).await?.into_iter().map(|(name, range)| (name, range.end)).collect();
-        let time_ms = self.job.env().wall_ms();
-        Ok(self.is_complete.then_some(RecoveryPoint { time_ms, exact: false, ends, groups }))
-    }
-
     /// Adds the point of a round to the next manifest. Returns whether all topics have reached it.
     pub(super) fn store_point(&mut self, plan: &Plan) -> bool {
-        let Some(RecoveryPoint { time_ms, exact, ends, groups }) = &plan.point else {
-            self.job.warn("the cluster has given no recovery point, so a restore returns to an earlier one");
+        let Some(taken) = &plan.point else {
+            self.job.warn("the next recovery point waits for open transactions, so a restore returns to an earlier one");
             return false;
         };
-        let (point, mut parts) = (Point { time_ms: *time_ms, exact: *exact }, BTreeMap::new());
+        let exact = taken.values().all(|(_, part)| part.is_exact);
+        let (point, mut parts) = (Point { time_ms: time_of(taken).unwrap_or(plan.time_ms), exact }, BTreeMap::new());
         for (id, topic) in &plan.topics {
-            let ends = topic.partition_names().map_while(|name| ends.get(&name).copied()).collect();
-            let part = TopicPoint { point, copy: self.next.topics[id].copy, ends, groups: BTreeMap::new() };
-            parts.insert(topic.name.as_str(), (*id, part));
-        }
-        for (name, group) in groups {
-            for (partition, committed) in &group.offsets {
-                let Some((_, part)) = parts.get_mut(&*partition.topic) else { continue };
-                let stored = part.groups.entry(name.clone()).or_default();
-                stored.share = group.is_share;
-                stored.offsets.insert(partition.partition, (committed.offset, committed.metadata.clone()));
+            // A topic that is newer than the point was empty.
+            let part = taken.get(&topic.name).filter(|(id, _)| *id == topic.id).cloned().unwrap_or_default().1;
+            let ends = part.partitions.iter().map(|one| one.end).collect();
+            let mut stored = TopicPoint { point, copy: self.next.topics[id].copy, ends, groups: BTreeMap::new() };
+            for PointGroup { name, is_share, offsets, .. } in part.groups {
+                let group = stored.groups.entry(name.unwrap_or_default()).or_default();
+                group.share = is_share;
+                group.offsets.extend(offsets.into_iter().map(|(index, offset, metadata)| (index, (offset, metadata))));
             }
+            parts.insert(*id, stored);
         }
-        self.next.add_point(point, parts.into_values().collect())
+        self.next.add_point(point, parts)
     }
 }

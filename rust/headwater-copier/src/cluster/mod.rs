@@ -101,10 +101,6 @@ impl ClusterSource {
         unlimited.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
 
-    async fn find_groups(&self, selection: &Selection) -> Result<BTreeMap<String, SourceGroup>> {
-        self.read_groups(self.group_names(selection).await?).await
-    }
-
     /// Returns the selected groups, each with whether it is a share group.
     async fn group_names(&self, selection: &Selection) -> Result<BTreeMap<String, bool>> {
         let mut names = BTreeMap::from_iter(selection.names().map(|name| (name.to_owned(), false)));
@@ -216,10 +212,6 @@ impl Source for ClusterSource {
 
     fn read<'a>(&'a self, request: &'a ReadRequest) -> Answer<'a, Each<Fetched>> {
         Box::pin(self.fetch(request))
-    }
-
-    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>> {
-        Box::pin(self.find_groups(selection))
     }
 
     fn recovery_point<'a>(

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headwater_client::admin::OffsetSpec;
-use headwater_client::mirror::{PointPartition, PointTopics, RecoveryPoint};
+use headwater_client::mirror::{PointGroup, PointPartition, PointTopics, RecoveryPoint};
 use headwater_client::{ClientError, ErrorCode, IsolationLevel};
 use headwater_env::time::Backoff;
 use headwater_error::Explain;
@@ -19,7 +19,7 @@ use headwater_record::TopicPartition;
 use super::ClusterSource;
 use crate::error::{Error, Result};
 use crate::selection::Selection;
-use crate::source::{SourceGroup, add_groups};
+use crate::source::SourceGroup;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 /// How long a job that follows its source waits for a point. It tries again later.
@@ -101,7 +101,7 @@ impl ClusterSource {
         let unsettled = match earlier {
             Some(unsettled) => unsettled,
             None => {
-                let (time_ms, groups) = (self.job.env().wall_ms(), self.find_groups(groups).await?);
+                let (time_ms, groups) = (self.job.env().wall_ms(), self.read_groups(self.group_names(groups).await?).await?);
                 let ends =
                     self.ends(&self.blank_point(topics).await?, IsolationLevel::ReadUncommitted).await?;
                 Unsettled { time_ms, groups, ends }
@@ -168,3 +168,24 @@ impl ClusterSource {
         Ok(ends)
     }
 }
+
+/// Adds the offsets that groups have in the topics of a point.
+fn add_groups(point: &mut PointTopics, groups: BTreeMap<String, SourceGroup>) {
+    for (name, SourceGroup { is_share, offsets }) in groups {
+        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
+        for (TopicPartition { topic, partition }, at) in offsets {
+            by_topic.entry(topic).or_default().push((partition, at.offset, at.metadata));
+        }
+        for (topic, offsets) in by_topic {
+            if let Some((_, part)) = point.get_mut(&*topic) {
+                part.groups.push(PointGroup {
+                    name: Some(name.clone()),
+                    is_share,
+                    is_stopped: false,
+                    offsets,
+                });
+            }
+        }
+    }
+}
+

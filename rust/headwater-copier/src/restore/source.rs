@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use headwater_bucket::{Backup, Error as BucketError, LogReader, StoredLog};
-use headwater_client::OffsetAndMetadata;
+use headwater_client::mirror::{PointGroup, PointPartition, PointTopics, RecoveryPoint};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_record::{TopicPartition, batches, crc32c};
@@ -19,7 +19,7 @@ use super::cut::Cut;
 use crate::error::{Cause, Error, Result};
 use crate::selection::Selection;
 use crate::source::{
-    Answer, Each, Fetched, Origins, Position, ReadRequest, Source, SourceGroup, SourceTopic,
+    Answer, Each, Fetched, Origins, Position, ReadRequest, Source, SourceTopic,
 };
 
 const QUEUES: u32 = 4;
@@ -140,22 +140,26 @@ impl Source for BackupSource {
         })
     }
 
-    fn groups<'a>(&'a self, selection: &'a Selection) -> Answer<'a, BTreeMap<String, SourceGroup>> {
-        Box::pin(async move {
-            let mut groups = BTreeMap::<String, SourceGroup>::new();
-            for (name, (id, _)) in &self.cut.topics {
-                for (group, stored) in self.cut.parts.get(id).iter().flat_map(|part| &part.groups) {
-                    let known = groups.entry(group.clone()).or_default();
-                    known.is_share = stored.share;
-                    for (partition, (offset, metadata)) in stored.offsets.clone() {
-                        let committed = OffsetAndMetadata { offset, leader_epoch: None, metadata };
-                        known.offsets.insert(TopicPartition::new(name.as_str(), partition), committed);
-                    }
-                }
-            }
-            groups.retain(|group, _| selection.matches(group));
-            Ok(groups)
-        })
+    fn recovery_point<'a>(&'a self, _: &'a Selection, groups: &'a Selection) -> Answer<'a, Option<PointTopics>> {
+        let (Cut { state, topics, parts, point, keeps, records_beyond }, mut found) = (&self.cut, PointTopics::new());
+        for (name, (id, logs)) in topics {
+            let stored = parts.get(id).into_iter().flat_map(|part| &part.groups);
+            let groups = stored.filter(|(name, _)| groups.matches(name)).map(|(name, group)| PointGroup {
+                name: Some(name.clone()),
+                is_share: group.share,
+                is_stopped: false,
+                offsets: group.offsets.iter().map(|(index, at)| (*index, at.0, at.1.clone())).collect(),
+            });
+            let part = RecoveryPoint {
+                time_ms: point.map_or(state.time_ms, |point| point.time_ms),
+                is_exact: point.is_some_and(|point| point.exact) && !(*keeps && *records_beyond > 0),
+                // A backup does not store the stable offsets, so compaction waits for the promotion.
+                partitions: logs.iter().map(|log| PointPartition { end: log.state.end, stable: 0 }).collect(),
+                groups: groups.collect(),
+            };
+            found.insert(name.clone(), (*id, part));
+        }
+        Box::pin(ready(Ok(Some(found))))
     }
 
     fn registry(&self) -> Registry {
