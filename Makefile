@@ -59,7 +59,7 @@ test-all: external-setup ## also test with other software: Kafka, Spark, Go, a b
 	@$(SUITES) $(OWN_SUITES) $(EXTERNAL_SUITES)
 test-slow: external-setup ## the other tests: long fault runs, more seeds, more Spark versions, other platforms
 	@$(MAKE) spark-versions platform-setup
-	@$(SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES)
+	@$(SUITES) $(SLOW_SUITES) $(VERSION_SUITES) $(PLATFORM_SUITES)
 test-rust: .venv/tools.stamp build-rust-tests ## the Rust tests of `make test`, or those of a nextest filter: ONLY='package(headwater-log)'
 	@$(SUITES) rust
 test-python: .venv/tools.stamp .venv/dev.stamp ## the Python tests of `make test`, or those of a pytest expression: ONLY=streams
@@ -149,6 +149,19 @@ run-aarch64:
 run-install:
 	@$(PYTEST) tests/platforms/test_install.py
 
+# These tests use the clients and the library of every extra.
+VERSION_TESTS := tests/formats tests/clients/test_produce_consume.py tests/clients/test_aio.py tests/clients/test_topic.py \
+tests/sql/test_sql.py tests/streams/test_operators.py tests/lake/test_lake_tables.py::test_runs_continue_widen_and_merge \
+tests/connect/test_files_and_mqtt.py tests/connect/test_postgres_source.py::test_values_are_exact_or_reported
+VERSION_SUITES := oldest-python newest-python
+DEV_WHEEL = "$(or $(CARGO_TARGET_DIR),target)"/wheels/dev/headwater-*.whl
+
+.PHONY: test-versions $(addprefix run-,$(VERSION_SUITES))
+test-versions: .venv/dev.stamp programs s3-server ## the part of `make test-slow` for the oldest and the newest Python and libraries
+	@$(SUITES) $(VERSION_SUITES)
+run-oldest-python run-newest-python: run-%-python:
+	@$(PY) scripts/test-python-version $* $(DEV_WHEEL) $(REPORT) -m "not slow" $(VERSION_TESTS)
+
 .PHONY: notebooks
 notebooks: .venv/dev.stamp .venv/spark.stamp kafka-jars ## check and run the notebooks of the course, with their solutions
 	@$(PY) notebooks/check.py $(NOTEBOOKS)
@@ -163,10 +176,11 @@ verify: lint ## `make lint` and `make test-all`: run this before you submit a ch
 
 # The fastest checks come first.
 .PHONY: lint lint-python lint-rust
-lint: tools ## check format, lints, generated code, licenses, types and documentation, without changing files
+lint: tools .cache/actionlint ## check format, lints, workflows, generated code, licenses, types and documentation, without changing files
 	@$(STEP) "rustfmt" $(RUSTFMT) --check
 	@$(STEP) "ruff format" ruff format --check .
 	@$(STEP) "ruff" ruff check .
+	@$(STEP) "actionlint" .cache/actionlint
 	@$(STEP) "python layers" env PYTHONPATH=python scripts/quietly lint-imports --no-cache
 	@$(STEP) "xtask tidy" cargo xtask tidy
 	@$(STEP) "xtask layers" cargo xtask layers
@@ -181,6 +195,15 @@ lint-python: .venv/spark.stamp
 lint-rust:
 	@$(STEP) "clippy" cargo clippy --quiet --workspace --all-targets --locked -- -D warnings
 	@$(STEP) "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --workspace --no-deps --locked --features headwater-log/sim
+
+# Not in `make lint`, whose result depends only on the commit.
+.PHONY: advisories
+advisories: tools ## look up the Rust dependencies in the RustSec database of vulnerabilities
+	@cargo deny --locked check advisories
+
+.PHONY: freeze-formats
+freeze-formats: .venv/dev.stamp .venv/spark.stamp spark-jars ## save a sample of this version's stored formats in tests/formats/data
+	@PYTHONPATH=tests $(PY) -m support.frozen
 
 .PHONY: fix
 fix: tools ## format, apply lint fixes, regenerate committed files
@@ -214,12 +237,13 @@ WHEEL_MB_MAX := 22
 # zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
 # proves that it is complete.
 .PHONY: release-check
-release-check: .venv/release-tools.stamp licenses ## build the sdist, a portable wheel and its symbols into dist/, check them, and use the wheel
-	@rm -rf dist/headwater-* dist/symbols
+release-check: .venv/release-tools.stamp licenses ## build the sdist, a portable wheel, its symbols and the Spark package into dist/, check them, and use the wheel
+	@rm -rf dist/headwater* dist/symbols
 	@$(STEP) "sdist and wheel" scripts/quietly maturin build --profile dist --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
 	@$(STEP) "symbols" scripts/split-symbols dist/headwater-*.whl dist/symbols
 	@scripts/wheel-size dist/headwater-*.whl --code-mb-max $(CODE_MB_MAX) --wheel-mb-max $(WHEEL_MB_MAX)
-	@$(STEP) "twine" twine check --strict dist/headwater-*
+	@$(STEP) "spark package" scripts/quietly $(PY) -m build --outdir dist spark-connector
+	@$(STEP) "twine" twine check --strict dist/headwater*
 	@$(STEP) "wheel in an empty environment" scripts/try-wheel dist/headwater-*.whl
 
 .PHONY: bench
@@ -237,6 +261,11 @@ bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, a
 	@$(MAKE) bench-streams BENCH_ARGS=
 	@$(PY) benches/nexmark.py
 
+.PHONY: bench-report
+bench-report: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## measure docs/performance.md and the README's chart on one release build
+	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
+	@$(PY) benches/report.py $(BENCH_ARGS)
+
 .PHONY: bench-builds
 bench-builds: .venv/release.stamp ## compare the speed of the current sources with another wheel: BASELINE=FILE
 	@test -f "$(BASELINE)" || { echo 'error: name a wheel to compare with: `make bench-builds BASELINE=FILE`' >&2; exit 1; }
@@ -248,14 +277,14 @@ bench-streams: .venv/release.stamp .cache/quix.stamp ## compare a windowed aggre
 	@$(PY) benches/streams.py $(BENCH_ARGS)
 
 .PHONY: bench-kafka
-bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with Apache Kafka, using Kafka's tools, for docs/performance.md
+bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with Apache Kafka, using Kafka's tools
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
 	@$(PY) benches/compare_apache_kafka.py $(BENCH_ARGS)
 ifeq ($(findstring --tls,$(BENCH_ARGS)),)
 	@$(PY) benches/compare_apache_kafka.py --tls $(BENCH_ARGS)
 	@$(PY) benches/compare_apache_kafka.py --nodes 3 $(BENCH_ARGS)
 	$(if $(findstring --only,$(BENCH_ARGS)),,@$(PY) benches/compare_mirror_maker.py $(filter --quick,$(BENCH_ARGS)))
-	@$(MAKE) --no-print-directory bench-backup BENCH_ARGS=$(if $(BENCH_ARGS),--no-write)
+	@$(MAKE) --no-print-directory bench-backup BENCH_ARGS=
 endif
 
 .PHONY: bench-backup
@@ -291,7 +320,7 @@ bench-latency: .venv/tools.stamp kafka-jars ## compare the latency of small reco
 	@$(PY) benches/latency.py $(BENCH_ARGS)
 
 .PHONY: bench-load
-bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator, for docs/performance.md
+bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) benches/produce_load.py $(BENCH_ARGS)
 
@@ -389,6 +418,10 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@scripts/need go
 	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/support/programs/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/$@"
 	@touch $@
+
+.cache/actionlint:
+	@scripts/need go
+	@$(STEP) "build of actionlint" scripts/quietly env CGO_ENABLED=0 GOBIN="$(CURDIR)/.cache" go install -gcflags='all=-N -l' github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 .cache/minio.stamp:
 	@scripts/need micromamba

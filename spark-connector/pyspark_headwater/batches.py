@@ -94,7 +94,7 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
     if all(loss.kind != "recreated" for loss in plan.losses):
         batches = plan.batches()
         while (rows := _next(batches, read)) is not None:
-            yield pa.record_batch(rows)
+            yield rows
 
 
 def _next(batches: Iterator[Any], read: ReadOptions) -> Any:

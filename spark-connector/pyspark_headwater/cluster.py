@@ -204,7 +204,9 @@ class Backup(Origin):
 
 def plan_of(topic: str, read: ReadOptions, **options: Any) -> Any:
     """Returns the plan that `headwater.scan` makes for these options. It leaves the reports of losses to us."""
-    return import_headwater()._headwater.Plan(topic, read.cluster, config=read.scan_settings, **options)
+    from headwater.integration import ReadPlan
+
+    return ReadPlan(topic, read.cluster, config=read.scan_settings, **options)
 
 
 def _check_reachable(bootstrap: str, settings: dict[str, str]) -> None:

@@ -31,6 +31,8 @@ class Fields:
 
 def find_fields(read: ReadOptions) -> Fields:
     """Returns the types in `valueSchema` and `keySchema`, and infers the missing ones from all topics of the query."""
+    from headwater.integration import common_schemas
+
     topics = ["-"]  # a scan with known types does not look at its topic
     if read.value_schema is None or (read.decoding.key_format and read.key_schema is None):
         with open_origin(read) as cluster:
@@ -42,9 +44,6 @@ def find_fields(read: ReadOptions) -> Fields:
         )
     formats = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
     options = {"columns": ["__key", "__fields"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}
-    so_far = None
-    for topic in topics:
-        scan = plan_of(topic, read, **options).after(so_far)
-        so_far = scan.inference
-    columns = list(pa.schema(scan))[: 1 + len(scan.value_schema.names)]
-    return Fields(scan.value_schema, scan.key_schema, pa.schema(columns))
+    values, keys, columns = common_schemas(*(plan_of(topic, read, **options) for topic in topics))
+    assert values is not None, "a query with fields has a `valueFormat`"
+    return Fields(values, keys, pa.schema(list(columns)[: 1 + len(values.names)]))

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from pyspark_headwater.errors import OptionError
+from pyspark_headwater.errors import OptionError, SourceError
 from pyspark_headwater.subscription import TopicPartition
 
 if TYPE_CHECKING:
@@ -27,6 +27,8 @@ LATEST, EARLIEST = -1, -2
 START = "(start)"
 #: Key in every checkpoint that holds the id of each topic.
 IDS = "(ids)"
+#: Key with the number of a later format. Checkpoints without it have format 1.
+FORMAT = "(format)"
 
 
 @dataclass(frozen=True)
@@ -162,6 +164,11 @@ def to_checkpoint(offsets: Mapping[TopicPartition, int]) -> dict[str, Any]:
 
 def from_checkpoint(topics: Mapping[str, Any]) -> Offsets:
     """Converts offsets from a checkpoint; ignores `START` and `IDS`."""
+    if FORMAT in topics:
+        raise SourceError(
+            f"the checkpoint has format {topics[FORMAT]}, but this version of headwater-spark reads format 1",
+            hint="use the version that wrote it, or a newer one",
+        )
     return {
         (topic, int(partition)): offset
         for topic, partitions in topics.items()

@@ -453,7 +453,7 @@ class ReadOptions:
             OptionError: an option is missing, unknown, not supported or has an invalid value.
         """
         # Spark imports this package even where headwater and pyarrow are missing.
-        from headwater._schemas import is_definition
+        from headwater.integration import is_definition
 
         from pyspark_headwater.zones import checked_zone
 
@@ -667,7 +667,7 @@ _SPARK_UNITS_MS = {"": 1, "us": 0.001, "min": 60_000}
 
 
 def _duration_ms(options: Mapping[str, str], name: str, default: str) -> int:
-    from headwater._durations import milliseconds
+    from headwater.integration import milliseconds
 
     text = options.get(name, default)
     compact = text.lower().replace(" ", "")

@@ -92,14 +92,12 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
 
 def _distinct(schema: pa.Schema) -> pa.Schema:
     """Numbers the fields that differ only in case, and warns of their new names."""
-    from headwater._headwater import TableColumns
-    from headwater._scan.names import renamings
+    from headwater.integration import distinct_columns
 
-    fields = TableColumns(schema)
-    columns = fields.distinct()
-    if renamed := renamings(fields, columns):
+    columns, renamed = distinct_columns(schema)
+    if renamed:
         warn(f"Spark ignores case, so {', '.join(renamed)}")
-    return pa.schema(columns)
+    return columns
 
 
 def _default_json_name(column: str) -> str:

@@ -72,7 +72,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         if start == end:
             return []
         read, ids = self.read_options, end.get(IDS, {})
-        first, last = from_checkpoint(end.get(START, start)), from_checkpoint(end)
+        last, first = from_checkpoint(end), from_checkpoint(end.get(START, start))
         offset_ranges = [replace(part, topic_id=ids.get(part.topic)) for part in ranges(first, last)]
         size_max = read.max_records_per_partition
         return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=size_max))
@@ -172,7 +172,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             own = {number: offset for (name, number), offset in resumed.items() if name == topic}
             start = import_headwater().Offsets(own, ids.get(topic))
             plan = plan_of(
-                topic, self.read_options, start=start, partitions=[*own], on_data_loss="warn", needs="history"
+                topic, self.read_options, start=start, partitions=[*own], on_data_loss="warn", check_compaction=True
             )
             report_losses([loss for loss in plan.losses if loss.message not in self._reported], self.read_options)
             self._reported |= {loss.message for loss in plan.losses}

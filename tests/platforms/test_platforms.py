@@ -54,7 +54,7 @@ def test_all_dependencies_are_optional_and_part_of_the_extra_all() -> None:
     needed = list(map(Requirement, requires("headwater")))
 
     def installed_by(extra: str) -> set[str]:
-        setup = {"extra": extra, "python_version": "3.10", "python_full_version": "3.10.0"}
+        setup = {"extra": extra}
         return {f"{one.name}{one.specifier}" for one in needed if not one.marker or one.marker.evaluate(setup)}
 
     assert installed_by("") == set()

@@ -1,11 +1,13 @@
-"""The Spark connector leaves the installed Spark alone, and says which one it needs."""
+"""The Spark connector says which Spark and which Headwater it needs, and leaves the installed Spark alone."""
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
+import headwater
 import pytest
 import tomllib
 from support import REPOSITORY
@@ -26,3 +28,15 @@ def test_the_import_names_spark_4(tmp_path: Path, version: str | None, found: st
 def test_spark_is_no_dependency() -> None:
     project = tomllib.loads((CONNECTOR / "pyproject.toml").read_text())["project"]
     assert [name for name in project["dependencies"] if "spark" in name] == []
+
+
+def test_it_requires_the_headwater_of_its_minor_version() -> None:
+    project = tomllib.loads((CONNECTOR / "pyproject.toml").read_text())["project"]
+    major, minor, *_ = headwater.__version__.split(".")
+    assert project["version"] == headwater.__version__
+    assert f"headwater>={headwater.__version__},<{major}.{int(minor) + 1}" in project["dependencies"]
+
+
+def test_it_uses_only_public_names() -> None:
+    private = re.compile(r"(?:\bheadwater|import_headwater\(\))[\w.]*(?:\.| import (?:.*, )?)_[a-z]\w*")
+    assert [name for file in CONNECTOR.rglob("*.py") for name in private.findall(file.read_text())] == []

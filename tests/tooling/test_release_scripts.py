@@ -1,12 +1,15 @@
-"""The steps of `make release-check` after the build, on a wheel whose small library prints a backtrace."""
+"""The scripts of a release. Those of `make release-check` get a wheel whose small library prints a backtrace."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import headwater
 import pytest
+import tomllib
 from support import REPOSITORY
 from wheel.wheelfile import WheelFile
 
@@ -72,3 +75,18 @@ def test_the_symbol_file_makes_a_backtrace_readable(wheel, tmp_path):
     assert "has no symbols" in script("split-symbols", wheel, tmp_path / "symbols").stderr
     shutil.copy(tmp_path / "symbols" / f"{wheel.stem}.debug", Path(installed).parent)
     assert "private_function" in backtrace(installed)
+
+
+def test_a_release_needs_the_right_tag_and_gets_absolute_links(tmp_path: Path) -> None:
+    shutil.copytree(REPOSITORY / "spark-connector", tmp_path / "spark-connector")
+    for name in ("Cargo.toml", "pyproject.toml", "README.md", "CHANGELOG.md"):
+        shutil.copy(REPOSITORY / name, tmp_path)
+    command, tag = [sys.executable, REPOSITORY / "scripts/prepare-release", "a/b"], f"v{headwater.__version__}"
+    wrong = subprocess.run([*command, "v99.0.0"], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "the tag is `v99.0.0`" in wrong.stderr
+    assert subprocess.check_output([*command, tag], cwd=tmp_path).strip()
+    for folder in (tmp_path, tmp_path / "spark-connector"):
+        assert tomllib.loads((folder / "pyproject.toml").read_text())["project"]["urls"]
+        readme = (folder / "README.md").read_text()
+        assert f"](https://github.com/a/b/blob/{tag}/docs/" in readme
+        assert re.findall(r"\]\((?!https:|#).*|pip install '?\.", readme) == []

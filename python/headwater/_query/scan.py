@@ -42,7 +42,7 @@ class Scan:
         return [Scan(part, self._label) for part in self._source.split()]
 
     def lazy(self) -> polars.LazyFrame:
-        """Fixes the records and the schema, and returns them as a `polars.LazyFrame`.
+        """Pins the offset range and the schema, and returns a `polars.LazyFrame`.
 
         A query reads only the columns, rows, partitions, offsets and times that it needs.
 

@@ -6,13 +6,13 @@ import dataclasses
 import os
 import pkgutil
 import re
-import sys
 from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
+import tomllib
+
 from headwater._durations import Duration, seconds
-from headwater._extras import require
 from headwater.connect._connector import Connector
 from headwater.connect._json import dumps
 from headwater.connect._secrets import Expanded
@@ -61,9 +61,8 @@ def load(path: str | os.PathLike[str], *names: str) -> dict[str, Connector]:
 
 
 def read_tables(path: str | os.PathLike[str]) -> dict[str, Any]:
-    toml = require("tomllib" if sys.version_info >= (3, 11) else "tomli", "connect")
     try:
-        return dict(toml.loads(Path(path).read_text("utf-8")))
+        return tomllib.loads(Path(path).read_text("utf-8"))
     except ValueError as error:
         raise ConfigError(f"{path} is not valid TOML: {error}") from None
 

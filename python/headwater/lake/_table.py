@@ -164,8 +164,11 @@ class State:
     @staticmethod
     def from_json(text: str, **changes: Any) -> State:
         fields = json.loads(text) | changes
-        if fields.pop("version") != STATE_VERSION:
-            raise StorageError("the table was written by another version of Headwater", hint="use that version")
+        if (version := fields.pop("version")) != STATE_VERSION:
+            raise StorageError(
+                f"the table has format {version}, but this version of Headwater reads format {STATE_VERSION}",
+                hint="use the version that wrote it, or a newer one",
+            )
         fields["offsets"] = {int(partition): offset for partition, offset in fields["offsets"].items()}
         fields["columns"], fields["times"] = TableColumns(fields["columns"]), tuple(fields["times"])
         fields["inference"] = fields["inference"] and Inference(fields["inference"])

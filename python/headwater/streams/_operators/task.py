@@ -20,6 +20,15 @@ from headwater.streams._operators.transforms import Sink
 _FORMAT = "4"
 
 
+def require_known_format(stored: Mapping[str, str]) -> None:
+    """Raises a `StateError` if a newer version has written the `stored` definition."""
+    if int(stored.get("format", 0)) > int(_FORMAT):
+        raise StateError(
+            f"the job's state has format {stored['format']}, but this version of Headwater reads format {_FORMAT}",
+            hint="use the version that wrote it, or a newer one",
+        )
+
+
 class Plan:
     """A graph, with what follows from it and from the partition counts of its topics.
 
@@ -68,6 +77,7 @@ class Plan:
 
     def require_definition(self, stored: Mapping[str, str]) -> None:
         """Raises a `StateError` unless this graph can continue the state of a job with the `stored` definition."""
+        require_known_format(stored)
         for name in {**stored, **self.definition}:
             before, now = stored.get(name, "absent"), self.definition.get(name, "absent")
             if before != now:

@@ -19,7 +19,7 @@ from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.tables import ChangeSource
-from headwater.streams._operators.task import Plan
+from headwater.streams._operators.task import Plan, require_known_format
 from headwater.streams._runner.topics import Settings, describe_read, has_expired_records
 
 
@@ -98,8 +98,10 @@ def _read(admin: Admin, settings: Settings) -> _Definition | None:
             waits.note(partial(describe_read, admin, settings.definition, ends))
             for record in records:
                 # Skips the records of other programs.
-                with suppress(ValueError, TypeError):
-                    found = _Definition(**json.loads(record.value or b""))
+                with suppress(ValueError, TypeError, KeyError):
+                    fields = json.loads(record.value or b"")
+                    require_known_format(dict(fields["operators"]))
+                    found = _Definition(**fields)
                     if found.version > (current.version if current else 0):
                         current = found
     return current

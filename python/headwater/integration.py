@@ -1,0 +1,96 @@
+"""For packages that connect Headwater to a query engine, such as `headwater-spark`.
+
+An engine plans its reads in one process, runs them in others, and reports problems in its own way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from headwater._durations import milliseconds
+from headwater._headwater import InferredSchema, Plan, TableColumns
+from headwater._scan.names import renamings
+from headwater._schemas import is_definition
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from headwater._types import ClusterOrFiles, Offsets
+
+__all__ = ["Loss", "ReadPlan", "common_schemas", "distinct_columns", "is_definition", "milliseconds"]
+
+
+class Loss(NamedTuple):
+    """Records that a reader can no longer get.
+
+    Attributes:
+        kind: "deleted", "truncated", "recreated", "not-copied", or "compacted", which is never certain.
+        message: a description for the user.
+    """
+
+    kind: str
+    message: str
+
+
+class ReadPlan:
+    """A read of one topic that leaves it to the caller to report `losses` and `shortfalls`.
+
+    Args:
+        check_compaction: whether records that compaction has removed after `start` count as a loss.
+        options: those of `headwater.scan` for a topic alone, without `lake` and `current_state`.
+    """
+
+    def __init__(self, topic: str, cluster: ClusterOrFiles, *, check_compaction: bool = False, **options: Any) -> None:
+        self._plan = Plan(topic, cluster, **options, **({"needs": "history"} if check_compaction else {}))
+
+    @property
+    def ranges(self) -> dict[int, tuple[int, int]]:
+        """The first offset and the end of each partition."""
+        return self._plan.ranges
+
+    @property
+    def start_offsets(self) -> Offsets:
+        """The first offsets, with the id of the topic."""
+        return self._plan.start_offsets
+
+    @property
+    def losses(self) -> list[Loss]:
+        """What `on_data_loss` has accepted."""
+        return [Loss(loss.kind, loss.message) for loss in self._plan.losses]
+
+    @property
+    def shortfalls(self) -> list[str]:
+        """Messages that say why ranges end early, for example at an open transaction."""
+        return self._plan.shortfalls
+
+    def batches(self) -> Iterator[pa.RecordBatch]:
+        """Reads the rows. An accepted loss during the read causes a `DataLossWarning`."""
+        import pyarrow as pa
+
+        return map(pa.record_batch, self._plan.batches())
+
+
+def common_schemas(
+    first: ReadPlan, *others: ReadPlan
+) -> tuple[InferredSchema | None, InferredSchema | None, pa.Schema]:
+    """Infers the schemas of values and of keys that fit all plans, and returns them with the resulting columns.
+
+    Timestamps of plain JSON that need nanoseconds stay text.
+    """
+    import pyarrow as pa
+
+    plan = first._plan.after(None)
+    for other in others:
+        plan = other._plan.after(plan.inference)
+    columns = pa.schema(plan)
+    return plan.value_schema, plan.key_schema, columns
+
+
+def distinct_columns(schema: pa.Schema) -> tuple[pa.Schema, list[str]]:
+    """Numbers the fields whose names differ only in case. Returns the new schema, and a message for each new name."""
+    import pyarrow as pa
+
+    fields = TableColumns(schema)
+    columns = fields.distinct()
+    return pa.schema(columns), renamings(fields, columns)
