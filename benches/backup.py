@@ -20,7 +20,8 @@ from statistics import median
 
 import headwater
 import pyarrow as pa
-from compare_apache_kafka import REPOSITORY, Headwater, data_folder, machine, ratio, write_section
+from compare_apache_kafka import REPOSITORY, Headwater, data_folder, machine, ratio
+from results import record
 
 TOPIC = "saved"
 PARTITIONS = 6
@@ -88,7 +89,6 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=8_000_000, help="the size of the topic (default 8 million)")
     parser.add_argument("--rounds", type=int, default=3, help="how often each is measured (default 3)")
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the command")
-    parser.add_argument("--no-write", action="store_true", help="do not update docs/performance.md")
     arguments = parser.parse_args()
     rates: dict[str, list[float]] = {}
     with data_folder() as folder, ExitStack() as stack:
@@ -103,8 +103,8 @@ def main() -> None:
     scans = {name: rates.pop(name) for name in (BROKER_SCAN, BACKUP_SCAN)}
     text += f"{table(rates, COPY)}\n{table(scans, BROKER_SCAN)}"
     print(text)
-    if not arguments.no_write:
-        write_section(text, "bench-backup")
+    for name, values in (rates | scans).items():
+        record(name, "MB/s", {"Rate": values})
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
 """Compares Headwater with Apache Kafka, using Kafka's own performance tools.
 
-    make bench-kafka                                  everything; updates its section of docs/performance.md
-    make bench-kafka BENCH_ARGS="--quick"             shorter, noisier, writes no file
-    make bench-kafka BENCH_ARGS="--only produce"      one part, writes no file
+    make bench-kafka                                  everything
+    make bench-kafka BENCH_ARGS="--quick"             shorter, noisier
+    make bench-kafka BENCH_ARGS="--only produce"      one part
     make bench-kafka BENCH_ARGS="--only share"        only share groups
     make bench-kafka BENCH_ARGS="--tls"               produce and consume over TLS
 
 Apache Kafka first runs each workload until its rate has stopped rising (see warm_up.py). If the time of
-`--warm-up-seconds` runs out first, the report has no figures for Kafka and no ratios for this workload, and says so.
+`--warm-up-seconds` runs out first, the report marks Kafka's figures for this workload, and gives no ratios.
 
 Each round then runs a tool against all brokers, in random order. Ratios compare runs of the same round, so other
 load on the machine affects both sides equally. The servers share the machine with the tools. The producer's rate and
@@ -42,13 +42,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from failover import FAILURES, is_running
+from results import record
 from warm_up import RULE, Run, warm_up
 
 REPOSITORY = Path(__file__).parents[1]
 KAFKA_SH = REPOSITORY / "tests/support/apache_kafka/kafka.sh"
-REPORT = REPOSITORY / "docs" / "performance.md"
-#: The lines around a generated part of the report, with its name.
-SECTION = ("<!-- begin: {} -->", "<!-- end: {} -->")
 TOOLS = "org.apache.kafka.tools."
 
 PARTITIONS = 6
@@ -62,7 +60,7 @@ SHARE_RECORDS_PER_FETCH = 500
 SHARE_SETTINGS = ["group.share.min.heartbeat.interval.ms=500", "group.share.heartbeat.interval.ms=500"]
 #: The share of the records during which the producer itself warms up.
 PRODUCER_WARM_UP = 0.2
-WARM_UP_SECONDS_MAX = 3600
+WARM_UP_SECONDS_MAX = 900
 IDLE_SECONDS = 5
 
 
@@ -122,8 +120,6 @@ class Kafka(Server):
     """Apache Kafka."""
 
     name = "Apache Kafka"
-    #: The time that all warm-ups so far have taken.
-    warm_up_seconds = 0.0
 
     def __init__(self, data: Path, nodes: int, settings: Sequence[str] = ()) -> None:
         self.data = data
@@ -156,7 +152,7 @@ class Kafka(Server):
         return seconds
 
     def warm_up(self, workload: Callable[[], list[Sample]], seconds_max: float) -> bool:
-        """Repeats a workload until its rate has stopped rising. Fails once all warm-ups together take `seconds_max`."""
+        """Repeats a workload until its rate has stopped rising. Returns false if that takes over `seconds_max`."""
 
         def run() -> Run:
             cpu, compiler = self.cpu_seconds(), self.compiler_seconds()
@@ -167,10 +163,7 @@ class Kafka(Server):
             print(f"  warm-up: {shown}; compiling for {compiling:.2f} of {cpu:.2f} s of CPU time", flush=True)
             return Run(rates, cpu, compiling)
 
-        started = time.monotonic()
-        is_warm = warm_up(run, seconds_max - self.warm_up_seconds)
-        self.warm_up_seconds += time.monotonic() - started
-        return is_warm
+        return warm_up(run, seconds_max)
 
 
 class Headwater(Server):
@@ -277,6 +270,7 @@ class Sample(NamedTuple):
     workload: str
     server: str
     values: dict[str, float]
+    is_warm: bool = True
 
 
 class Bench:
@@ -406,11 +400,9 @@ def compare(
     workload: Callable[[Contestant], list[Sample]],
     arguments: argparse.Namespace,
 ) -> list[Sample]:
-    """Warms up Kafka, and then runs a workload in rounds. Leaves Kafka out if it does not become warm."""
+    """Warms up Kafka, and then runs a workload in rounds. Marks the samples if Kafka does not become warm."""
     reference = next(contestant for contestant in contestants if contestant.server is kafka)
-    if not kafka.warm_up(partial(workload, reference), arguments.warm_up_seconds):
-        print(f"  {kafka.name} is not warm within the time limit and is left out", flush=True)
-        contestants = [contestant for contestant in contestants if contestant is not reference]
+    is_warm = kafka.warm_up(partial(workload, reference), arguments.warm_up_seconds)
     samples = []
     for round_number in range(arguments.rounds):
         # A run can slow down the next one, for example while its files are deleted.
@@ -418,7 +410,7 @@ def compare(
             for sample in workload(contestant):
                 shown = "  ".join(f"{name} {value:,.1f}" for name, value in sample.values.items())
                 print(f"  round {round_number + 1}: {sample.workload:<18} {sample.server:<20} {shown}", flush=True)
-                samples.append(sample)
+                samples.append(sample._replace(is_warm=is_warm))
     return samples
 
 
@@ -476,7 +468,8 @@ def measure_failures(bench: Bench, contestants: list[Contestant], rounds: int) -
 
 # --- the report ------------------------------------------------------------------------------------------------------
 
-NOT_WARM = "not warm"
+COLD = "†"
+COLD_NOTE = f"{COLD} Kafka's warm-up reached its time limit, so Kafka may become faster than this."
 UNITS: dict[str, tuple[str, Callable[[float], str]]] = {
     "rate": ("records/s", lambda x: f"{x:,.0f}"),
     "work": ("accepted records/s of the server's CPU", lambda x: f"{x:,.0f}"),
@@ -507,25 +500,37 @@ def cell(measure_name: str, values: list[float]) -> str:
     return f"{median} (worst {show(max(values))})" if measure_name == "pause" else median
 
 
-def table(samples: list[Sample]) -> str:
+def grouped(samples: list[Sample]) -> dict[tuple[str, str], dict[str, list[float]]]:
+    """Returns the values of the rounds, by workload and measure, and then by server."""
     found: dict[tuple[str, str], dict[str, list[float]]] = {}
     for sample in samples:
         for measure_name, value in sample.values.items():
             found.setdefault((sample.workload, measure_name), {}).setdefault(sample.server, []).append(value)
-    reference = Kafka.name
+    return found
+
+
+def save(samples: list[Sample]) -> None:
+    cold = {sample.workload for sample in samples if not sample.is_warm}
+    for (workload, measure_name), values in grouped(samples).items():
+        if measure_name in UNITS:
+            record(workload, UNITS[measure_name][0], values, is_warm=workload not in cold)
+
+
+def table(samples: list[Sample]) -> str:
+    reference, cold = Kafka.name, {sample.workload for sample in samples if not sample.is_warm}
     others = sorted({sample.server for sample in samples} - {reference})
     lines = [
         "| workload | measured | " + " | ".join([reference, *(x for name in others for x in (name, "ratio"))]) + " |"
     ]
     lines.append("|---" * (3 + 2 * len(others)) + "|")
-    for (workload, measure_name), values in found.items():
+    for (workload, measure_name), values in grouped(samples).items():
         unit, _ = UNITS[measure_name]
-        cells = [workload, unit, cell(measure_name, values[reference]) if reference in values else NOT_WARM]
+        cells = [workload, unit, cell(measure_name, values[reference]) + COLD * (workload in cold)]
         for name in others:
             # Some values exist once per server, not per topic configuration.
             known = name in values
             cells.append(cell(measure_name, values[name]) if known else "")
-            cells.append(ratio(values[name], values[reference]) if known and reference in values else "")
+            cells.append(ratio(values[name], values[reference]) if known and workload not in cold else "")
         lines.append("| " + " | ".join(cells) + " |")
     return "\n".join(lines)
 
@@ -539,15 +544,8 @@ def machine(folder: Path) -> str:
 
 
 def warm_up_note(samples: list[Sample], seconds_max: float) -> str:
-    """Says how Kafka was warmed up, and for which workloads that failed."""
-    workloads = dict.fromkeys(sample.workload for sample in samples)
-    warm = {sample.workload for sample in samples if sample.server == Kafka.name}
-    note = f"Kafka was only measured once {RULE}."
-    if cold := [workload for workload in workloads if workload not in warm]:
-        note += (
-            f" The warm-up reached its limit of {seconds_max:.0f} s, so there is no comparison for: {', '.join(cold)}."
-        )
-    return note
+    note = f"Kafka first ran each workload for up to {seconds_max:.0f} s, until {RULE}."
+    return note if all(sample.is_warm for sample in samples) else f"{note} {COLD_NOTE}"
 
 
 def report(samples: list[Sample], arguments: argparse.Namespace) -> str:
@@ -556,15 +554,6 @@ def report(samples: list[Sample], arguments: argparse.Namespace) -> str:
         "within a round. For records/s a higher ratio is better, for everything else a lower one. "
         f"{warm_up_note(samples, arguments.warm_up_seconds)}\n\n{table(samples)}\n"
     )
-
-
-def write_section(text: str, name: str, page: Path = REPORT) -> None:
-    begin, end = (line.format(name) for line in SECTION)
-    before, _, rest = page.read_text().partition(begin)
-    _, found, after = rest.partition(end)
-    assert found, f"{page} lacks the lines {begin} and {end}"
-    page.write_text(f"{before}{begin}\n{text}{end}{after}")
-    print(f"wrote {page}")
 
 
 def start_times(folder: Path, arguments: argparse.Namespace) -> list[Sample]:
@@ -595,15 +584,13 @@ def main() -> None:
         "--warm-up-seconds",
         type=float,
         default=WARM_UP_SECONDS_MAX,
-        help="time limit for all warm-ups of Kafka together (default %(default)s)",
+        help="time limit for the warm-up of Kafka in each workload (default %(default)s)",
     )
     parser.add_argument("--tls", action="store_true", help="encrypt all connections; only produce and consume")
     parser.add_argument("--quick", action="store_true", help="2 rounds with a fifth of the records")
     parser.add_argument("--only", choices=["produce", "consume", "latency", "share", "failures"], help="one part")
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
-    parser.add_argument("--write", action=argparse.BooleanOptionalAction, help="update docs/performance.md")
     arguments = parser.parse_args()
-    is_full_run = not arguments.quick and arguments.only is None
     if arguments.quick:
         arguments.rounds, arguments.size = 2, 0.2
     with data_folder() as folder:
@@ -620,10 +607,8 @@ def main() -> None:
                 samples += measure_share_groups(bench, contestants, folder, arguments)
             if arguments.nodes > 1 and arguments.only in (None, "failures") and not arguments.tls:
                 samples += measure_failures(bench, contestants[:2], arguments.rounds)
-    text = report(samples, arguments)
-    print(f"\n{text}")
-    if is_full_run if arguments.write is None else arguments.write:
-        write_section(text, f"bench-kafka, {arguments.nodes}{', TLS' if arguments.tls else ''}")
+    save(samples)
+    print(f"\n{report(samples, arguments)}")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Compares `headwater mirror` with MirrorMaker 2: rate, CPU time, memory and delay.
 
-    make bench-mirror                          about two minutes; updates its section of docs/performance.md
-    make bench-mirror BENCH_ARGS="--quick"     shorter, noisier, writes no file
+    make bench-mirror                          about two minutes
+    make bench-mirror BENCH_ARGS="--quick"     shorter, noisier
 
 Both copy the same topic from one Apache Kafka to one Headwater server. They are paused while a backlog is written, and
 then copy it one after the other, so their start is not measured. The first rounds warm up the JVMs and do not count.
@@ -31,9 +31,9 @@ from compare_apache_kafka import (
     Kafka,
     cpu_seconds,
     data_folder,
-    write_section,
 )
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from results import record
 
 JARS = REPOSITORY / ".cache/apache-kafka/mirror-maker"
 TOPIC = "events"
@@ -208,8 +208,9 @@ def main() -> None:
         measure([ours, theirs], source, records, arguments.rounds)
     text = report(ours, theirs, records, arguments.rounds)
     print(f"\n{text}")
-    if not arguments.quick:
-        write_section(text, "bench-mirror")
+    for name in ours.samples:
+        medians = {"Headwater": [median(ours.samples[name])], "MirrorMaker 2": [median(theirs.samples[name])]}
+        record("copy", name, medians)
 
 
 if __name__ == "__main__":

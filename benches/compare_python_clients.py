@@ -32,6 +32,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 import headwater
 import pyarrow as pa
 import pyarrow.compute as pc
+from results import record
 from support.server import Server
 
 LINGER_MS = 5
@@ -355,6 +356,17 @@ def ratios(rows: list[Row]) -> None:
             print(f"  {row.workload:<42} {row.client:<34} {row.rate / other.rate:>6.1f}x  {best_other}")
 
 
+def save(rows: list[Row]) -> None:
+    """Records only the ways of using Headwater that the other clients have too: callbacks, and TCP."""
+    workloads: dict[str, dict[str, list[float]]] = {}
+    for row in rows:
+        is_ours = row.client.startswith("headwater")
+        if not is_ours or "callbacks" in row.client or "TCP" in row.client:
+            workloads.setdefault(row.workload, {})["Headwater" if is_ours else row.client.split(",")[0]] = [row.rate]
+    for workload, rates in workloads.items():
+        record(workload, "records/s", rates)
+
+
 def idle(server: Server) -> None:
     """Prints resident memory and wake-ups of an idle server."""
 
@@ -405,6 +417,7 @@ def main() -> None:
         if arguments.only in (None, "consume"):
             rows += bench_embedded(data, arguments)
     ratios(rows)
+    save(rows)
     if arguments.json:
         arguments.json.write_text(json.dumps([{**r._asdict(), "rate": r.rate} for r in rows], indent=1))
 

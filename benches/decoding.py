@@ -19,6 +19,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import SerializationContext
 from google.protobuf import descriptor_pb2, message_factory
 from headwater import demo
+from results import record
 
 
 def message_class(schema):
@@ -88,6 +89,7 @@ def main():
             assert len(ours) == count
             assert ours.slice(1, len(theirs)).equals(theirs)
             print(f"{name}: {rate:,.0f} records/s, confluent-kafka {other:,.0f}: {rate / other:.1f}x (aim: {aim}x)")
+            record(f"{name} to Arrow", "records/s", {"Headwater": [rate], "confluent-kafka": [other]})
             started = time.perf_counter()
             typed = headwater.scan(name, address, value_format=name, value_schema=flights.schema, columns=["__fields"])
             rate = len(pa.table(typed)) / (time.perf_counter() - started)

@@ -22,7 +22,7 @@ from pathlib import Path
 from statistics import median
 
 import kafka
-from compare_apache_kafka import NOT_WARM, PARTITIONS, REPOSITORY, Headwater, Kafka, Sample, data_folder, machine
+from compare_apache_kafka import PARTITIONS, REPOSITORY, Headwater, Kafka, Sample, data_folder, machine
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from latency_probe import PRODUCER, RECORDS_PER_SECOND, on_schedule, probing
@@ -265,7 +265,7 @@ def measure_server(
     try:
         cluster, samples = Cluster(server, arguments.seconds, arguments.megabytes), []
         if isinstance(server, Kafka) and not server.warm_up(partial(warm_up_run, cluster), arguments.warm_up_seconds):
-            name += f", {NOT_WARM}"
+            name += ", still warming up"
         for case in cases * arguments.rounds:
             samples.append(Sample(case, name, measure(cluster, case)))
             print(f"  {name}, {case}: {cell(samples[-1:])}", flush=True)

@@ -67,7 +67,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("--rounds", type=int, default=7, help="how often the tool runs against each server")
     parser.add_argument("--size", type=float, default=1.0, help="fraction of the usual number of records")
-    parser.add_argument("--warm-up-seconds", type=float, default=WARM_UP_SECONDS_MAX, help="for all warm-ups of Kafka")
+    parser.add_argument("--warm-up-seconds", type=float, default=WARM_UP_SECONDS_MAX, help="for each warm-up of Kafka")
     parser.add_argument("--binaries", type=Path, default=REPOSITORY / "target/release", help="cargo's output folder")
     arguments = parser.parse_args()
     with ExitStack() as stack:

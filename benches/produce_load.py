@@ -1,7 +1,6 @@
 """Compares one Headwater server with Apache Kafka and with the disk itself, using a load generator.
 
-    make bench-load                                   about six minutes; updates docs/performance.md
-    make bench-load BENCH_ARGS="--no-write"           only prints the table
+    make bench-load                                   about six minutes
 
 Kafka's ProducerPerformance needs more CPU time than the servers, so on a small machine it hides their differences. The
 generator (rust/headwater-bench) sends ready-made requests instead, and checks every response.
@@ -25,9 +24,8 @@ from statistics import median
 from typing import NamedTuple
 
 from compare_apache_kafka import (
-    NOT_WARM,
+    COLD,
     PARTITIONS,
-    REPORT,
     REPOSITORY,
     Bench,
     Contestant,
@@ -39,8 +37,8 @@ from compare_apache_kafka import (
     machine,
     ratio,
     running,
+    save,
     warm_up_note,
-    write_section,
 )
 
 #: A run ends early after this many bytes of values. Without a limit, servers that do not flush would fill the disk.
@@ -163,19 +161,18 @@ def table(samples: list[Sample], servers: list[str]) -> str:
         return [sample.values[measured] for sample in samples if (sample.workload, sample.server) == (workload, server)]
 
     for workload in dict.fromkeys(sample.workload for sample in samples):
+        is_warm = all(sample.is_warm for sample in samples if sample.workload == workload)
         kafka = values(workload, Kafka.name, "rate")
         disk = list(map(max, values(workload, APPEND, "rate"), values(workload, OVERWRITE, "rate")))
         for server in [*servers, APPEND, OVERWRITE]:
             of_server = partial(values, workload, server)
-            if not (rates := of_server("rate")):
-                rows.append([workload, server, NOT_WARM, *[""] * (len(titles) - 3)])
-                continue
-            row = [workload, server, f"{median(rates):,.0f}"]
+            rates = of_server("rate")
+            row = [workload, server, f"{median(rates):,.0f}" + COLD * (server == Kafka.name and not is_warm)]
             row.append(f"{median(rates) * WORKLOADS[workload].record_bytes / 1e6:,.1f}")
             row.append(f"{median(of_server('median')):.2f} / {median(of_server('99th')):.2f}")
             is_server = server in servers
             row.append(f"{median(of_server('server')):.2f} / {median(of_server('generator')):.2f}" if is_server else "")
-            row.append(ratio(rates, kafka) if kafka and is_server and server != Kafka.name else "")
+            row.append(ratio(rates, kafka) if is_warm and is_server and server != Kafka.name else "")
             row.append(ratio(rates, disk) if server == Headwater.name else "")
             rows.append(row)
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
@@ -186,9 +183,8 @@ def main() -> None:
     add = parser.add_argument
     add("--rounds", type=int, default=5, help="runs of each workload against each server (default 5)")
     add("--seconds", type=float, default=2, help="length of a run (default 2)")
-    add("--warm-up-seconds", type=float, default=180, help="time limit for all warm-ups of Kafka (default 180)")
+    add("--warm-up-seconds", type=float, default=180, help="time limit for each warm-up of Kafka (default 180)")
     add("--binaries", type=Path, default=REPOSITORY / "target/release", help="cargo's output folder")
-    add("--write", default=True, action=argparse.BooleanOptionalAction, help=f"update {REPORT.name} (default)")
     arguments = parser.parse_args()
     if shutil.disk_usage(REPOSITORY).free < FREE_BYTES_MIN:
         parser.error(f"the benchmark needs {FREE_BYTES_MIN / 1e9:.0f} GB of free space in {REPOSITORY}")
@@ -203,8 +199,7 @@ def main() -> None:
         f"{table(samples, [contestant.name for contestant in contestants])}\n"
     )
     print(f"\n{text}")
-    if arguments.write:
-        write_section(text, "bench-load")
+    save(samples)
 
 
 if __name__ == "__main__":

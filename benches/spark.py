@@ -47,6 +47,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 import headwater
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.datasource import DataSource, DataSourceReader, InputPartition
+from results import record
 from support import REPOSITORY
 from support.server import Server
 from support.spark.session import local_session
@@ -412,6 +413,8 @@ def ratios(rows: list[Row], export_rate: float) -> None:
             theirs = by.get((workload, other, where))
             if theirs is not None:
                 name = "spark-sql-kafka" if other == "kafka" else other
+                if other == "kafka":
+                    record(workload, "times the rate of spark-sql-kafka", {"Headwater": [ours.rate / theirs.rate]})
                 print(
                     f"  {workload:<9} {server:<13} {ours.rate:>12,.1f} {name:<18} {theirs.rate:>12,.1f} "
                     f"{ours.rate / theirs.rate:>6.2f} {ours.cpu_rate / theirs.cpu_rate:>6.2f} "

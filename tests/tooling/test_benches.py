@@ -1,10 +1,11 @@
-"""The benchmarks compare with Apache Kafka only once it is warm, and report what they measured."""
+"""The benchmarks give a ratio to Apache Kafka only once it is warm, and report what they measured."""
 
 from __future__ import annotations
 
 import argparse
 import itertools
 import os
+import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +15,8 @@ import latency
 import latency_probe
 import produce_load
 import pytest
-from compare_apache_kafka import REPORT, Contestant, Kafka, Sample, compare, warm_up_note, write_section
+import report
+from compare_apache_kafka import Contestant, Kafka, Sample, compare, warm_up_note
 from support.server import Server
 from warm_up import Run, warm_up
 
@@ -77,17 +79,17 @@ def test_there_is_a_ratio_only_if_kafka_became_warm(becomes_warm: bool) -> None:
         return [Sample("produce", contestant.name, {"rate": 100 if contestant.server is kafka else 150})]
 
     samples = compare(kafka, contestants, workload, argparse.Namespace(rounds=1, warm_up_seconds=60))
-    expected = "100 | 150 | **1.50**" if becomes_warm else "not warm | 150 | "
+    expected = "100 | 150 | **1.50**" if becomes_warm else "100† | 150 | "
     assert compare_apache_kafka.table(samples).splitlines()[2:] == [f"| produce | records/s | {expected} |"]
-    assert warm_up_note(samples, 60).endswith("no comparison for: produce.") != becomes_warm
+    assert ("†" in warm_up_note(samples, 60)) != becomes_warm
 
 
 def test_durable_writes_are_compared_with_the_faster_way_to_write_to_the_disk() -> None:
-    measured = {"Headwater": 1000, produce_load.APPEND: 500, produce_load.OVERWRITE: 2000}
+    measured = {"Apache Kafka": 9, "Headwater": 1000, produce_load.APPEND: 500, produce_load.OVERWRITE: 2000}
     others = {"median": 1, "99th": 2, "server": 0.5, "generator": 0.1}
-    samples = [Sample("one at a time", server, {"rate": rate, **others}) for server, rate in measured.items()]
+    samples = [Sample("one at a time", server, {"rate": rate, **others}, False) for server, rate in measured.items()]
     kafka, headwater = produce_load.table(samples, ["Apache Kafka", "Headwater"]).splitlines()[2:4]
-    assert kafka.startswith("| one at a time | Apache Kafka | not warm |")
+    assert kafka.startswith("| one at a time | Apache Kafka | 9† |")
     assert headwater == "| one at a time | Headwater | 1,000 | 1.0 | 1.00 / 2.00 | 0.50 / 0.10 |  | **0.50** |"
 
 
@@ -104,14 +106,27 @@ def test_the_disk_syncs_the_values_of_all_requests_in_flight(
     assert values["rate"] == pytest.approx(60 / (values["median"] / 1000))
 
 
-@pytest.mark.parametrize("section", ["bench-load", "bench-kafka, 1", "bench-kafka, 3"])
-def test_a_benchmark_replaces_its_section_of_the_page(tmp_path: Path, section: str) -> None:
-    page, original = tmp_path / "page.md", REPORT.read_text()
-    page.write_text(original)
-    write_section("results\n", section, page)
-    before, after = page.read_text().split(f"<!-- begin: {section} -->\nresults\n<!-- end: {section} -->")
-    assert original.startswith(before)
-    assert original.endswith(after)
+def test_the_page_and_the_plots_show_the_stored_results() -> None:
+    for path, content in report.render().items():
+        assert path.read_text() == content, "run `python benches/report.py --render`"
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_only_a_complete_run_replaces_results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool) -> None:
+    script = tmp_path / "bench.py"
+    script.write_text(
+        "from compare_apache_kafka import Sample, save\n"
+        "save([Sample('tiny', 'Apache Kafka', {'rate': rate}, False) for rate in (10, 1234, 5000)])\n"
+        f"raise SystemExit({int(fails)})"
+    )
+    monkeypatch.setenv("PYTHONPATH", str(report.REPOSITORY / "benches"))
+    monkeypatch.setattr(report, "RESULTS", shutil.copytree(report.RESULTS, tmp_path / "data"))
+    monkeypatch.setitem(report.PARTS, "load", report.Part(str(script)))
+    assert report.measure("load", "Commit abc.") != fails
+    files = report.render()
+    for path in (report.PAGE, report.PLOTS / "overview.svg"):
+        for text in ("1,230†", "Commit abc."):
+            assert (text in files[path]) != fails
 
 
 def test_a_stall_of_the_probe_skips_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
