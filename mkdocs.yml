@@ -111,7 +111,6 @@ plugins:
 nav:
   - Home: index.md
   - Get started:
-      - start/index.md
       - Install: start/install.md
       - Student: start/student.md
       - Python developer: start/python.md
@@ -121,42 +120,50 @@ nav:
       - You already run Kafka: start/existing-kafka.md
   - Guides:
       - guides/index.md
-      - Share work in a consumer group: guides/consumer-groups.md
-      - Work through a queue: guides/queues.md
-      - Inspect and configure groups: guides/group-types.md
-      - Process each record exactly once: guides/transactions.md
-      - Process streams: guides/streams.md
-      - Move data from and to databases: guides/connect.md
-      - Connect to a secured cluster: guides/secured-clusters.md
-      - Read topics as tables: guides/tables.md
-      - Query topics with SQL: guides/sql.md
-      - Read Avro, Protobuf and change events: guides/formats.md
-      - Export to Parquet, Iceberg or Delta: guides/export.md
-      - Use Spark 3.5: guides/spark-3.md
-      - Read a backup without a broker: guides/read-backups.md
-      - Use the web console: guides/console.md
-      - Use the REST API: guides/rest.md
-      - Use the schema registry: guides/schema-registry.md
-      - Test code that uses Kafka: guides/testing.md
-      - Use Headwater with asyncio: guides/asyncio.md
-      - Run in several processes: guides/processes.md
-      - Move from kafka-python: guides/kafka-python.md
-      - Repair damaged data: guides/repair.md
-      - Run a three-node cluster: guides/cluster.md
-      - Secure a cluster: guides/security.md
-      - Start and secure the HTTP port: guides/http.md
-      - Run a cluster across three sites: guides/sites.md
-      - Clone topics: guides/clone.md
-      - Move from Kafka to Headwater: guides/move-from-kafka.md
-      - A second site: guides/second-site.md
-      - Use MirrorMaker 2: guides/mirror-maker.md
-      - Back up and restore: guides/backup.md
-      - Check the health of a cluster: guides/health.md
-      - Find the cause of a problem: guides/doctor.md
-      - Monitor a server: guides/monitoring.md
-      - Example programs: guides/examples.md
+      - Write applications:
+          - Consumer groups, lag and offsets: guides/consumer-groups.md
+          - Work queues, retries and dead letters: guides/queues.md
+          - Transactions and exactly-once: guides/transactions.md
+          - Test with pytest: guides/testing.md
+          - asyncio: guides/asyncio.md
+          - Multiprocessing, gunicorn and Celery: guides/processes.md
+          - Schema registry: guides/schema-registry.md
+          - REST API: guides/rest.md
+          - Connect with TLS and SASL: guides/secured-clusters.md
+          - Example programs: guides/examples.md
+      - Analyse data:
+          - Topics as DataFrames: guides/tables.md
+          - SQL and filter pushdown: guides/sql.md
+          - Avro, Protobuf and Debezium: guides/formats.md
+          - Export to Parquet, Iceberg or Delta: guides/export.md
+          - Query a backup: guides/read-backups.md
+          - Spark 3.5: guides/spark-3.md
+      - Build pipelines:
+          - Stream processing: guides/streams.md
+          - Connectors and CDC: guides/connect.md
+      - Deploy:
+          - Run, scale and upgrade a cluster: guides/cluster.md
+          - Stretch a cluster over three sites: guides/stretch-cluster.md
+          - TLS, users, ACLs and quotas: guides/security.md
+          - The HTTP port and proxies: guides/http.md
+      - Monitor and troubleshoot:
+          - Web console: guides/console.md
+          - Prometheus, alerts and logs: guides/monitoring.md
+          - Cluster health: guides/health.md
+          - Troubleshooting: guides/doctor.md
+          - Inspect and configure groups: guides/group-types.md
+      - Protect data:
+          - Back up and restore: guides/backup.md
+          - Disaster recovery and failover: guides/second-site.md
+          - Repair corrupted data: guides/repair.md
+      - Migrate:
+          - From Apache Kafka: guides/move-from-kafka.md
+          - From kafka-python: guides/kafka-python.md
+          - Clone topics: guides/clone.md
+          - Back to Kafka with MirrorMaker 2: guides/mirror-maker.md
   - Reference:
-      - reference/index.md
+      - Glossary: reference/glossary.md
+      - Stability and compatibility: reference/stability.md
       - Python API:
           - Broker and Cluster: reference/python/broker.md
           - Producer: reference/python/producer.md
@@ -171,6 +178,7 @@ nav:
           - Backups: reference/python/backups.md
           - Streams: reference/python/streams.md
           - Connect: reference/python/connect.md
+          - Query engines: reference/python/integration.md
           - Result types: reference/python/types.md
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md
@@ -199,9 +207,10 @@ nav:
       - Copies of data directories: reference/data-directories.md
       - Backups: reference/backup.md
   - Explanations:
-      - explanations/index.md
+      - Guarantees: explanations/guarantees.md
+      - Production readiness: explanations/production.md
       - Durability: explanations/durability.md
-      - Clusters: cluster.md
+      - Replication and failover: explanations/replication.md
       - How copies work: copies.md
       - Share groups: explanations/share-groups.md
       - Recovery points: explanations/recovery-points.md
@@ -210,10 +219,10 @@ nav:
       - Compared with Kafka and Redpanda: explanations/comparison.md
       - What does not work yet: explanations/limits.md
       - Performance: performance.md
-      - Architecture: architecture.md
-      - Background tasks: tasks.md
   - Project:
       - The course: course.md
       - Contributing: contributing.md
+      - Architecture: architecture.md
+      - Background tasks: tasks.md
       - Performance notes: performance-notes.md
       - Changelog: changelog.md

@@ -83,6 +83,11 @@ def test_the_examples_for_pytest(tmp_path: Path) -> None:
     assert "6 passed in" in done.stdout, done.stdout + done.stderr
 
 
+def test_the_list_of_guides_is_complete() -> None:
+    index = ROOT / "docs/guides/index.md"
+    assert [page for page in index.parent.glob("*.md") if f"({page.name})" not in index.read_text()] == [index]
+
+
 def test_the_example_of_the_package(capsys: pytest.CaptureFixture[str]) -> None:
     lines = (headwater.__doc__ or "").split("\n")
     exec("\n".join(line[4:] for line in lines if line.startswith("    ") or not line), {})

@@ -1,4 +1,4 @@
-"""The cluster of docs/guides/sites.md: one node in each of three sites, with a round trip of 40 ms between them."""
+"""The cluster of docs/guides/stretch-cluster.md: one node in each of three sites, with round trips of 40 ms."""
 
 from __future__ import annotations
 
