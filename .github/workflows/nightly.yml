@@ -19,6 +19,9 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: make test-slow
+      - name: The image and the chart, whose tests need root
+        if: ${{ !cancelled() }}
+        run: sudo --preserve-env env "PATH=$PATH" make test-containers
 
   random:
     runs-on: ubuntu-24.04
