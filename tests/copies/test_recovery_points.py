@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import threading
+from datetime import datetime, timezone
+from pathlib import Path
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -115,3 +117,15 @@ def test_a_forced_promotion_of_a_throttled_mirror(kind: str, source: str, target
     else:
         assert "may repeat results" in str(copies.promote("*", target, force=True).warnings)
         repeats(target)
+
+
+def test_a_restore_to_a_time(kind: str, source: str, target: str, tmp_path: Path) -> None:
+    with pipeline(source):
+        headwater.backup(tmp_path, source)
+        offset = offset_of_group(source)
+        until(lambda: offset_of_group(source) > offset + 20)
+        moment = datetime.now(timezone.utc)
+        headwater.backup(tmp_path, source)
+    warnings = str(headwater.restore(tmp_path, target, topics="*", at=moment).warnings)
+    assert ("may repeat" in warnings) == (kind == "kafka")
+    assert repeats(target) == 0 or kind == "kafka"

@@ -109,11 +109,8 @@ pub(crate) fn start_copy(arguments: &Bound<'_, PyDict>, follows: bool) -> PyResu
 
 #[pyfunction]
 pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
-    let Options { topics, topic_config, .. } = options(arguments)?;
+    let Options { topics, topic_config, beyond, .. } = options(arguments)?;
     let (target, job, mut plan) = (admin_in(arguments, "cluster", "config")?, Job::new(&env()?, false), None);
-    let beyond = given(arguments, "beyond")?
-        .map(|text| choice(arguments.py(), "beyond", &text.to_string()))
-        .transpose()?;
     if given(arguments, "source")?.is_some() {
         plan = Some(Plan {
             source: admin_in(arguments, "source", "source_config")?,

@@ -217,8 +217,8 @@ impl Run<'_> {
     fn store(&mut self, plan: &Plan, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
         let Some((id, lag)) = transfer.partitions.get_mut(partition) else { return };
         let (id, job, Read { from, next, batches, records, log, .. }) = (*id, self.job, read);
-        let point_end = plan.point.as_ref().and_then(|point| point.ends.get(partition));
-        if log.end > *point_end.unwrap_or(&next.end)
+        let part = plan.point.as_ref().and_then(|point| point.get(&*partition.topic));
+        if log.end > part.map_or(next.end, |(_, part)| part.partition(partition.partition as usize).end)
             && has_holes(&batches, next.offset - from.offset)
             && self.next.topics.get(&id).is_some_and(retention::may_be_compacted)
         {

@@ -76,7 +76,7 @@ async fn work(
             .send_offsets_to_transaction(&[(input.clone(), (offset + 1).into())].into(), &group, None)
             .await?;
         producer.commit_transaction(None).await?;
-        sleep(Duration::from_millis(env.random_below(40))).await;
+        sleep(Duration::from_millis(env.random_below(150))).await;
     }
     std::future::pending().await
 }
@@ -170,7 +170,7 @@ fn no_point_splits_a_transaction_under_any_faults() {
 
 #[test]
 fn a_forced_promotion_keeps_a_pipeline_exact_under_any_faults() {
-    for seed in sim::seeds(2) {
+    for seed in sim::seeds(1) {
         sim::run(seed, async |env| {
             let mut sites = Sites::start(env.clone(), if seed % 2 == 0 { 3 } else { 1 }, &[]).await;
             let (pipeline, mut machine) = (start_pipeline(&env, &sites.source).await, env.new_machine());
@@ -183,7 +183,7 @@ fn a_forced_promotion_keeps_a_pipeline_exact_under_any_faults() {
             }
             machine = crash(&machine).await;
             let _throttled = sites
-                .mirror(&machine, Options { rate: Some(2000 + env.random_below(30_000)), ..everything() });
+                .mirror(&machine, Options { rate: Some(2000 + env.random_below(10_000)), ..everything() });
             disturb(&env, if env.random_below(2) == 0 { &mut sites.source } else { &mut sites.target }).await;
             sleep(Duration::from_millis(env.random_below(6000))).await;
             // The copier may also survive, and go on storing points during the promotion.

@@ -119,3 +119,21 @@ fn an_interrupted_restore_of_a_deleted_topic_continues_although_its_copy_was_bac
         }
     });
 }
+
+#[test]
+fn a_restore_at_any_time_keeps_a_running_pipeline_exact() {
+    for seed in sim::seeds(1) {
+        sim::run(seed, async |env| {
+            let mut sites = Sites::start(env.clone(), 2, &[]).await;
+            let pipeline = crate::recovery::start_pipeline(&env, &sites.source).await;
+            for _ in 0..3 {
+                sleep(SECOND).await;
+                sites.back_up().await.unwrap();
+            }
+            pipeline.kill().await;
+            let at = At::Time(env.wall_ms() - env.random_below(2000) as i64);
+            assert!(sites.restore_with(at, Options::default()).await.unwrap().recovery_point.unwrap().exact);
+            assert_eq!(crate::recovery::repeats(&sites.target).await, 0);
+        });
+    }
+}
