@@ -17,7 +17,15 @@ from headwater.copies._backup import (
     restore,
 )
 from headwater.copies._clusters import Mirror, clone, cloned_broker, promote, status, unlock
-from headwater.copies._progress import AbortedTransaction, Gap, MirrorPartition, MirrorStatus, Progress, RecoveryPoint, RestoredPoint
+from headwater.copies._progress import (
+    AbortedTransaction,
+    Gap,
+    MirrorPartition,
+    MirrorStatus,
+    Progress,
+    RecoveryPoint,
+    RestoredPoint,
+)
 
 __all__ = [
     "AbortedTransaction",

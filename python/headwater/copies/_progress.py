@@ -106,7 +106,10 @@ def read_status(topic: dict[str, Any]) -> MirrorStatus:
     )
     point = topic["recovery_point"] and RecoveryPoint(**topic["recovery_point"])
     return MirrorStatus(**topic)._replace(
-        recovery_point=point, stopped_groups=tuple(topic["stopped_groups"]), partitions=partitions, schema_problems=tuple(topic["schema_problems"])
+        recovery_point=point,
+        stopped_groups=tuple(topic["stopped_groups"]),
+        partitions=partitions,
+        schema_problems=tuple(topic["schema_problems"]),
     )
 
 

@@ -108,7 +108,12 @@ impl MirrorDescription {
                 .map(|group| group.name.clone().unwrap_or_else(|| "(hidden)".into()))
                 .collect(),
             partitions,
-            schema_problems: self.mirror.notes.iter().flat_map(|notes| notes.schema_problems.clone()).collect(),
+            schema_problems: self
+                .mirror
+                .notes
+                .iter()
+                .flat_map(|notes| notes.schema_problems.clone())
+                .collect(),
         }
     }
 

@@ -117,7 +117,11 @@ impl Mirror {
         let partitions: usize = self.partitions.iter().map(MirrorPartition::bytes_in_memory).sum();
         let origins: usize = self.source_origins.iter().map(Origin::bytes_in_memory).sum();
         let point = self.recovery_point.as_ref().map_or(0, RecoveryPoint::bytes_in_memory);
-        size_of::<Mirror>() + self.notes.as_ref().map_or(0, Notes::bytes_in_memory) + partitions + origins + point
+        size_of::<Mirror>()
+            + self.notes.as_ref().map_or(0, Notes::bytes_in_memory)
+            + partitions
+            + origins
+            + point
     }
 
     /// Checks that the copier of `generation` may still write.

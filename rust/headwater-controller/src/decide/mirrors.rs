@@ -101,7 +101,9 @@ pub(crate) fn alter(
             vec![store(Mirror { source_origins, ..mirror.clone() })]
         }),
         (Change::RecoveryPoint(parts), _) => store_recovery_point(image, parts),
-        (Change::PromoteTogether { topics, is_planned, discards }, _) => promote_together(image, topics, *is_planned, *discards),
+        (Change::PromoteTogether { topics, is_planned, discards }, _) => {
+            promote_together(image, topics, *is_planned, *discards)
+        }
         (Change::Promote, Some((MirrorState::Mirroring, mirror))) => Ok(promote(topic, mirror, false)),
         (Change::Promote, None | Some((MirrorState::ReadOnly, _))) => Err(not_a_mirror()),
         (Change::MakeReadOnly, None | Some((MirrorState::Promoted, _))) => {
@@ -138,7 +140,12 @@ fn store_recovery_point(
     Ok(records)
 }
 
-fn promote_together(image: &MetadataImage, topics: &[Uuid], is_planned: bool, discards: bool) -> Result<Records, TopicError> {
+fn promote_together(
+    image: &MetadataImage,
+    topics: &[Uuid],
+    is_planned: bool,
+    discards: bool,
+) -> Result<Records, TopicError> {
     let mut records = Records::new();
     for &id in BTreeSet::from_iter(topics) {
         let (topic, mirror) =

@@ -4,8 +4,8 @@ use headwater_access::{
     Acl, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind, Verifier,
 };
 use headwater_mirror::{
-    Aborted, Gap, MirrorState, Notes, Origin, PointGroup, PointPartition, Promotion, Report, Source, StopKind,
-    Stopped,
+    Aborted, Gap, MirrorState, Notes, Origin, PointGroup, PointPartition, Promotion, Report, Source,
+    StopKind, Stopped,
 };
 use headwater_record::Uuid;
 use proptest::collection::vec;
@@ -276,7 +276,17 @@ fn the_format_of_a_mirror_does_not_change() {
         copier: Uuid::from_bytes([9; 16]),
         is_continuous: true,
         is_planned: false,
-        notes: Some(Notes { groups: vec!["*".into()], skips_schemas: true, has_external_registry: false, schema_problems: vec![], overrides: [("k".into(), "v".into())].into(), settings: [].into(), partitions: 1, has_start: false, is_reversed: true }),
+        notes: Some(Notes {
+            groups: vec!["*".into()],
+            skips_schemas: true,
+            has_external_registry: false,
+            schema_problems: vec![],
+            overrides: [("k".into(), "v".into())].into(),
+            settings: [].into(),
+            partitions: 1,
+            has_start: false,
+            is_reversed: true,
+        }),
         partitions: vec![partition],
         source_origins: vec![Origin {
             topic_id: Uuid::ZERO,

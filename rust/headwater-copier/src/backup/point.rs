@@ -16,20 +16,27 @@ impl Run<'_> {
     /// Adds the point of a round to the next manifest. Returns whether all topics have reached it.
     pub(super) fn store_point(&mut self, plan: &Plan) -> bool {
         let Some(taken) = &plan.point else {
-            self.job.warn("the next recovery point waits for open transactions, so a restore returns to an earlier one");
+            self.job.warn(
+                "the next recovery point waits for open transactions, so a restore returns to an earlier one",
+            );
             return false;
         };
         let exact = taken.values().all(|(_, part)| part.is_exact);
-        let (point, mut parts) = (Point { time_ms: time_of(taken).unwrap_or(plan.time_ms), exact }, BTreeMap::new());
+        let (point, mut parts) =
+            (Point { time_ms: time_of(taken).unwrap_or(plan.time_ms), exact }, BTreeMap::new());
         for (id, topic) in &plan.topics {
             // A topic that is newer than the point was empty.
-            let part = taken.get(&topic.name).filter(|(id, _)| *id == topic.id).cloned().unwrap_or_default().1;
+            let part =
+                taken.get(&topic.name).filter(|(id, _)| *id == topic.id).cloned().unwrap_or_default().1;
             let ends = part.partitions.iter().map(|one| one.end).collect();
-            let mut stored = TopicPoint { point, copy: self.next.topics[id].copy, ends, groups: BTreeMap::new() };
+            let mut stored =
+                TopicPoint { point, copy: self.next.topics[id].copy, ends, groups: BTreeMap::new() };
             for PointGroup { name, is_share, offsets, .. } in part.groups {
                 let group = stored.groups.entry(name.unwrap_or_default()).or_default();
                 group.share = is_share;
-                group.offsets.extend(offsets.into_iter().map(|(index, offset, metadata)| (index, (offset, metadata))));
+                group
+                    .offsets
+                    .extend(offsets.into_iter().map(|(index, offset, metadata)| (index, (offset, metadata))));
             }
             parts.insert(*id, stored);
         }

@@ -101,7 +101,8 @@ impl ClusterSource {
         let unsettled = match earlier {
             Some(unsettled) => unsettled,
             None => {
-                let (time_ms, groups) = (self.job.env().wall_ms(), self.read_groups(self.group_names(groups).await?).await?);
+                let (time_ms, groups) =
+                    (self.job.env().wall_ms(), self.read_groups(self.group_names(groups).await?).await?);
                 let ends =
                     self.ends(&self.blank_point(topics).await?, IsolationLevel::ReadUncommitted).await?;
                 Unsettled { time_ms, groups, ends }
@@ -188,4 +189,3 @@ fn add_groups(point: &mut PointTopics, groups: BTreeMap<String, SourceGroup>) {
         }
     }
 }
-

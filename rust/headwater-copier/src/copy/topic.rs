@@ -72,7 +72,8 @@ impl Topic {
                 start_mirror(context, new, start).await?
             }
         };
-        let mut notes = mirror.notes.clone().unwrap_or(Notes { partitions: source.partitions, ..Notes::default() });
+        let mut notes =
+            mirror.notes.clone().unwrap_or(Notes { partitions: source.partitions, ..Notes::default() });
         notes.overrides.extend(options.topic_config.clone());
         notes.has_start |= options.start.offset.is_some() || options.start.time_ms.is_some();
         if let Role::Copier { has_external_registry } = context.role {

@@ -128,7 +128,11 @@ pub(crate) async fn make_writable(
     }
     if let Some(first) = mirrors.values().next() {
         let topics = mirrors.values().map(|one| one.mirror.topic_id).collect();
-        let change = Change::PromoteTogether { topics, is_planned: beyond.is_none(), discards: beyond == Some(Beyond::Discard) };
+        let change = Change::PromoteTogether {
+            topics,
+            is_planned: beyond.is_none(),
+            discards: beyond == Some(Beyond::Discard),
+        };
         target.alter_mirror(&first.mirror, change).await.map_err(Error::Target)?;
     }
     let registry = Registry::in_cluster(target.clone());

@@ -96,7 +96,8 @@ fn options_of(plan: &Plan, mirrors: &Mirrors, given: &Options) -> Result<Options
     let mut options = Options { read_only: true, skips_schemas: true, ..given.clone() };
     let mut groups = BTreeSet::new();
     for (name, description) in mirrors {
-        let (notes, source) = (description.mirror.notes.clone().unwrap_or_default(), &description.mirror.source);
+        let (notes, source) =
+            (description.mirror.notes.clone().unwrap_or_default(), &description.mirror.source);
         if notes.has_external_registry && !notes.skips_schemas && plan.registry.is_none() {
             return Err(Error::Invalid(
                 format!("the schemas of `{name}` come from a separate registry")

@@ -18,9 +18,7 @@ use headwater_registry::Registry;
 use super::cut::Cut;
 use crate::error::{Cause, Error, Result};
 use crate::selection::Selection;
-use crate::source::{
-    Answer, Each, Fetched, Origins, Position, ReadRequest, Source, SourceTopic,
-};
+use crate::source::{Answer, Each, Fetched, Origins, Position, ReadRequest, Source, SourceTopic};
 
 const QUEUES: u32 = 4;
 /// A smaller piece counts as this size, which limits the number of requests for one read.
@@ -140,8 +138,13 @@ impl Source for BackupSource {
         })
     }
 
-    fn recovery_point<'a>(&'a self, _: &'a Selection, groups: &'a Selection) -> Answer<'a, Option<PointTopics>> {
-        let (Cut { state, topics, parts, point, keeps, records_beyond }, mut found) = (&self.cut, PointTopics::new());
+    fn recovery_point<'a>(
+        &'a self,
+        _: &'a Selection,
+        groups: &'a Selection,
+    ) -> Answer<'a, Option<PointTopics>> {
+        let (Cut { state, topics, parts, point, keeps, records_beyond }, mut found) =
+            (&self.cut, PointTopics::new());
         for (name, (id, logs)) in topics {
             let stored = parts.get(id).into_iter().flat_map(|part| &part.groups);
             let groups = stored.filter(|(name, _)| groups.matches(name)).map(|(name, group)| PointGroup {

@@ -168,12 +168,13 @@ pub enum ApiKey {
     DescribeMirrors = 9096,
     /// Version 0.
     TakeRecoveryPoint = 9097,
+    /// Version 0.
     RedriveShareGroup = 9100,
 }
 
 impl ApiKey {
     /// All APIs, in numeric order.
-    pub const ALL: [ApiKey; 80] = [
+    pub const ALL: [ApiKey; 81] = [
         ApiKey::Produce,
         ApiKey::Fetch,
         ApiKey::ListOffsets,
