@@ -42,7 +42,7 @@ class _Run:
     def positions(self, hashes: pl.Series) -> pl.Series:
         first, end = self.hashes.search_sorted(hashes, "left"), self.hashes.search_sorted(hashes, "right")
         found = pl.int_ranges(first, end, dtype=pl.UInt32, eager=True).explode(empty_as_null=False)
-        return cast(pl.Series, found.filter(self.live.gather(found)))
+        return found.filter(self.live.gather(found))
 
     def remove(self, positions: pl.Series) -> pl.DataFrame:
         if len(positions):
