@@ -4,7 +4,7 @@
 //!  8 commits ─► a segment of level 0        8 segments of one level ─► a segment of the next
 //! ```
 //!
-//! Each step replaces some segments with one, and is a commit of its own. It only moves the batches of objects that are
+//! Each step replaces some segments with one, and is a separate commit. It only moves the batches of objects that are
 //! small, fragmented or partly expired. Objects are sorted by partition, so it reads them in a few large ranges.
 
 use std::collections::{BTreeMap, BTreeSet};

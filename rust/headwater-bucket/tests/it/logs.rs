@@ -69,7 +69,7 @@ pub(crate) async fn merge_now(writer: &mut Writer) {
 
 /// Commits until no manifest needs the objects that merges have replaced.
 #[cfg(test)]
-pub(crate) async fn settle(writer: &mut Writer) {
+pub(crate) async fn delete_replaced(writer: &mut Writer) {
     for _ in 0..2 {
         writer.commit(writer.state().clone(), Vec::new()).await.unwrap();
     }

@@ -7,7 +7,7 @@ use headwater_bucket::{At, Error, Faults, READER_DELAY, Writer};
 use headwater_env::sim;
 use tokio::time::sleep;
 
-use crate::logs::{TOPIC, append, backup, batch, content, keys, marker, merge_now, settle, start};
+use crate::logs::{TOPIC, append, backup, batch, content, delete_replaced, keys, marker, merge_now, start};
 
 /// Commits each batch separately.
 async fn rounds(writer: &mut Writer, batches: &[Bytes]) -> Vec<Error> {
@@ -16,7 +16,7 @@ async fn rounds(writer: &mut Writer, batches: &[Bytes]) -> Vec<Error> {
         append(writer, batch).await.unwrap();
         writer.merge(None, &mut damage).await.unwrap();
     }
-    settle(writer).await;
+    delete_replaced(writer).await;
     damage.into_iter().map(|one| one.error).collect()
 }
 
@@ -117,7 +117,7 @@ fn expired_batches_leave_a_shared_object_after_the_delay() {
         for (pause, partitions) in [(READER_DELAY / 2, 2), (READER_DELAY, 1)] {
             sleep(pause).await;
             writer.merge(None, &mut Vec::new()).await.unwrap();
-            settle(&mut writer).await;
+            delete_replaced(&mut writer).await;
             assert_eq!(bucket.objects()[&keys(&bucket, "data")[0]].len(), partitions * all.concat().len());
             assert_eq!(content(writer.backup(), &before, 0).await.is_ok(), partitions == 2);
             assert_eq!(content(writer.backup(), &before, 1).await.unwrap(), all.concat());
@@ -161,7 +161,7 @@ fn writers_that_are_killed_or_replaced_during_merges_lose_nothing() {
             let audit = writer.delete_strays().await.unwrap();
             assert_eq!((audit.damage, audit.copies), (vec![], vec![]));
             merge_now(&mut writer).await;
-            settle(&mut writer).await;
+            delete_replaced(&mut writer).await;
             assert_eq!(keys(&bucket, "data").len() as u64, writer.state().objects);
         });
     }
