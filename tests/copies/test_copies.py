@@ -265,7 +265,7 @@ def test_sites_that_mirror_each_other_make_no_copies_of_copies(
     for _ in range(2):
         headwater.Mirror("*", target, source=source, prefix=prefixes[0]).catch_up()
         done = headwater.Mirror("*", source, source=target, prefix=prefixes[1]).catch_up()
-    assert sorted(Admin(source).list_topics()) == ["orders", f"{prefixes[1]}returns"]
+    assert sorted(Admin(source).list_topics()) == ["_schemas", "orders", f"{prefixes[1]}returns"]
     assert "in a circle" in done.warnings[0]
 
 

@@ -1,4 +1,4 @@
-"""Schemas in clones and mirrors. A registry at a URL has only Confluent's calls, and counts its ids like Confluent's."""
+"""Schemas in clones and mirrors. A registry at a URL has only Confluent's calls, and counts its ids."""
 
 from __future__ import annotations
 
@@ -203,7 +203,7 @@ def test_only_new_schemas_wait_for_an_unreachable_registry(source: Broker, targe
         known = register(home, "shop.Payment", record("payment"))
         with headwater.Mirror("*", target, source=source, schema_registry=home.console().url) as mirror:
             mirror.catch_up()
-            home.close()
+            home.stop()
             send(source, "orders", known + 1)
             until(lambda: "records wait for their schemas" in problems(target))
             send(source, "payments", known)

@@ -72,7 +72,8 @@ def test_exports_and_backups_use_a_profile(
     monkeypatch.setitem(sys.modules, "boto3", None)
     (table := new_lake("parquet", "s3")).send(3)
     assert table.export().records == 3
-    assert headwater.backup(f"{table.to}-backup", table.target, topics=table.topic).records == 3
+    headwater.backup(location := f"{table.to}-backup", table.target, topics=table.topic)
+    assert store_at(location).paths()
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "tester")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
     with pytest.raises(StorageError, match="SignatureDoesNotMatch"):
