@@ -99,7 +99,7 @@ impl Importer<'_> {
             let reason = format!("the source denies reading the schema with the id {id}");
             self.outcome.failed.insert(SchemaId::Number(id), reason.into());
         }
-        let refusal = self.separate_ids().await?;
+        let rejection = self.separate_ids().await?;
         if source.versions.is_empty() {
             return Ok(self.outcome);
         }
@@ -118,11 +118,11 @@ impl Importer<'_> {
             for name in original.into_iter().chain([name]) {
                 let (precedence, mut version) = (names.precedence(&version.subject, name), version.clone());
                 version.subject.clone_from(name);
-                let imported = self.import(&version, precedence, &existing, refusal.as_ref()).await?;
+                let imported = self.import(&version, precedence, &existing, rejection.as_ref()).await?;
                 self.record(&version, imported);
             }
         }
-        self.outcome.problems.extend(refusal);
+        self.outcome.problems.extend(rejection);
         self.copy_settings(&names, &existing).await?;
         let mut outcome = self.outcome;
         outcome.failed.retain(|id, _| !outcome.copied.contains(id));
@@ -198,7 +198,7 @@ impl Importer<'_> {
         version: &Version,
         precedence: Precedence,
         existing: &Export,
-        refusal: Option<&Explanation>,
+        rejection: Option<&Explanation>,
     ) -> Result<std::result::Result<Imported, Explanation>> {
         let (mut reference_ids, mut has_references) = (Vec::new(), true);
         for to in &version.content.references {
@@ -212,7 +212,7 @@ impl Importer<'_> {
         if has_references && existing.version(&version.subject, version.version) == Some(version) {
             return Ok(Ok(Imported::InPlace));
         }
-        match refusal {
+        match rejection {
             Some(reason) => Ok(Err(reason.clone())),
             None => lasting(
                 self.target.import(&Import { version: version.clone(), reference_ids, precedence }).await,

@@ -115,7 +115,7 @@ impl Connection {
             body.extend_from_slice(&data);
         }
         match &self.forwarder {
-            Some(proxy) if head.status == 407 => Err(proxy.refusal(407)),
+            Some(proxy) if head.status == 407 => Err(proxy.rejection(407)),
             _ => Ok(Response::from_parts(head, body)),
         }
     }

@@ -64,11 +64,11 @@ impl Proxy {
         }
         match String::from_utf8_lossy(&answer).split_whitespace().nth(1).and_then(|code| code.parse().ok()) {
             Some(200..300) => Ok(()),
-            status => Err(self.refusal(status.unwrap_or(0))),
+            status => Err(self.rejection(status.unwrap_or(0))),
         }
     }
 
-    pub(super) fn refusal(&self, status: u16) -> io::Error {
+    pub(super) fn rejection(&self, status: u16) -> io::Error {
         let is_temporary = matches!(status, 408 | 429 | 500..);
         let kind = if is_temporary { io::ErrorKind::Other } else { io::ErrorKind::PermissionDenied };
         let reason = format!("the proxy {} answers with the status {status}", self.url.authority);
