@@ -110,3 +110,19 @@ def test_a_worker_without_permissions_warns_once_and_still_backs_off(operations,
             assert queue.release(records)
             assert queue.poll()[0].delivery_count == 2
             assert time.monotonic() - began > 0.9
+
+
+def test_a_redrive_needs_the_permission_to_read_in_the_group():
+    with hw.Broker(secure=True, config=QUICK_GROUPS) as broker, hw.Admin(broker) as admin:
+        add(broker, "a")
+        with hw.ShareConsumer(broker, "tasks", group="workers") as queue:
+            queue.reject(queue.poll())
+        until(lambda: admin.lag("workers").total == 0)
+        admin.set_scram_credentials("ann", "secret")
+        admin.create_acls([hw.Acl("ann", "read", "topic", name) for name in ("tasks", "dlq.workers")])
+        admin.create_acls([hw.Acl("ann", what, "group", "workers") for what in ("describe", "describe-configs")])
+        with hw.Admin(broker.bootstrap_servers, **broker.client_settings("ann", "secret")) as ann:
+            with pytest.raises(hw.AuthorizationError, match="tasks-0 in group workers"):
+                ann.redrive("workers")
+            admin.create_acls([hw.Acl("ann", "read", "group", "workers")])
+            assert ann.redrive("workers").records == 1
