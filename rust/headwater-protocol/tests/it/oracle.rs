@@ -196,6 +196,7 @@ fn without_oracle(name: &str) -> bool {
         || name.starts_with("UnregisterController")
         || name.starts_with("SchemaRegistry")
         || name.contains("Mirror")
+        || name.starts_with("RedriveShareGroup")
         || [
             "ControlRecordTypeSchema",
             "LeaderChangeMessage",

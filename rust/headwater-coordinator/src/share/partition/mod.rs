@@ -175,7 +175,7 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Continues from stored progress, which must be valid. Its locks start anew.
+    /// Continues from stored progress, which must be valid. Its locks start again.
     pub fn new(now_ms: i64, progress: &Progress, rules: Rules) -> Self {
         let mut partition = SharePartition {
             rules,
