@@ -48,11 +48,12 @@ SUITES := $(PY) scripts/suites
 OWN_SUITES := rust rust-docs python stubs
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
 SLOW_SUITES := fuzz-targets seeds year slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
+SLOW_SUITES += rust-example containers
 PLATFORM_SUITES := macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
 Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
 
-.PHONY: test test-all test-slow test-rust test-python test-external test-platforms
+.PHONY: test test-all test-slow test-rust test-python test-external test-platforms test-containers
 test: test-setup ## run the tests that need only Rust, Python and a C compiler
 	@$(SUITES) $(OWN_SUITES) --note '$(NOT_IN_TEST)'
 test-all: external-setup ## also test with other software: Kafka, Spark, Go, a browser, databases, the notebooks
@@ -68,10 +69,12 @@ test-external: external-setup ## only what `make test-all` adds to `make test`
 	@$(SUITES) $(EXTERNAL_SUITES)
 test-platforms: platform-setup ## the part of `make test-slow` for macOS, Linux on Arm and `pip install`
 	@$(SUITES) $(PLATFORM_SUITES)
+test-containers: .venv/tools.stamp .venv/dev.stamp ## the part of `make test-slow` for the image and the Helm chart, as root: ONLY=chart
+	@$(SUITES) containers
 
 # Downloads run beside the compiler, but tests never do: it would slow down servers that have real timeouts. The wheel
 # comes last, because two processes must not install packages at the same time.
-.PHONY: test-setup external-setup platform-setup build-rust-tests
+.PHONY: test-setup external-setup platform-setup container-setup build-rust-tests
 test-setup: | $(PY)
 	@$(MAKE) $(TOGETHER) build-rust-tests .venv/tools.stamp
 	@$(MAKE) --silent .venv/dev.stamp
@@ -83,6 +86,8 @@ platform-setup: .venv/tools.stamp .venv/release-tools.stamp .cache/aarch64.stamp
 	@scripts/need rustup
 	@scripts/need-packages qemu-aarch64
 	@scripts/quietly rustup target add aarch64-apple-darwin aarch64-unknown-linux-gnu
+container-setup: .cache/kubernetes.stamp
+	@scripts/need-packages podman crun mmdebstrap ip curl openssl
 build-rust-tests: | $(PY)
 	@$(STEP) "build of the rust tests" scripts/quietly cargo test $(RUST_TESTS) --no-run
 
@@ -93,7 +98,7 @@ REPORT := --junitxml .cache/reports/default/junit.xml
 PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 # Most tests wait more than they compute, so more files run at a time than a small machine has cores.
 WORKERS ?= 4
-MOST_TESTS := tests --ignore tests/network --ignore tests/spark --dist loadfile \
+MOST_TESTS := tests --ignore tests/containers --ignore tests/network --ignore tests/spark --dist loadfile \
 --ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py
 SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
@@ -132,6 +137,13 @@ run-slow:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m slow
 run-slow-network:
 	@scripts/network-tests $(REPORT) -m slow
+run-containers:
+	@scripts/container-tests $(REPORT) -k '$(ONLY)'
+# A separate workspace, because its client would change the features of our dependencies. Like a user's project, it has
+# neither our compiler flags nor our patches.
+run-rust-example:
+	@cp Cargo.lock examples/rust/
+	@RUSTFLAGS= CARGO_PROFILE_DEV_DEBUG=false scripts/quietly cargo test --manifest-path examples/rust/Cargo.toml
 run-slow-spark:
 	@$(PYTEST) $(SPARK_TESTS) -m slow
 run-spark-3.5:
@@ -426,6 +438,11 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 .cache/minio.stamp:
 	@scripts/need micromamba
 	@$(STEP) "MinIO" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
+	@touch $@
+
+.cache/kubernetes.stamp:
+	@scripts/need micromamba
+	@$(STEP) "Helm and Kubernetes" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/kubernetes" --override-channels --channel conda-forge kubernetes-helm=4.2.0 kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
 	@touch $@
 
 # Python and glibc for Linux on Arm, which QEMU runs.

@@ -1,4 +1,4 @@
-# A cluster of three nodes with TLS, passwords and ACLs. Build a wheel first; the Dockerfile says how.
+# A cluster of three nodes with TLS, passwords and ACLs.
 #
 #   docker compose --file docker/compose.secured.yaml up --build --wait
 #   docker compose --file docker/compose.secured.yaml cp init:/security/client.properties .
@@ -17,20 +17,12 @@ x-image: &image
 x-node: &node
   <<: *image
   entrypoint: >
-    headwater start --data /data --config /security/server.properties
+    headwater start --data /var/lib/kafka/data --config /security/server.properties
     -c listeners=CLIENTS://:9092,NODES://:9192,HOST://:19092
     -c listener.security.protocol.map=CLIENTS:SASL_SSL,NODES:SSL,HOST:SASL_SSL
     --http :8082
   depends_on:
     init: {condition: service_completed_successfully}
-  healthcheck:
-    test:
-      - CMD
-      - python
-      - -c
-      - >
-        import ssl; from urllib.request import urlopen;
-        urlopen('https://localhost:8082/health/ready', context=ssl.create_default_context(cafile='/security/ca.pem'))
   restart: unless-stopped
 
 services:
@@ -38,9 +30,7 @@ services:
   init:
     <<: *image
     # Only here: parallel builds of the same image fail.
-    build:
-      context: ..
-      dockerfile: docker/Dockerfile
+    build: ..
     entrypoint: ["sh", "-c", "test -e /security/nodes.txt || headwater secure init --dir /security --hosts node1,node2,node3"]
     healthcheck: {disable: true}
     volumes: ["security:/security"]
@@ -50,21 +40,21 @@ services:
     command: -c advertised.listeners=CLIENTS://node1:9092,NODES://node1:9192,HOST://localhost:19092
     ports: ["127.0.0.1:19092:19092", "127.0.0.1:18082:8082"]
     volumes:
-      - node1:/data
+      - node1:/var/lib/kafka/data
       - {type: volume, source: security, target: /security, read_only: true, volume: {subpath: node-1}}
   node2:
     <<: *node
     command: -c advertised.listeners=CLIENTS://node2:9092,NODES://node2:9192,HOST://localhost:29092
     ports: ["127.0.0.1:29092:19092", "127.0.0.1:28082:8082"]
     volumes:
-      - node2:/data
+      - node2:/var/lib/kafka/data
       - {type: volume, source: security, target: /security, read_only: true, volume: {subpath: node-2}}
   node3:
     <<: *node
     command: -c advertised.listeners=CLIENTS://node3:9092,NODES://node3:9192,HOST://localhost:39092
     ports: ["127.0.0.1:39092:19092", "127.0.0.1:38082:8082"]
     volumes:
-      - node3:/data
+      - node3:/var/lib/kafka/data
       - {type: volume, source: security, target: /security, read_only: true, volume: {subpath: node-3}}
 
 volumes:

@@ -1,0 +1,30 @@
+# Starts a node, with the settings that depend on its pod and on the content of the Secrets.
+. /etc/headwater/config/client.sh
+
+export KAFKA_ADVERTISED_LISTENERS="CLIENTS://$POD_HOST:9092,NODES://$POD_HOST:9192"
+if [ -n "${EXTERNAL_HOST:-}" ]; then
+  [[ $EXTERNAL_HOST != *:* ]] || EXTERNAL_HOST="[$EXTERNAL_HOST]"
+  KAFKA_ADVERTISED_LISTENERS+=",EXTERNAL://$EXTERNAL_HOST:${EXTERNAL_PORT:-$((FIRST_NODE_PORT + KAFKA_NODE_ID))}"
+fi
+
+if [ -d /etc/headwater/users ]; then
+  export KAFKA_HEADWATER_INITIAL_USERS_FILE=/tmp/users
+  for file in /etc/headwater/users/*; do
+    password=$(<"$file")
+    if [[ $password == *[,$'\n']* ]]; then
+      echo "error: the password of \`${file##*/}\` contains a comma or a line break" >&2
+      exit 2
+    fi
+    printf '%s:%s\n' "${file##*/}" "$password"
+  done >"$KAFKA_HEADWATER_INITIAL_USERS_FILE"
+
+  # A node only reloads a key store that is one file.
+  tls=/etc/headwater/tls
+  if [ -f $tls/tls-combined.pem ]; then
+    export KAFKA_SSL_KEYSTORE_LOCATION=$tls/tls-combined.pem
+  else
+    export KAFKA_SSL_KEYSTORE_KEY_FILE=$tls/tls.key KAFKA_SSL_KEYSTORE_CERTIFICATE_CHAIN_FILE=$tls/tls.crt
+  fi
+fi
+
+exec headwater start --config /etc/headwater/config/server.properties --from-env "$@"
