@@ -83,6 +83,8 @@ def test_a_secured_cluster_is_updated_under_load(
     assert "kafka_controller" in run(*scrape, "--user", f"admin:{PASSWORD}")
     assert not succeeds(*scrape)
 
+    assert "unknown" not in run(*PODMAN, "exec", "headwater-0", "ready.py")
+
     command("acl allow shop write topic orders")
     outside = {
         "bootstrap.servers": f"headwater-external-0.{DOMAIN}:9094",

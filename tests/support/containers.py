@@ -97,7 +97,7 @@ class Network:
         self.python = [*self.enter, sys.executable]
 
     def publish(self, names: dict[str, str]) -> None:
-        text = "".join(f"{address} {name}\n" for name, address in {"localhost": "127.0.0.1", **names}.items())
+        text = "".join(f"{address} {name} {name}.\n" for name, address in {"localhost": "127.0.0.1", **names}.items())
         # In place and with a fixed length, because the containers have mounted this file.
         with self.hosts.open("r+") as file:
             file.write(text.ljust(4000) + "\n")

@@ -27,4 +27,9 @@ if [ -d /etc/headwater/users ]; then
   fi
 fi
 
+# A cluster rejects a new node whose name is not in DNS yet. The final dot skips the pod's own /etc/hosts.
+if [ ! -e /var/lib/kafka/data/headwater/meta.properties ]; then
+  until getent hosts "$POD_HOST." >/dev/null || ((SECONDS >= 35)); do sleep 1; done
+fi
+
 exec headwater start --config /etc/headwater/config/server.properties --from-env "$@"
