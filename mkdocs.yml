@@ -125,6 +125,7 @@ nav:
           - Work queues, retries and dead letters: guides/queues.md
           - Transactions and exactly-once: guides/transactions.md
           - Test with pytest: guides/testing.md
+          - Test in Rust: guides/rust.md
           - asyncio: guides/asyncio.md
           - Multiprocessing, gunicorn and Celery: guides/processes.md
           - Schema registry: guides/schema-registry.md
@@ -142,6 +143,8 @@ nav:
           - Stream processing: guides/streams.md
           - Connectors and CDC: guides/connect.md
       - Deploy:
+          - Docker and Compose: guides/docker.md
+          - Kubernetes and Helm: guides/kubernetes.md
           - Run, scale and upgrade a cluster: guides/cluster.md
           - Stretch a cluster over three sites: guides/stretch-cluster.md
           - TLS, users, ACLs and quotas: guides/security.md

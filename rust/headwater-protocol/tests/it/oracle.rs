@@ -197,6 +197,7 @@ fn without_oracle(name: &str) -> bool {
         || name.starts_with("SchemaRegistry")
         || name.contains("Mirror")
         || name.starts_with("RedriveShareGroup")
+        || name.starts_with("TakeRecoveryPoint")
         || [
             "ControlRecordTypeSchema",
             "LeaderChangeMessage",

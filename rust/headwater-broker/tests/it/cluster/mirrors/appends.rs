@@ -298,7 +298,7 @@ fn only_our_own_client_learns_the_apis_and_the_tombstone_limit() {
         let target = Target::new(&env, 1, &[]).await;
         target.append(0, &[at(0, batch(&["a", "b", "c"]))]).await;
         target.log().await.inherit_forgotten(2);
-        for (name, expected) in [("apache-kafka-java", (0, 0)), ("headwater", (4, 2))] {
+        for (name, expected) in [("apache-kafka-java", (0, 0)), ("headwater", (5, 2))] {
             let mut client = Client::memory(target.leader().await).await;
             let hello = ApiVersionsRequest {
                 client_software_name: name.into(),
