@@ -11,6 +11,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 import headwater
+import pyarrow as pa
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from headwater import Admin, Broker, copies
@@ -95,7 +96,7 @@ def repeats(bootstrap: str) -> int:
     """Completes the pipeline, checks that no result is missing, and returns how many are there twice."""
     assert offset_of_group(bootstrap) > 0
     process(bootstrap, INPUTS, threading.Event())
-    counts = Counter(headwater.scan("results", bootstrap).to_arrow()["key"].to_pylist())
+    counts = Counter(pa.table(headwater.scan("results", bootstrap))["key"].to_pylist())
     assert len(counts) == INPUTS
     return counts.total() - INPUTS
 

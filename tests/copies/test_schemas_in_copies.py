@@ -209,7 +209,7 @@ def test_only_new_schemas_wait_for_an_unreachable_registry(source: Broker, targe
             send(source, "payments", known)
             until(lambda: fields(target, "payments") == ["payment"])
     assert fields(target, "orders") == []
-    assert "records wait for their schemas" in str(copies.promote("*", target, force=True).warnings)
+    assert "records wait for their schemas" in str(copies.promote("*", target, force=True, beyond="keep").warnings)
 
 
 def test_sites_mirror_each_other_with_prefixes(source: Broker, target: Broker) -> None:

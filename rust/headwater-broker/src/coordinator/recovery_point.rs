@@ -186,7 +186,7 @@ impl RecoveryPoints {
         match &step.action {
             Action::Pause(id) => {
                 let mut request = TransactionRequest::PauseCommits(*id);
-                while ask(&self.transactions, &step, request).await? != TransactionReply::Settled(true) {
+                while ask(&self.transactions, &step, request).await? != TransactionReply::Paused(true) {
                     sleep(POLL_INTERVAL).await;
                     request = TransactionRequest::CheckCommits(*id);
                 }
@@ -196,7 +196,7 @@ impl RecoveryPoints {
             Action::ReadEnd => self.read_end(&step),
             Action::Resume(id) => {
                 let reply = ask(&self.transactions, &step, TransactionRequest::ResumeCommits(*id)).await?;
-                (reply == TransactionReply::Settled(true)).then_some(Found::Nothing).ok_or(TOO_SLOW.into())
+                (reply == TransactionReply::Paused(true)).then_some(Found::Nothing).ok_or(TOO_SLOW.into())
             }
         }
     }

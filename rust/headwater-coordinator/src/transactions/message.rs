@@ -30,7 +30,7 @@ pub enum TransactionRequest {
     List(Arc<ListRequest>),
     /// Lets the open transactions of these principals time out now. Answered with [`TransactionReply::Ended`].
     TimeOut(Arc<[String]>),
-    /// Makes new commits wait, for a pause with this id. Answered with [`TransactionReply::Settled`], as are the next
+    /// Makes new commits wait, for a pause with this id. Answered with [`TransactionReply::Paused`], as are the next
     /// two.
     PauseCommits(u64),
     /// Asks again whether the commits from before the pause are complete.
@@ -53,7 +53,7 @@ pub enum TransactionReply {
     /// To [`TransactionRequest::List`].
     Listed(Vec<ListedTransaction>),
     /// Whether no commit was decided since the pause began, and all earlier ones have all their markers.
-    Settled(bool),
+    Paused(bool),
 }
 
 /// A change to the state of a transactional id.

@@ -21,7 +21,7 @@ impl TransactionShard {
     }
 
     pub(super) fn check_commits(&self, id: u64) -> TransactionReply {
-        TransactionReply::Settled(
+        TransactionReply::Paused(
             self.pause.is_some_and(|pause| pause.id == id) && !self.durable.is_committing(),
         )
     }

@@ -40,14 +40,14 @@ pub(crate) struct ClusterSource {
     job: Job,
     is_headwater: OnceCell<bool>,
     /// The next recovery point, while it waits for open transactions.
-    unsettled: Mutex<Option<recovery_point::Unsettled>>,
+    early: Mutex<Option<recovery_point::EarlyGroups>>,
 }
 
 impl ClusterSource {
     /// Without a `registry`, the schemas come from the cluster's topic `_schemas`.
     pub(crate) fn new(admin: Admin, registry: Option<Registry>, job: &Job) -> Self {
         let registry = registry.unwrap_or_else(|| Registry::in_cluster(admin.clone()));
-        Self { admin, registry, job: job.clone(), is_headwater: OnceCell::new(), unsettled: Mutex::default() }
+        Self { admin, registry, job: job.clone(), is_headwater: OnceCell::new(), early: Mutex::default() }
     }
 
     async fn topic_names(&self, selection: &Selection) -> Result<BTreeSet<String>> {

@@ -30,7 +30,7 @@ const SINGLE_WAIT: Duration = Duration::from_secs(5);
 type Ends = BTreeMap<TopicPartition, i64>;
 
 /// Group offsets whose results may be in transactions that still lack a commit marker.
-pub(super) struct Unsettled {
+pub(super) struct EarlyGroups {
     time_ms: i64,
     groups: BTreeMap<String, SourceGroup>,
     /// All those results are below these offsets.
@@ -97,34 +97,33 @@ impl ClusterSource {
     }
 
     async fn take_in_order(&self, topics: &Selection, groups: &Selection) -> Result<Option<PointTopics>> {
-        let (began, mut backoff, earlier) = (self.job.env().now(), BACKOFF, self.unsettled.lock().take());
-        let unsettled = match earlier {
-            Some(unsettled) => unsettled,
+        let (began, mut backoff, earlier) = (self.job.env().now(), BACKOFF, self.early.lock().take());
+        let early = match earlier {
+            Some(early) => early,
             None => {
                 let (time_ms, groups) =
                     (self.job.env().wall_ms(), self.read_groups(self.group_names(groups).await?).await?);
                 let ends =
                     self.ends(&self.blank_point(topics).await?, IsolationLevel::ReadUncommitted).await?;
-                Unsettled { time_ms, groups, ends }
+                EarlyGroups { time_ms, groups, ends }
             }
         };
         let mut point = self.blank_point(topics).await?;
-        let has_offsets = unsettled.groups.values().any(|group| !group.offsets.is_empty());
+        let has_offsets = early.groups.values().any(|group| !group.offsets.is_empty());
         let (stable, ends) = loop {
             let stable = self.ends(&point, IsolationLevel::ReadCommitted).await?;
             let ends = self.ends(&point, IsolationLevel::ReadUncommitted).await?;
             // The minimum matters if the log was truncated or recreated.
-            let open =
-                stable.iter().find(|(name, at)| Some(*at) < unsettled.ends.get(name).min(ends.get(name)));
+            let open = stable.iter().find(|(name, at)| Some(*at) < early.ends.get(name).min(ends.get(name)));
             let Some((name, offset)) = open.filter(|_| has_offsets) else { break (stable, ends) };
             if self.job.env().now() - began < self.point_wait() {
                 backoff.sleep().await;
             } else if self.job.follows() {
-                *self.unsettled.lock() = Some(unsettled);
+                *self.early.lock() = Some(early);
                 return Ok(None);
             } else {
                 self.job.warn(format!(
-                    "{name} has an open transaction at offset {offset}; if the source is just committing it, its \
+                    "{name} has an open transaction at offset {offset}: if the source is just committing it, its \
                      group is ahead of its results in the copy"
                 ));
                 break (stable, ends);
@@ -133,11 +132,11 @@ impl ClusterSource {
         for (name, end) in ends {
             if let Some((_, part)) = point.get_mut(&*name.topic) {
                 let stable = stable.get(&name).map_or(0, |stable| end.min(*stable));
-                part.time_ms = unsettled.time_ms;
+                part.time_ms = early.time_ms;
                 part.partitions[name.partition as usize] = PointPartition { end, stable };
             }
         }
-        add_groups(&mut point, unsettled.groups);
+        add_groups(&mut point, early.groups);
         Ok(Some(point))
     }
 

@@ -127,8 +127,8 @@ pub(super) fn report(before: &Mirrors, after: &Mirrors, job: &Job) {
     let times = BTreeSet::from_iter(points(after).map(|(_, point)| point.time_ms));
     let is_one_point = times.len() == 1 && points(after).count() == after.len();
     let records = match (beyond(before), beyond(after)) {
-        (_, Some(kept)) => format!("; the records beyond it were kept ({kept})"),
-        (Some(discarded), None) => format!("; the records beyond it were discarded ({discarded})"),
+        (_, Some(kept)) => format!(", and the records beyond it were kept ({kept})"),
+        (Some(discarded), None) => format!(", and the records beyond it were discarded ({discarded})"),
         (None, None) => String::new(),
     };
     let outcome = if !is_one_point {
@@ -139,7 +139,7 @@ pub(super) fn report(before: &Mirrors, after: &Mirrors, job: &Job) {
         "groups continue at it, and may repeat results"
     };
     if !times.is_empty() {
-        job.warn(format!("{}{records}; {outcome}", age(after, job)));
+        job.warn(format!("{}{records}: {outcome}", age(after, job)));
     }
     for one in after.values() {
         let status = one.status();
