@@ -234,6 +234,9 @@ fn unchecked_records_cause_no_repair_and_no_unlimited_expansion() {
             sleep(Duration::from_secs(1)).await;
             let log = target.log().await;
             assert_eq!(log.offset_for_timestamp(0).unwrap().unwrap().offset, 0);
+            // A mirror without a recovery point is not compacted.
+            assert_eq!(log.compact(now_ms(&env), 100).unwrap().segments, 0);
+            log.set_compaction_limit(i64::MAX);
             let error = log.compact(now_ms(&env), 100).unwrap_err();
             assert!(error.to_string().contains("the batch at offset 0"), "{error}");
             assert!(log.damage().is_empty());
