@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime as dt
 import json
 import os
-import sys
 import traceback
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -383,7 +382,6 @@ def test_records_that_are_too_large_for_the_topic(broker: headwater.Broker) -> N
         expect(lambda _: producer.flush(30), broker, "1 records were not delivered", "raise max.message.bytes")
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="exceptions have no notes before Python 3.11")
 def test_a_deserializer_that_fails_names_the_record(broker: headwater.Broker) -> None:
     headwater.Admin(broker).create_topic("poisoned", partitions=1)
     with headwater.Producer(broker) as producer:

@@ -250,7 +250,6 @@ def test_a_callback_may_send_flush_and_close(target: Target, topic: str) -> None
     assert values(target, topic, 2) == [b"first", b"second"]
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="exceptions have no notes")
 def test_deserializer_errors_name_the_record(target: Target, topic: str) -> None:
     with KafkaProducer(bootstrap_servers=target) as producer:
         for value in (b"1", b"oops", b"3"):
