@@ -37,17 +37,20 @@ def test_a_worker_keeps_its_lock_through_a_restart(tmp_path):
 def test_a_waiting_worker_says_what_is_missing():
     with hw.Broker(secure=True, config=QUICK_GROUPS) as broker, hw.Admin(broker) as admin:
 
-        def poll(address=broker.bootstrap_servers, topic="tasks", group="workers"):
+        def poll(address=broker.bootstrap_servers, topic="tasks", group="workers", is_done=lambda: False):
             with hw.ShareConsumer(address, topic, group=group, **broker.client_settings("ann", "secret")) as queue:
-                until(lambda: queue.poll(timeout=0.1))
+                until(lambda: queue.poll(timeout=0.1) or is_done())
 
         admin.create_topic("tasks")
         admin.set_scram_credentials("ann", "secret")
         admin.create_acls([hw.Acl("ann", "read", "topic", "tasks"), hw.Acl("ann", "read", "group", "workers")])
         with pytest.raises(RuntimeWarning, match="cannot reach"):
             poll(address=f"127.0.0.1:{free_port()}")
-        with pytest.raises(RuntimeWarning, match="skips the waiting records"):
-            poll()
+        with pytest.warns(RuntimeWarning) as warned:
+            poll(is_done=lambda: len(warned) == 2)
+        drops, skips = sorted(str(warning.message) for warning in warned)
+        assert "drops the records that it gives up" in drops
+        assert "skips the waiting records" in skips
         with pytest.raises(hw.AuthorizationError, match="GROUP_AUTHORIZATION_FAILED"):
             poll(group="other")
         with pytest.raises(hw.AuthorizationError, match="TOPIC_AUTHORIZATION_FAILED"):
