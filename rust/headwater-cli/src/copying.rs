@@ -26,39 +26,39 @@ const JSON_WARNINGS_MAX: usize = 10_000;
 #[derive(Debug, Args)]
 pub(crate) struct CopyFlags {
     /// Topics to leave out, as names or patterns
-    #[arg(long, value_name = "TOPIC[,…]", value_delimiter = ',')]
+    #[arg(long, value_name = "TOPIC[,…]", value_delimiter = ',', help_heading = "What to copy")]
     exclude: Vec<String>,
     /// Groups whose offsets to copy, as names or patterns
-    #[arg(short, long, value_name = "GROUP[,…]", value_delimiter = ',')]
+    #[arg(short, long, value_name = "GROUP[,…]", value_delimiter = ',', help_heading = "What to copy")]
     groups: Vec<String>,
     /// Do not copy schemas
-    #[arg(long)]
+    #[arg(long, help_heading = "What to copy")]
     no_schemas: bool,
     /// Give a topic another name; may be repeated
-    #[arg(long, value_name = "OLD=NEW", value_parser = key_value)]
+    #[arg(long, value_name = "OLD=NEW", value_parser = key_value, help_heading = "Target topics")]
     rename: Vec<(String, String)>,
     /// Put this before the names of all other topics
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", help_heading = "Target topics")]
     prefix: Option<String>,
     /// Where a new copy starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition
     /// (`0:17,1:4`), a date and time (UTC by default), or `@MILLISECONDS` [default: earliest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "What to copy")]
     start: Option<ScanBound>,
     /// Topic setting that replaces the source's, such as `retention.ms=-1`; may be repeated
-    #[arg(short = 'c', long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short = 'c', long, value_name = "KEY=VALUE", value_parser = key_value, help_heading = "Target topics")]
     topic_config: Vec<(String, String)>,
     /// Number of replicas of new topics [default: that of the target cluster]
-    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..), help_heading = "Target topics")]
     replication_factor: Option<i16>,
     /// Limit in bytes per second, such as `50MB`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     rate: Option<u64>,
     /// What to do if the source has lost records before they were copied: `fail` stops the partition, and `warn` records
     /// the gap and continues
-    #[arg(long, value_name = "HOW", default_value = "fail")]
+    #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Lost records")]
     on_data_loss: OnDataLoss,
     /// Empty the partitions that an earlier run has stopped, and copy them again
-    #[arg(long)]
+    #[arg(long, help_heading = "Lost records")]
     recopy: bool,
 }
 

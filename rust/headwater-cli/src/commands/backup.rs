@@ -55,23 +55,23 @@ pub(crate) struct Backup {
     #[arg(long, value_name = "TOPIC[,…]", value_delimiter = ',')]
     exclude: Vec<String>,
     /// Keep backing up until Ctrl-C, and wait during outages
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Schedule and retention")]
     follow: bool,
     /// The time between two rounds of `--follow`
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration, requires = "follow")]
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration, requires = "follow", help_heading = "Schedule and retention")]
     interval: Duration,
     /// Delete records from the backup this long after their upload; compacted topics keep all keys [default: never]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, help_heading = "Schedule and retention")]
     retention: Option<Duration>,
     /// Limit in bytes per second, such as `50MB`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     rate: Option<u64>,
     /// What to do if the cluster has removed records before their backup: `fail` stops the partition, and `warn` records
     /// the gap and continues
-    #[arg(long, value_name = "HOW", default_value = "fail")]
+    #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Lost records")]
     on_data_loss: OnDataLoss,
     /// Copy topics with a stopped partition or a missing object again; `restore --at` still reaches their old copies
-    #[arg(long)]
+    #[arg(long, help_heading = "Lost records")]
     recopy: bool,
     #[command(flatten)]
     output: JobFlags,
@@ -235,15 +235,21 @@ pub(crate) struct Restore {
     state: StateFlags,
     /// What to do with records beyond the recovery point: `discard` leaves them in the backup, and `keep` restores them,
     /// so that groups may repeat work
-    #[arg(long, value_name = "ACTION", default_value = "discard")]
+    #[arg(long, value_name = "ACTION", default_value = "discard", help_heading = "Recovery point")]
     beyond: Beyond,
     /// Which topics to restore if the backup has several with one name; `backup describe` lists the ids
-    #[arg(long, value_name = "ID[,…]", value_delimiter = ',', allow_hyphen_values = true)]
+    #[arg(
+        long,
+        value_name = "ID[,…]",
+        value_delimiter = ',',
+        allow_hyphen_values = true,
+        help_heading = "What to copy"
+    )]
     topic_ids: Vec<String>,
     #[command(flatten)]
     copy: CopyFlags,
     /// Keep the topics read-only, so that a later run can add to them
-    #[arg(long)]
+    #[arg(long, help_heading = "Target topics")]
     read_only: bool,
     #[command(flatten)]
     output: JobFlags,
@@ -281,7 +287,7 @@ impl Restore {
 #[derive(Debug, Args)]
 struct StateFlags {
     /// Use an earlier state: a date and time (UTC by default), `@MILLISECONDS`, or the number of a manifest
-    #[arg(long, value_name = "TIME|MANIFEST", value_parser = parse_at)]
+    #[arg(long, value_name = "TIME|MANIFEST", value_parser = parse_at, help_heading = "Recovery point")]
     at: Option<At>,
 }
 

@@ -32,10 +32,10 @@ pub(crate) struct CloneTopics {
     #[command(flatten)]
     copy: CopyFlags,
     /// Where to stop, in the forms of `--start`; the last batch is copied whole [default: latest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "What to copy")]
     end: Option<ScanBound>,
     /// Keep the copies read-only, so that a later run can add to them
-    #[arg(long)]
+    #[arg(long, help_heading = "Target topics")]
     read_only: bool,
     #[command(flatten)]
     output: JobFlags,
