@@ -30,10 +30,10 @@ def library(tmp_path_factory):
 
 @pytest.fixture
 def wheel(library, tmp_path):
-    path = tmp_path / "headwater-1.0-cp310-abi3-linux_x86_64.whl"
+    path = tmp_path / "headwater-1.0-cp311-abi3-linux_x86_64.whl"
     with WheelFile(path, "w") as archive:
         archive.write(library, LIBRARY)
-        archive.writestr("headwater-1.0.dist-info/WHEEL", "Wheel-Version: 1.0\nTag: cp310-abi3-linux_x86_64\n")
+        archive.writestr("headwater-1.0.dist-info/WHEEL", "Wheel-Version: 1.0\nTag: cp311-abi3-linux_x86_64\n")
     return path
 
 

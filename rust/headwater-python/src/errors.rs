@@ -121,10 +121,7 @@ pub(crate) fn in_context(py: Python<'_>, error: PyErr, before: &str, after: &str
         let value = error.value(py);
         let base = py.import("headwater.errors")?.getattr("HeadwaterError")?;
         if !value.is_instance(&base)? {
-            // Python 3.10 has no notes.
-            if value.hasattr("add_note")? {
-                value.call_method1("add_note", (format!("{before}{after}"),))?;
-            }
+            value.call_method1("add_note", (format!("{before}{after}"),))?;
             return Ok(None);
         }
         let message = format!("{before}: {}{after}", value.getattr("message")?);
