@@ -130,7 +130,7 @@ run-fuzz-targets:
 	@RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path fuzz/Cargo.toml
 # The seeds after those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
-	@HEADWATER_SEEDS=6..24 $(NEXTEST) --filterset 'binary(chaos)'
+	@HEADWATER_SEEDS=6..24 $(NEXTEST) --filterset 'binary(chaos) | (package(headwater-copier) & test(recovery::))'
 run-year:
 	@$(NEXTEST) --run-ignored only nothing_grows_in_a_year
 run-slow:

@@ -48,6 +48,7 @@ impl Client {
             ("share.auto.offset.reset", "earliest"),
             ("share.record.lock.duration.ms", "15000"),
             ("share.delivery.count.limit", &DELIVERIES_MAX.to_string()),
+            ("headwater.retry.backoff.ms", pick(&self.env, &["0", "300"])),
             ("errors.deadletterqueue.topic.name", DEAD_LETTERS),
             ("errors.deadletterqueue.copy.record.enable", "true"),
         ]);
