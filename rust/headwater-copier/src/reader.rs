@@ -51,6 +51,18 @@ pub(crate) struct Read {
     pub(crate) log: Range<i64>,
 }
 
+impl Read {
+    /// Returns whether some of its offsets have no record or marker.
+    pub(crate) fn has_holes(&self) -> bool {
+        let (mut first, mut count) = (self.from.offset, 0);
+        for batch in headwater_record::batches(&self.batches).flatten() {
+            first = first.min(batch.header().base_offset);
+            count += i64::from(batch.header().record_count);
+        }
+        count < self.next.offset - first
+    }
+}
+
 pub(crate) struct Reader {
     /// Whether a partition that may not be read is retried. Otherwise, it fails the reader.
     pub(crate) awaits_permission: bool,

@@ -208,8 +208,6 @@ pub enum Change {
     },
     /// Replaces [`Mirror::notes`].
     Notes(Notes),
-    /// Begins the promotion, which the cluster completes.
-    Promote,
     /// Makes a writable topic read-only.
     MakeReadOnly,
     /// Makes a read-only topic writable.
@@ -218,8 +216,9 @@ pub enum Change {
     Origins(Vec<Origin>),
     /// Stores a recovery point in all its mirrors or in none. Each part has the topic id and the copier's generation.
     RecoveryPoint(Vec<(Uuid, i32, RecoveryPoint)>),
-    /// Begins the promotion of several mirrors at once, so that no newer recovery point reaches only some of them.
-    PromoteTogether {
+    /// Begins a promotion, which the cluster completes. It changes all its mirrors at once, so that no newer recovery
+    /// point reaches only some of them.
+    Promote {
         /// Their topic ids.
         topics: Vec<Uuid>,
         /// See [`Mirror::is_planned`].
@@ -234,7 +233,7 @@ impl Change {
     pub fn topic_ids(&self) -> Vec<Uuid> {
         match self {
             Change::RecoveryPoint(parts) => parts.iter().map(|part| part.0).collect(),
-            Change::PromoteTogether { topics, .. } => topics.clone(),
+            Change::Promote { topics, .. } => topics.clone(),
             _ => Vec::new(),
         }
     }

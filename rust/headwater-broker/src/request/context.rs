@@ -164,6 +164,11 @@ impl ConnectionContext {
         self.is_librdkafka.get() == Some(&true)
     }
 
+    /// Returns whether the client has said that it is Headwater's own.
+    pub(crate) fn is_from_headwater(&self) -> bool {
+        self.is_headwater.get() == Some(&true)
+    }
+
     /// Records that the client is a monitor, such as `headwater cluster status`.
     pub(crate) fn set_monitor(&self) {
         self.is_monitor.store(true, Ordering::Relaxed);

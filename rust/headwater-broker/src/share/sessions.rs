@@ -151,8 +151,8 @@ impl Sessions {
             .ok_or_else(|| over_budget(memory.reject()))?;
         let holder = self.next_holder.fetch_add(1, Ordering::Relaxed);
         // Other clients forget their records when the leader changes, so keeping their locks would only delay them.
-        let member = (connection.is_headwater.get() == Some(&true))
-            .then(|| crc32c(format!("{} {}", key.1, key.2).as_bytes()));
+        let member =
+            connection.is_from_headwater().then(|| crc32c(format!("{} {}", key.1, key.2).as_bytes()));
         let (fetched, queues) = (BTreeSet::new(), BTreeMap::new());
         let session = Arc::new(Session {
             group_id: key.0.clone(),

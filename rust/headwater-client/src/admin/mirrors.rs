@@ -186,11 +186,10 @@ impl Admin {
         Ok(described)
     }
 
-    /// Makes a mirror writable, whether or not it has all records of its source. Returns it with the
+    /// Waits until a mirror is writable after [`Change::Promote`]. Returns it with the
     /// [`Promotion`](crate::mirror::Promotion) of each partition. After a timeout, the cluster still completes it.
     #[boxed]
-    pub async fn promote_mirror(&self, topic: &str) -> Result<Mirror, ClientError> {
-        self.send_change(&named(topic), Change::Promote).await?;
+    pub async fn wait_for_promotion(&self, topic: &str) -> Result<Mirror, ClientError> {
         let waiting = format!("promoting {topic}, which needs enough replicas of each partition,");
         let is_done = |found: &MirrorDescription| {
             found.mirror.state == MirrorState::Promoted && !found.logs.contains(&None)

@@ -101,11 +101,9 @@ pub(crate) fn alter(
             vec![store(Mirror { source_origins, ..mirror.clone() })]
         }),
         (Change::RecoveryPoint(parts), _) => store_recovery_point(image, parts),
-        (Change::PromoteTogether { topics, is_planned, discards }, _) => {
+        (Change::Promote { topics, is_planned, discards }, _) => {
             promote_together(image, topics, *is_planned, *discards)
         }
-        (Change::Promote, Some((MirrorState::Mirroring, mirror))) => Ok(promote(topic, mirror, false)),
-        (Change::Promote, None | Some((MirrorState::ReadOnly, _))) => Err(not_a_mirror()),
         (Change::MakeReadOnly, None | Some((MirrorState::Promoted, _))) => {
             let mirror =
                 known.cloned().unwrap_or_else(|| blank(&topic.name, topic.id, topic.partitions.len()));
@@ -118,7 +116,7 @@ pub(crate) fn alter(
         (Change::MakeReadOnly | Change::MakeWritable, Some((state, _))) if state.is_copy() => {
             Err(TopicError::InvalidRequest(format!("`{}` is a mirror; promote it first", topic.name)))
         }
-        (Change::Promote | Change::MakeReadOnly | Change::MakeWritable, _) => Ok(Vec::new()),
+        (Change::MakeReadOnly | Change::MakeWritable, _) => Ok(Vec::new()),
     }
 }
 

@@ -216,10 +216,11 @@ impl Run<'_> {
 
     fn store(&mut self, plan: &Plan, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
         let Some((id, lag)) = transfer.partitions.get_mut(partition) else { return };
+        let has_holes = read.has_holes();
         let (id, job, Read { from, next, batches, records, log, .. }) = (*id, self.job, read);
         let part = plan.point.as_ref().and_then(|point| point.get(&*partition.topic));
         if log.end > part.map_or(next.end, |(_, part)| part.partition(partition.partition as usize).end)
-            && has_holes(&batches, next.offset - from.offset)
+            && has_holes
             && self.next.topics.get(&id).is_some_and(retention::may_be_compacted)
         {
             self.overtaken = Some(partition.topic.clone());
@@ -327,13 +328,6 @@ impl Run<'_> {
     fn partition(&mut self, id: Uuid, partition: &TopicPartition) -> &mut Partition {
         &mut self.next.topics.entry(id).or_default().partitions[partition.partition as usize]
     }
-}
-
-/// Returns whether the batches have fewer records and markers than offsets.
-fn has_holes(batches: &[u8], offsets: i64) -> bool {
-    let counts =
-        headwater_record::batches(batches).flatten().map(|batch| i64::from(batch.header().record_count));
-    counts.sum::<i64>() < offsets
 }
 
 /// Records that the epoch at the end is unknown. With the last known one, the source could report a false truncation.

@@ -82,8 +82,7 @@ impl ClusterSource {
             let leaderless = |name: &TopicPartition| Err(rejected(ErrorCode::LeaderNotAvailable, name));
             return Ok(request.positions.iter().map(|(name, _)| (name.clone(), leaderless(name))).collect());
         }
-        let is_headwater = self.is_headwater.get_or_try_init(|| self.admin.has_mirrors()).await;
-        let is_headwater = *is_headwater.map_err(Error::Source)?;
+        let is_headwater = self.is_headwater().await?;
         let has_ids = request.positions.iter().all(|(_, position)| !position.topic_id.is_zero());
         let newest = if has_ids { TOPIC_IDS_SINCE } else { EPOCHS_SINCE };
         let build = |version| self.fetch_request(request, version);

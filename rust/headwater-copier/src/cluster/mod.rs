@@ -50,6 +50,10 @@ impl ClusterSource {
         Self { admin, registry, job: job.clone(), is_headwater: OnceCell::new(), early: Mutex::default() }
     }
 
+    async fn is_headwater(&self) -> Result<bool> {
+        self.is_headwater.get_or_try_init(|| self.admin.has_mirrors()).await.copied().map_err(Error::Source)
+    }
+
     async fn topic_names(&self, selection: &Selection) -> Result<BTreeSet<String>> {
         let mut names = BTreeSet::from_iter(selection.names().map(str::to_owned));
         if selection.has_patterns() {

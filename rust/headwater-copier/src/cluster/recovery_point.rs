@@ -44,7 +44,7 @@ impl ClusterSource {
         groups: &Selection,
     ) -> Result<Option<PointTopics>> {
         let (began, mut backoff) = (self.job.env().now(), BACKOFF);
-        while self.admin.has_mirrors().await.map_err(Error::Source)? {
+        while self.is_headwater().await? {
             let error = match Box::pin(self.take_exact(topics, groups)).await {
                 Err(Error::Source(error)) => error,
                 outcome => return outcome.map(Some),

@@ -224,7 +224,7 @@ impl Pump<'_> {
         if source.admin().is_none() {
             return;
         }
-        if lacks_records(read) {
+        if read.has_holes() {
             self.context.change(name, &mut |partition| partition.replacements_end = read.log.end);
         }
         let end = self.context.partition(name).map_or(0, |partition| partition.replacements_end);
@@ -322,16 +322,6 @@ fn changes(Step { name, partition, event }: &Step) -> Vec<PartitionChange> {
     let epochs = read.epochs.iter().skip_while(|epoch| stored.contains(epoch));
     changes.extend(epochs.map(|&(epoch, offset)| PartitionChange::Epoch { epoch, offset }));
     changes
-}
-
-/// Returns whether some offsets of a read have no record.
-fn lacks_records(read: &Read) -> bool {
-    let (mut first, mut count) = (read.from.offset, 0);
-    for batch in batches(&read.batches).flatten() {
-        first = first.min(batch.header().base_offset);
-        count += i64::from(batch.header().record_count);
-    }
-    count < read.next.offset - first
 }
 
 fn append(partition: &Partition, read: &Read, now: Instant) -> Append {

@@ -17,7 +17,7 @@ use crate::status::Mirrors;
 /// How many partitions a message names.
 const NAMED_MAX: usize = 10;
 
-fn points(mirrors: &Mirrors) -> impl Iterator<Item = (&str, &RecoveryPoint)> {
+pub(super) fn points(mirrors: &Mirrors) -> impl Iterator<Item = (&str, &RecoveryPoint)> {
     mirrors.iter().filter_map(|(name, one)| Some((name.as_str(), one.mirror.recovery_point.as_ref()?)))
 }
 
@@ -89,16 +89,32 @@ pub(super) async fn complete_groups(target: &Admin, mirrors: &Mirrors, job: &Job
             Err(error) if error.retriable() => return Err(Error::Target(error)),
             Err(error) => error.to_string(),
         };
-        let offsets =
-            listed(group.offsets.iter().map(|(name, at)| format!("{name} to {}", at.offset)).collect());
-        job.warn(
-            format!(
-                "the group `{name}` is not at the recovery point, and may skip or repeat records: {reason}"
-            )
-            .with_hint(&format!("to continue where it was in the source, reset {offsets}")),
-        );
+        warn_of_group(&name, &group, &reason, job);
     }
     Ok(complete)
+}
+
+/// Reports the groups that are behind the recovery points of writable topics. They are not moved, because an operator may
+/// have reset them.
+pub(super) async fn warn_of_groups_behind(target: &Admin, mirrors: &Mirrors, job: &Job) -> Result<()> {
+    for (name, mut group) in groups::by_name(&mut points(mirrors)) {
+        let stored = target.list_group_offsets(&name, None).await.map_err(Error::Target)?;
+        group.offsets.retain(|partition, wanted| {
+            stored.get(partition).and_then(Option::as_ref).is_none_or(|at| at.offset < wanted.offset)
+        });
+        if !group.offsets.is_empty() {
+            warn_of_group(&name, &group, "it was reset, or the promotion was interrupted", job);
+        }
+    }
+    Ok(())
+}
+
+fn warn_of_group(name: &str, group: &SourceGroup, reason: &str, job: &Job) {
+    let offsets = listed(group.offsets.iter().map(|(name, at)| format!("{name} to {}", at.offset)).collect());
+    job.warn(
+        format!("the group `{name}` is not at the recovery point, and may skip or repeat records: {reason}")
+            .with_hint(&format!("to continue where it was in the source, reset {offsets}")),
+    );
 }
 
 /// Returns whether the group has its offsets now.

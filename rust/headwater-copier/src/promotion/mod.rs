@@ -81,11 +81,16 @@ pub async fn promote(
     let mut promoted = describe(target, &Vec::from_iter(mirrors.keys().cloned())).await?;
     let mut report = Report { topics: Report::of(&promoted).topics, ..copied };
     if plan.is_none() {
-        promoted.retain(|name, _| mirrors[name].mirror.state.is_copy());
-        // A copier that still reaches the source may have stored another point meanwhile.
-        if promoted.iter().any(|(name, one)| one.mirror.recovery_point != mirrors[name].mirror.recovery_point)
-        {
-            report.groups = Box::pin(forced::complete_groups(target, &promoted, job)).await?;
+        // A copier that still reaches the source can store points until the promotion begins.
+        if mirrors.values().any(|one| one.mirror.state.is_copy()) {
+            promoted.retain(|name, _| mirrors[name].mirror.state.is_copy());
+            if forced::points(&promoted).ne(forced::points(&pending)) {
+                report.groups = Box::pin(forced::complete_groups(target, &promoted, job)).await?;
+            }
+        } else {
+            // The earlier run may have ended before that step, and before its report.
+            promoted.retain(|_, one| !one.mirror.is_planned);
+            Box::pin(forced::warn_of_groups_behind(target, &promoted, job)).await?;
         }
         forced::report(&pending, &promoted, job);
     }
@@ -128,7 +133,7 @@ pub(crate) async fn make_writable(
     }
     if let Some(first) = mirrors.values().next() {
         let topics = mirrors.values().map(|one| one.mirror.topic_id).collect();
-        let change = Change::PromoteTogether {
+        let change = Change::Promote {
             topics,
             is_planned: beyond.is_none(),
             discards: beyond == Some(Beyond::Discard),
@@ -137,7 +142,7 @@ pub(crate) async fn make_writable(
     }
     let registry = Registry::in_cluster(target.clone());
     for (name, description) in mirrors {
-        warn_of_aborted(&target.promote_mirror(name).await.map_err(Error::Target)?, job);
+        warn_of_aborted(&target.wait_for_promotion(name).await.map_err(Error::Target)?, job);
         if !description.mirror.notes.as_ref().is_some_and(|notes| notes.skips_schemas) {
             schemas::release(&registry, name, job).await?;
         }

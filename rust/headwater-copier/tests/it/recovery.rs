@@ -226,6 +226,12 @@ fn records_beyond_the_point_need_a_decision() {
             };
             assert!(expected.iter().all(|text| warnings.contains(text)), "{warnings}");
             assert_eq!(repeats(&sites.target).await > 0, keeps);
+
+            let again = force(&sites, None).await.unwrap();
+            assert!(again.contains(expected[1]) && !again.contains("`g` is not"), "{again}");
+            // As if the promotion had been interrupted just after the copier's last point.
+            sites.target.commit("g", "t", 0, 0).await;
+            assert!(force(&sites, None).await.unwrap().contains("`g` is not at the recovery point"));
         });
     }
 }

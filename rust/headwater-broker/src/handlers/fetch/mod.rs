@@ -526,7 +526,7 @@ fn respond(
             data.replicated_offset = partition.log().replicated_offset();
         }
         // Like a follower, a copier must know whether it has missed tombstones.
-        if params.follower.is_some() || call.context.connection.is_headwater.get() == Some(&true) {
+        if params.follower.is_some() || call.context.connection.is_from_headwater() {
             data.forgotten_offset = partition.map_or(0, |partition| partition.log().forgotten());
         }
         if call.version() >= LEADER_HINTS_SINCE

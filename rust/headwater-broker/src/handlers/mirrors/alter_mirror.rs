@@ -79,7 +79,7 @@ async fn alter(
         Change::RecoveryPoint(ref parts) => (0, growth(&image, parts)),
         Change::MakeReadOnly => (0, count * size_of::<MirrorPartition>()),
         // A full budget must not keep a topic read-only.
-        Change::Promote | Change::PromoteTogether { .. } | Change::MakeWritable => (0, 0),
+        Change::Promote { .. } | Change::MakeWritable => (0, 0),
     };
     if bytes > 0 {
         let paid = parts.topic_ledger.pay(call.user(), name, bytes);
@@ -134,7 +134,7 @@ fn check(
             start.reverses && existing.is_some_and(|topic| !image.mirrors.is_copy(topic.id))
         }
         Change::Partitions(changes) => changes.iter().any(|(_, change)| *change == PartitionChange::Clear),
-        Change::PromoteTogether { discards, .. } => *discards,
+        Change::Promote { discards, .. } => *discards,
         _ => false,
     };
     if can_delete_records && !authorize(context, Operation::Delete, Resource::Topic(name)) {
@@ -161,9 +161,7 @@ fn check_still_copier(mirror: &Mirror, change: &Change, generation: i32) -> Resu
         | Change::Notes(_)
         | Change::Origins(_)
         | Change::RecoveryPoint(_) => mirror.check_copier(generation).map_err(String::from),
-        Change::Promote | Change::PromoteTogether { .. } | Change::MakeReadOnly | Change::MakeWritable => {
-            Ok(())
-        }
+        Change::Promote { .. } | Change::MakeReadOnly | Change::MakeWritable => Ok(()),
     }
 }
 
@@ -176,8 +174,8 @@ fn audit(context: &RequestContext, topic: &str, change: &Change) {
     };
     let action = match change {
         Change::Start { .. } => Some("start"),
-        Change::PromoteTogether { discards: true, .. } => Some("promote and discard"),
-        Change::Promote | Change::PromoteTogether { .. } => Some("promote"),
+        Change::Promote { discards: true, .. } => Some("promote and discard"),
+        Change::Promote { .. } => Some("promote"),
         Change::MakeReadOnly => Some("make read-only"),
         Change::MakeWritable => Some("make writable"),
         Change::Partitions(changes) => changes.iter().find_map(loss),

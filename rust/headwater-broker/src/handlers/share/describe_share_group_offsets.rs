@@ -116,7 +116,7 @@ fn describe(
         let id = (topic_id, partition_index);
         let (known, log) = (offsets.get(&id).and_then(Option::as_ref), logs.get(&id));
         let given_up = known
-            .filter(|_| call.context.connection.is_headwater.get() == Some(&true))
+            .filter(|_| call.context.connection.is_from_headwater())
             .map(|known| known.progress.given_up_at(now_ms, log.map_or(0, |log| log.start)));
         Partition {
             partition_index,

@@ -78,7 +78,14 @@ impl Target {
     }
 
     async fn promote(&self) -> Promotion {
-        self.admin.promote_mirror(TOPIC).await.unwrap().partitions.remove(0).promotion.unwrap()
+        self.begin_promotion().await;
+        self.admin.wait_for_promotion(TOPIC).await.unwrap().partitions.remove(0).promotion.unwrap()
+    }
+
+    async fn begin_promotion(&self) {
+        let change =
+            Change::Promote { topics: vec![self.mirror.topic_id], is_planned: false, discards: false };
+        self.admin.alter_mirror(&self.mirror, change).await.unwrap();
     }
 
     async fn describe(&self) -> MirrorDescription {

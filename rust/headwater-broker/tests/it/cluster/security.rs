@@ -286,14 +286,14 @@ fn a_copier_needs_its_permissions_and_is_throttled() {
         allow_alice(&mut admin, WRITE, topics()).await;
         assert_eq!(alice.call(&DescribeMirrorsRequest::default(), 0).await.mirrors.len(), 1);
         assert_eq!(alice.call(&append, 0).await.results[0].error_code, denied);
-        assert_eq!(alice.call(&alter(TOPIC, &Change::Promote), 0).await.error_code, denied);
+        let promote = |discards| Change::Promote { topics: vec![topic_id], is_planned: false, discards };
+        assert_eq!(alice.call(&alter(TOPIC, &promote(false)), 0).await.error_code, denied);
 
         allow_alice(&mut admin, ALTER, topics()).await;
         assert_eq!(alice.call(&alter("new", &start), 0).await.error_code, denied);
         let clear = Change::Partitions(vec![(0, PartitionChange::Clear)]);
         assert_eq!(alice.call(&alter(TOPIC, &clear), 0).await.error_code, denied);
-        let discard = Change::PromoteTogether { topics: vec![topic_id], is_planned: false, discards: true };
-        assert_eq!(alice.call(&alter(TOPIC, &discard), 0).await.error_code, denied);
+        assert_eq!(alice.call(&alter(TOPIC, &promote(true)), 0).await.error_code, denied);
         assert_eq!(admin.call(&alter("other", &start), 0).await.error_code, 0);
         let other = cluster.broker(0).metadata().topics.by_name("other").unwrap().id;
         let groups = vec![PointGroup { name: Some("secret".into()), ..Default::default() }];

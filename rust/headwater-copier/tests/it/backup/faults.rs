@@ -2,7 +2,7 @@
 
 use headwater_bucket::{Bucket, Faults, bucket_at};
 use headwater_client::admin::NewTopic;
-use headwater_client::mirror::MirrorState;
+use headwater_client::mirror::Change;
 use headwater_copier::describe_backup;
 use headwater_env::TaskHandle;
 
@@ -200,12 +200,10 @@ fn a_restore_continues_an_interrupted_promotion() {
         let admin = sites.target.admin.clone();
         for delay_ms in 0..12 {
             sites.restore_with(At::Latest, Options { read_only: true, ..Options::default() }).await.unwrap();
-            let is_mirroring = async || {
-                admin.describe_mirrors(None).await.unwrap()["t"].mirror.state == MirrorState::Mirroring
-            };
-            while is_mirroring().await {
-                tokio::time::timeout(Duration::from_millis(2), admin.promote_mirror("t")).await.ok();
-            }
+            let mirror = admin.describe_mirrors(None).await.unwrap().remove("t").unwrap().mirror;
+            let change =
+                Change::Promote { topics: vec![mirror.topic_id], is_planned: false, discards: false };
+            admin.alter_mirror(&mirror, change).await.unwrap();
             sleep(Duration::from_millis(delay_ms)).await;
             sites.restore().await.unwrap();
             assert_same(&sites.source, &sites.target, "t").await;

@@ -17,7 +17,7 @@ fn a_promotion_reports_the_same_whenever_the_power_fails() {
             ];
             target.append(0, &copied).await;
             // Nothing but the cluster continues it.
-            target.admin.alter_mirror(&target.mirror, Change::Promote).await.unwrap();
+            target.begin_promotion().await;
             target.fail(&env, 1 + seed % 4 * 40).await;
             target.produce(record(&env, (0, 0), "new")).await.unwrap();
             let aborted =
