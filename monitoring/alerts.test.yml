@@ -166,7 +166,16 @@ tests:
       - *quiet
       - eval_time: 50m
         expr: *firing
-        exp_samples: [{labels: '{alertname="HeadwaterMirrorGroupStopped"}', value: 1}]
+        exp_samples: [{labels: '{alertname="HeadwaterMirrorIncomplete"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_mirror_stopped_topics{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterMirrorIncomplete"}', value: 1}]
 
   - interval: 1m
     input_series:

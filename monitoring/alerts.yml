@@ -276,17 +276,17 @@ groups:
           summary: "The mirror {{ $labels.topic }} has no recovery point from the last 10 minutes"
           description: "After a forced promotion, groups would repeat all later work. Run `headwater doctor`."
 
-      - alert: HeadwaterMirrorGroupStopped
+      - alert: HeadwaterMirrorIncomplete
         expr: |
-          headwater_mirror_stopped_groups > 0
-          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMirrorGroupStopped", alertstate="firing"})
+          headwater_mirror_stopped_groups > 0 or headwater_mirror_stopped_topics > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterMirrorIncomplete", alertstate="firing"})
             and on (job) job:metrics:missing
             unless on (job, topic, partition) kafka_cluster_partition_underminisr
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The offsets of a group in {{ $labels.topic }} are not copied"
-          description: "After a promotion, it would skip or repeat records. Run `headwater mirror status`."
+          summary: "The copier of {{ $labels.topic }} leaves out a selected group or topic"
+          description: "After a promotion, groups would skip or repeat records. Run `headwater mirror status`."
 
       - alert: HeadwaterMirrorLag
         expr: |

@@ -1067,7 +1067,7 @@ components:
     Mirror:
       type: [object, "null"]
       description: The state of a topic that is or was a copy of another one, or is read-only. Null for other topics.
-      required: [topic, source_topic, source_cluster_id, state, continuous, lag, report_age_ms, recovery_point, stopped_groups, partitions]
+      required: [topic, source_topic, source_cluster_id, state, continuous, lag, report_age_ms, recovery_point, stopped_groups, stopped_topics, partitions]
       properties:
         topic: {type: string}
         source_topic: {type: string, description: Empty for a read-only topic that is no copy.}
@@ -1085,6 +1085,7 @@ components:
             exact: {type: boolean, description: Whether it splits no transaction.}
             beyond: {type: [integer, "null"], description: The number of copied offsets after it.}
         stopped_groups: {type: array, items: {type: string}, description: The selected groups whose offsets are not copied.}
+        stopped_topics: {type: array, items: {type: string}, description: Up to 10 other topics of its copier that this cluster has refused.}
         partitions:
           type: array
           items:

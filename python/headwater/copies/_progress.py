@@ -79,6 +79,7 @@ class MirrorStatus(NamedTuple):
         report_age_ms: the age of the oldest report. A running mirror reports every 5 seconds.
         recovery_point: the point to which a forced promotion returns, or None before the first one is copied.
         stopped_groups: the selected groups whose offsets are not copied, usually because they were used in the target.
+        stopped_topics: up to 10 other topics of its copier that the target has refused, usually for their names.
         partitions: its partitions.
         schema_problems: how the registry differs from that of the source.
     """
@@ -92,6 +93,7 @@ class MirrorStatus(NamedTuple):
     report_age_ms: int | None
     recovery_point: RecoveryPoint | None
     stopped_groups: tuple[str, ...]
+    stopped_topics: tuple[str, ...]
     partitions: tuple[MirrorPartition, ...]
     schema_problems: tuple[str, ...]
 
@@ -108,6 +110,7 @@ def read_status(topic: dict[str, Any]) -> MirrorStatus:
     return MirrorStatus(**topic)._replace(
         recovery_point=point,
         stopped_groups=tuple(topic["stopped_groups"]),
+        stopped_topics=tuple(topic["stopped_topics"]),
         partitions=partitions,
         schema_problems=tuple(topic["schema_problems"]),
     )

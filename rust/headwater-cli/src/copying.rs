@@ -28,7 +28,7 @@ pub(crate) struct CopyFlags {
     /// Topics to leave out, as names or patterns
     #[arg(long, value_name = "TOPIC[,…]", value_delimiter = ',', help_heading = "What to copy")]
     exclude: Vec<String>,
-    /// Groups whose offsets to copy, as names or patterns
+    /// Groups whose offsets to copy, as names or patterns; a mirror remembers them
     #[arg(short, long, value_name = "GROUP[,…]", value_delimiter = ',', help_heading = "What to copy")]
     groups: Vec<String>,
     /// Do not copy schemas
@@ -162,7 +162,12 @@ impl Display {
             (true, None) if state == "running" && job.follows() => self.print("the outage has ended"),
             _ => {}
         }
-        if job.follows() && !self.is_quiet && !self.has_caught_up && (state, lag) == ("running", Some(0)) {
+        if job.follows()
+            && !self.is_quiet
+            && !self.has_caught_up
+            && state == "running"
+            && job.has_reached(Job::FIRST_GOAL)
+        {
             self.has_caught_up = true;
             self.print("caught up; following until Ctrl-C");
         }

@@ -107,6 +107,9 @@ impl MirrorDescription {
                 .filter(|_| state.is_copy())
                 .map(|group| group.name.clone().unwrap_or_else(|| "(hidden)".into()))
                 .collect(),
+            stopped_topics: (self.mirror.notes.iter().filter(|_| state.is_copy()))
+                .flat_map(|notes| notes.stopped_topics.clone())
+                .collect(),
             partitions,
             schema_problems: self
                 .mirror
@@ -179,6 +182,8 @@ pub struct MirrorStatus {
     pub recovery_point: Option<PointStatus>,
     /// The selected groups whose offsets are not copied.
     pub stopped_groups: Vec<String>,
+    /// Up to 10 other topics that its copier has selected, but that this cluster has refused.
+    pub stopped_topics: Vec<String>,
     /// Its partitions, by index.
     pub partitions: Vec<PartitionStatus>,
     /// How the registry differs from that of the source, according to the copier's last report.

@@ -62,6 +62,9 @@ struct State {
 }
 
 impl Job {
+    /// The goal with which every job starts: to catch up for the first time.
+    pub const FIRST_GOAL: u64 = 1;
+
     /// Creates a handle. A job that `follows` runs until it is stopped, and retries outages without a limit.
     pub fn new(env: &Env, follows: bool) -> Self {
         let progress = Progress { state: "starting", ..Progress::default() };
@@ -70,7 +73,7 @@ impl Job {
             follows,
             stopping: CancellationToken::new(),
             woken: Notify::new(),
-            state: Mutex::new(State { progress, ..State::default() }),
+            state: Mutex::new(State { progress, requested: Self::FIRST_GOAL, ..State::default() }),
         }))
     }
 

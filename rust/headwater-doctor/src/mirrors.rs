@@ -91,7 +91,15 @@ fn delay(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
 
 /// Finds what a forced promotion would lack, although the records are being copied.
 fn recovery(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
-    let MirrorStatus { topic, recovery_point, stopped_groups, .. } = described.status();
+    let MirrorStatus { topic, recovery_point, stopped_groups, stopped_topics, .. } = described.status();
+    if !stopped_topics.is_empty() {
+        return Some(Error.finding(
+            "mirror_stopped",
+            format!("the copier of {topic} cannot copy {}", named(stopped_topics.into_iter())),
+            "if a topic of that name was created in this cluster by mistake, delete it. The copier's output names \
+             other causes",
+        ));
+    }
     let age_ms = recovery_point.map(|point| now_ms.saturating_sub(point.time_ms));
     if age_ms.is_none_or(|age_ms| age_ms > BEHIND_MAX.as_millis() as i64) {
         let since = age_ms.map_or("yet".into(), |age_ms| format!("for {} s", age_ms / 1000));

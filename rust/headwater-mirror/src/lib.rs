@@ -152,6 +152,8 @@ pub struct Notes {
     pub has_external_registry: bool,
     /// How the registry differs from that of the source.
     pub schema_problems: Vec<String>,
+    /// Some of the copier's other topics that the target has refused, for example because their names are taken.
+    pub stopped_topics: Vec<String>,
     /// The topic settings that the user has chosen.
     pub overrides: BTreeMap<String, String>,
     /// The settings that were last copied. Only changes are applied, so an operator's own changes last.
@@ -168,7 +170,8 @@ impl Notes {
     /// Returns an estimate of their memory, which [`NOTES_BYTES_MAX`] limits.
     pub fn bytes_in_memory(&self) -> usize {
         let settings = self.overrides.iter().chain(&self.settings).flat_map(|(key, value)| [key, value]);
-        settings.chain(&self.groups).chain(&self.schema_problems).map(|text| STRING_BYTES + text.len()).sum()
+        let lists = [&self.groups, &self.schema_problems, &self.stopped_topics].into_iter().flatten();
+        settings.chain(lists).map(|text| STRING_BYTES + text.len()).sum()
     }
 }
 

@@ -127,7 +127,7 @@ fn mirrors(node: &Node, out: &mut Exposition) {
     let (image, table, now_ms) =
         (node.cluster.controller.image(), node.partitions.table_owned(), node.env.wall_ms());
     let (mut stopped, mut lags, mut ages) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut point_ages, mut stopped_groups) = (Vec::new(), Vec::new());
+    let (mut point_ages, mut stopped_groups, mut stopped_topics) = (Vec::new(), Vec::new(), Vec::new());
     for mirror in image.mirrors.iter().filter(|mirror| mirror.state == MirrorState::Mirroring) {
         for (index, state) in (0..).zip(&mirror.partitions) {
             let leads = node.session_expiry.still_leads(&mirror.topic, index);
@@ -146,11 +146,14 @@ fn mirrors(node: &Node, out: &mut Exposition) {
                 point_ages.push((replica_labels(replica), age_ms as f64 / 1000.0));
                 let count = point.map_or(0, |point| point.stopped_groups().count());
                 stopped_groups.push((replica_labels(replica), count));
+                let count = mirror.notes.as_ref().map_or(0, |notes| notes.stopped_topics.len());
+                stopped_topics.push((replica_labels(replica), count));
             }
         }
     }
     out.family("headwater_mirror_stopped", "1 if copying waits for an operator", stopped);
     out.family("headwater_mirror_stopped_groups", "Groups whose offsets are not copied", stopped_groups);
+    out.family("headwater_mirror_stopped_topics", "Selected topics that are not copied", stopped_topics);
     out.family("headwater_mirror_recovery_point_age_seconds", "Age of the last recovery point", point_ages);
     out.family("headwater_mirror_lag", "Offsets of the source that a mirror lacks", lags);
     out.family(

@@ -90,7 +90,7 @@ impl Mirror {
 ///
 /// A forced promotion would return to the recovery point.
 ///
-/// Exit code 3: the copy of a partition or a group has stopped.
+/// Exit code 3: the copy of a topic, a partition or a group has stopped.
 #[derive(Debug, Args)]
 #[command(after_help = examples!("headwater mirror status", "headwater mirror status orders --json"))]
 struct Status {
@@ -110,7 +110,10 @@ impl Status {
         session
             .print(if self.json { table::json(&mirrors) } else { show(&mirrors, session.env.wall_ms()) })
             .await?;
-        if mirrors.iter().any(|one| has_stopped(one) || !one.stopped_groups.is_empty()) {
+        if mirrors
+            .iter()
+            .any(|one| has_stopped(one) || !one.stopped_groups.is_empty() || !one.stopped_topics.is_empty())
+        {
             Err(Failure::Exit(DEGRADED))
         } else {
             Ok(())
@@ -146,8 +149,11 @@ fn show(mirrors: &[MirrorStatus], now_ms: i64) -> String {
                 mirror.topic
             )
         }));
-        for problem in mirror.schema_problems.iter().filter(|_| mirror.state.is_copy()) {
-            let note = format!("schemas: {problem}");
+        let topics = mirror.stopped_topics.iter().map(|topic| {
+            format!("stopped: the topic `{topic}` is not copied, and the copier's output says why")
+        });
+        let schemas = mirror.schema_problems.iter().filter(|_| mirror.state.is_copy());
+        for note in topics.chain(schemas.map(|problem| format!("schemas: {problem}"))) {
             if !notes.contains(&note) {
                 notes.push(note);
             }

@@ -281,6 +281,7 @@ fn the_format_of_a_mirror_does_not_change() {
             skips_schemas: true,
             has_external_registry: false,
             schema_problems: vec![],
+            stopped_topics: vec![],
             overrides: [("k".into(), "v".into())].into(),
             settings: [].into(),
             partitions: 1,
@@ -308,13 +309,13 @@ fn the_format_of_a_mirror_does_not_change() {
         }),
     };
     let golden = [
-        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 159, 0, 1, b't'][..],
+        &[1, 0, 0, 0, 1, 0, 20, 1, 0, 0, 0, 160, 0, 1, b't'][..],
         &[7; 16],
         &[1, b'c', 1, b'u'],
         &[8; 16],
         &[2, 6],
         &[9; 16],
-        &[1, 0, 1, 1, 1, b'*', 1, 0, 0, 1, 1, b'k', 1, b'v', 0, 2, 0, 1, 1],
+        &[1, 0, 1, 1, 1, b'*', 1, 0, 0, 0, 1, 1, b'k', 1, b'v', 0, 2, 0, 1, 1],
         &[
             1, 2, 1, 4, 6, 1, 8, 10, 1, 12, 14, 1, 3, 1, b's', 1, 1, b'h', 1, 16, 18, 1, b'g', 1, 0, 20, 1,
             22, 24, 13, 1, 28, 30,

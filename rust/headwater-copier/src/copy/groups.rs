@@ -84,7 +84,7 @@ impl Groups {
                     if source.admin().is_some() { ", and its settings are not copied" } else { "" };
                 job.warn(format!(
                     "the share group `{name}` gets all records after its start offsets, even finished ones{settings}"
-                ));
+                ).with_hint("its first redrive sends back all its dead letters, even those that were sent back before"));
             }
             let group = self.0.entry(name.clone()).or_default();
             group.is_share = is_share;
@@ -92,16 +92,22 @@ impl Groups {
             if is_checked && group.has_written(&wanted) {
                 continue;
             }
-            match group.commit(context, &name, wanted, reversed).await {
+            match group.commit(context, &name, wanted.clone(), reversed).await {
                 Err(error) if error.retriable() => outcome = Err(Error::Target(error)),
                 Err(error) => {
                     group.is_incomplete = true;
                     job.warn(error.context(&format!("the offsets of the group `{name}` are not copied")))
                 }
-                Ok(()) if group.is_in_use => job.warn(
-                    format!("the group `{name}` has been used in the target, so its offsets are not copied")
-                        .with_hint("to copy them, delete it there"),
-                ),
+                Ok(()) if group.is_in_use => {
+                    let problem = format!(
+                        "the group `{name}` has been used in the target, so its offsets are not copied"
+                    );
+                    // A writable topic gets no more offsets, even if the command runs again.
+                    job.warn(match context.promotes() || context.role == Role::Promoter {
+                        true => problem.with_hint(&reset_hint(&name, &wanted)),
+                        false => problem.with_hint("to copy them, delete it there"),
+                    });
+                }
                 Ok(()) => {}
             }
         }
@@ -199,6 +205,21 @@ fn is_copied(context: &Context<'_>, target: &TopicPartition, offset: i64) -> boo
     partitions
         .values()
         .any(|one| one.target == *target && one.log.is_some_and(|log| offset <= log.high_watermark))
+}
+
+/// Returns the commands that give a group these offsets.
+pub(crate) fn reset_hint(group: &str, offsets: &GroupOffsets) -> String {
+    let mut topics = BTreeMap::<&str, Vec<String>>::new();
+    for (name, at) in offsets {
+        topics.entry(&name.topic).or_default().push(format!("{}:{}", name.partition, at.offset));
+    }
+    let command = |(topic, to): (&str, Vec<String>)| {
+        format!("`headwater group reset {group} --topic {topic} --to {}`", to.join(","))
+    };
+    format!(
+        "to move it to the recovery point, stop its consumers and run {}",
+        Vec::from_iter(topics.into_iter().map(command)).join(" and ")
+    )
 }
 
 pub(crate) async fn write_offsets(

@@ -39,6 +39,8 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL_MS_MAX: i64 = 60_000;
+/// How many refused topics the status names.
+const STOPPED_TOPICS_MAX: usize = 10;
 /// How long a stopped job tries to store its progress and to describe its topics.
 const STOP_WAIT: Duration = Duration::from_secs(3);
 
@@ -260,12 +262,17 @@ impl<'a> Rounds<'a> {
         }
         let is_reachable = is_complete;
         let updated = async {
+            let refused = self.refused.keys().take(STOPPED_TOPICS_MAX);
+            let refused = Vec::from_iter(refused.map(|name| context.options.target_name(name)));
             for topic in self.topics.values_mut() {
+                if is_reachable && context.role != Role::Promoter {
+                    topic.notes.stopped_topics.clone_from(&refused);
+                }
                 topic.update(context).await?;
                 topic.add_partitions(context).await?;
             }
             if !context.job.follows() && !self.topics.is_empty() {
-                self.points.take(context).await?;
+                self.points.take(context, &self.topics).await?;
             }
             partition::set_goals(context, &self.topics, &self.points).await
         };
@@ -447,7 +454,8 @@ impl<'a> Rounds<'a> {
     async fn advance_point(&mut self) -> Result<bool> {
         let context = self.context;
         // While the source gives no new point, the copy can still reach an earlier one.
-        let is_taken = context.succeeded("recovery point", Box::pin(self.points.take(context)).await)?;
+        let is_taken =
+            context.succeeded("recovery point", Box::pin(self.points.take(context, &self.topics)).await)?;
         Ok(context.succeeded("groups", Box::pin(self.points.store(context, &self.topics)).await)? && is_taken)
     }
 

@@ -20,6 +20,7 @@ use super::Context;
 use super::groups::{self, Groups};
 use super::topic::Topic;
 use crate::error::{Error, Result};
+use crate::selection::Selection;
 
 /// How often a mirror takes a point.
 pub(super) const INTERVAL: Duration = Duration::from_millis(2500);
@@ -78,14 +79,16 @@ impl Points {
     }
 
     /// Takes a point if one is due. A job that does not follow its source takes only one.
-    pub(super) async fn take(&mut self, context: &Context<'_>) -> Result<()> {
+    pub(super) async fn take(&mut self, context: &Context<'_>, topics: &Topics) -> Result<()> {
         let (Context { source, options, job, .. }, taken) = (context, context.job.env().now());
         if self.last_attempt.is_some_and(|last| !job.follows() || taken - last < INTERVAL) {
             return Ok(());
         }
         let starts =
             context.partitions.lock().iter().map(|(name, one)| (name.clone(), one.source_start)).collect();
-        let point = source.recovery_point(&options.topics, &options.groups).await?;
+        let groups = BTreeSet::from_iter(topics.values().flat_map(|topic| &topic.notes.groups));
+        let groups = Selection { include: groups.into_iter().cloned().collect(), ..options.groups.clone() };
+        let point = source.recovery_point(&options.topics, &groups).await?;
         if self.goal.is_none() && point.is_none() {
             job.warn(
                 "the next recovery point and its group offsets wait for open transactions in the source",

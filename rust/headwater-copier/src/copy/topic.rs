@@ -77,9 +77,12 @@ impl Topic {
         notes.overrides.extend(options.topic_config.clone());
         notes.has_start |= options.start.offset.is_some() || options.start.time_ms.is_some();
         if let Role::Copier { has_external_registry } = context.role {
-            let groups = options.groups.include.clone();
+            // A run that names no groups keeps those of the last, because their offsets would otherwise become outdated.
+            if !options.groups.include.is_empty() {
+                notes.groups.clone_from(&options.groups.include);
+            }
             let skips_schemas = options.skips_schemas;
-            notes = Notes { groups, skips_schemas, has_external_registry, is_reversed, ..notes };
+            notes = Notes { skips_schemas, has_external_registry, is_reversed, ..notes };
         }
         Ok(Self { source, mirror, notes, is_initial, progress_stored: job.env().now() })
     }

@@ -1,6 +1,6 @@
 //! A promotion without the source: returns to the last recovery point, and reports what may be missing or repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_client::mirror::{MirrorDescription, MirrorStatus, RecoveryPoint};
@@ -11,7 +11,7 @@ use crate::copy::groups::{self, write_offsets};
 use crate::error::{Error, Result, offsets_text};
 use crate::job::Job;
 use crate::options::Beyond;
-use crate::source::SourceGroup;
+use crate::source::{GroupOffsets, SourceGroup};
 use crate::status::Mirrors;
 
 /// How many partitions a message names.
@@ -89,7 +89,7 @@ pub(super) async fn complete_groups(target: &Admin, mirrors: &Mirrors, job: &Job
             Err(error) if error.retriable() => return Err(Error::Target(error)),
             Err(error) => error.to_string(),
         };
-        warn_of_group(&name, &group, &reason, job);
+        warn_of_group(&name, &group.offsets, &reason, job);
     }
     Ok(complete)
 }
@@ -103,18 +103,67 @@ pub(super) async fn warn_of_groups_behind(target: &Admin, mirrors: &Mirrors, job
             stored.get(partition).and_then(Option::as_ref).is_none_or(|at| at.offset < wanted.offset)
         });
         if !group.offsets.is_empty() {
-            warn_of_group(&name, &group, "it was reset, or the promotion was interrupted", job);
+            warn_of_group(&name, &group.offsets, "it was reset, or the promotion was interrupted", job);
         }
     }
     Ok(())
 }
 
-fn warn_of_group(name: &str, group: &SourceGroup, reason: &str, job: &Job) {
-    let offsets = listed(group.offsets.iter().map(|(name, at)| format!("{name} to {}", at.offset)).collect());
+fn warn_of_group(name: &str, offsets: &GroupOffsets, reason: &str, job: &Job) {
     job.warn(
         format!("the group `{name}` is not at the recovery point, and may skip or repeat records: {reason}")
-            .with_hint(&format!("to continue where it was in the source, reset {offsets}")),
+            .with_hint(&groups::reset_hint(name, offsets)),
     );
+}
+
+/// Moves back the groups that have read beyond the recovery points. They would skip the records that replace the
+/// discarded ones. A failure is only reported, because these groups must not prevent the recovery of the others.
+pub(super) async fn rewind_groups(target: &Admin, mirrors: &Mirrors, job: &Job) {
+    let unknown = |error: ClientError| {
+        job.warn(error.context("cannot find all groups that have read discarded records"))
+    };
+    let ends = BTreeMap::from_iter(points(mirrors));
+    // A share group follows a truncation by itself.
+    for group in
+        target.list_groups().await.map_err(unknown).into_iter().flatten().filter(|one| !one.is_share())
+    {
+        let (name, mut offsets) = (&group.group_id, GroupOffsets::new());
+        for (partition, stored) in
+            target.list_group_offsets(name, None).await.map_err(unknown).unwrap_or_default()
+        {
+            let end =
+                ends.get(&*partition.topic).map(|point| point.partition(partition.partition as usize).end);
+            if let Some(end) = end.filter(|end| stored.is_some_and(|at| at.offset > *end)) {
+                offsets.insert(partition, end.into());
+            }
+        }
+        if !offsets.is_empty() {
+            match write_offsets(target, name, false, &offsets).await {
+                Ok(()) => job
+                    .warn(format!("the group `{name}` has read records that are discarded, and moves back")),
+                Err(error) => warn_of_group(name, &offsets, &error.to_string(), job),
+            }
+        }
+    }
+}
+
+/// Reports the mirrors of the same source that are promoted at another time, and so at another recovery point.
+pub(super) fn warn_of_other_mirrors(promoted: &Mirrors, all: &Mirrors, job: &Job) {
+    let sources = BTreeSet::from_iter(promoted.values().map(|one| &one.mirror.source.cluster_id));
+    let times = BTreeSet::from_iter(points(promoted).map(|(_, point)| point.time_ms));
+    let others = points(all).filter(|(name, point)| {
+        let mirror = &all[*name].mirror;
+        let is_related =
+            mirror.is_continuous && !mirror.is_planned && sources.contains(&mirror.source.cluster_id);
+        is_related && (mirror.state.is_copy() || !times.contains(&point.time_ms))
+    });
+    let others = Vec::from_iter(others.map(|(name, _)| format!("`{name}`")));
+    if !others.is_empty() {
+        job.warn(format!(
+            "a group may skip or repeat results if it also uses a mirror with a separate promotion: {}",
+            listed(others)
+        ));
+    }
 }
 
 /// Returns whether the group has its offsets now.

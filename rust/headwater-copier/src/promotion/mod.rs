@@ -60,6 +60,11 @@ pub async fn promote(
         Vec::from_iter(topic_config.clone().into_iter().map(|(key, value)| ConfigChange::Set(key, value)));
     let mut pending = mirrors.clone();
     pending.retain(|_, one| one.mirror.state == MirrorState::Mirroring);
+    for topic in pending.values().flat_map(|one| one.status().stopped_topics) {
+        job.warn(format!(
+            "`{topic}` was not copied, so groups that write to it may be ahead of their results"
+        ));
+    }
     let beyond = if plan.is_none() { Some(forced::decide(&pending, beyond, job)?) } else { None };
     if !changes.is_empty() {
         for name in pending.keys() {
@@ -77,6 +82,9 @@ pub async fn promote(
             ..Report::default()
         },
     };
+    if beyond == Some(Beyond::Discard) && !pending.is_empty() {
+        Box::pin(forced::rewind_groups(target, &pending, job)).await;
+    }
     make_writable(target, &mirrors, beyond, &options, job).await?;
     let mut promoted = describe(target, &Vec::from_iter(mirrors.keys().cloned())).await?;
     let mut report = Report { topics: Report::of(&promoted).topics, ..copied };
@@ -93,6 +101,7 @@ pub async fn promote(
             Box::pin(forced::warn_of_groups_behind(target, &promoted, job)).await?;
         }
         forced::report(&pending, &promoted, job);
+        forced::warn_of_other_mirrors(&promoted, &select(target, &Selection::of(&["*"])).await?, job);
     }
     Ok(report)
 }

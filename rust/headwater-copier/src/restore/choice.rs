@@ -29,7 +29,11 @@ pub(super) fn choose(
         ids.sort_by_key(|id| topics[id].deleted_ms.unwrap_or(i64::MAX));
         let begun = mirrors.get(&options.target_name(name)).map(|one| one.mirror.source.topic_id);
         let by_id = ids.iter().copied().find(|id| given.remove(&id.to_string()));
-        if let Some(id) = by_id.or(begun.filter(|id| ids.contains(id))) {
+        let newest = ids.last().map(|id| &topics[id]).filter(|topic| topic.deleted_ms.is_none());
+        let being_restored =
+            newest.and_then(|topic| topic.origins.first()).filter(|origin| origin.is_growing);
+        let known = [by_id, begun, being_restored.map(|origin| origin.topic_id)];
+        if let Some(id) = known.into_iter().flatten().find(|id| ids.contains(id)) {
             chosen.push(id);
         } else if !options.topics.include.contains(name) {
             chosen.extend(ids.pop_if(|id| topics[&*id].deleted_ms.is_none()));

@@ -72,7 +72,17 @@ impl Cut {
         let (mut topics, mut beyond) = (BTreeMap::new(), Vec::new());
         for id in ids {
             let (topic, part, mut logs) = (&state.topics[&id], parts.get(&id), state.logs(id));
-            warn_of_early_ends(topic, job);
+            warn_of_missing(topic, job);
+            if part.zip(point).is_some_and(|(part, point)| part.point.time_ms != point.time_ms) {
+                job.warn(
+                    format!(
+                        "`{}` has another recovery point than the other topics, so groups may skip work",
+                        topic.name
+                    )
+                    .with_hint("for one common point, choose a time at which all were backed up with `--at`")
+                    .mentions("at", None),
+                );
+            }
             let mut newest = latest.logs(id).into_iter();
             for (index, log) in logs.iter_mut().enumerate() {
                 let before = earlier.get(&id).and_then(|topic| topic.partitions.get(index));
@@ -80,6 +90,9 @@ impl Cut {
                 skip_expired(log, before.map_or(log.state.start, |one| one.start), topic, &latest, job)?;
                 let point_end = end_of(part, log);
                 if !keeps {
+                    if at == At::Latest && topic.last_point() != part {
+                        check_not_expired(part, log)?;
+                    }
                     let whole = newest.next().filter(|newest| newest.id == log.id);
                     beyond.push((whole.unwrap_or_else(|| log.clone()), point_end));
                     log.state.end = point_end;
@@ -118,6 +131,21 @@ fn shared_point(state: &State, ids: &[Uuid]) -> (Option<Point>, BTreeMap<Uuid, T
     (point, parts.into_iter().map(|(id, part)| (id, part.clone())).collect())
 }
 
+/// Fails if the backup only has records after the point, because a stopped partition has held it back for too long.
+fn check_not_expired(part: Option<&TopicPoint>, log: &StoredLog) -> Result<()> {
+    let end = part
+        .filter(|part| part.copy == log.id.copy)
+        .and_then(|part| part.ends.get(log.id.partition as usize));
+    match end {
+        Some(end) if *end < log.state.start && log.state.start < log.state.end => Err(Error::Conflict(
+            format!("the last recovery point is older than all records of {} in the backup", log.partition)
+                .with_hint("leave out the topics whose backup has stopped, or restore all records with `--beyond keep`")
+                .mentions("beyond", Some("keep")),
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the end of a partition at a point. One that is newer than the point is empty.
 fn end_of(part: Option<&TopicPoint>, log: &StoredLog) -> i64 {
     let end = match part {
@@ -128,12 +156,23 @@ fn end_of(part: Option<&TopicPoint>, log: &StoredLog) -> i64 {
     end.clamp(log.state.start, log.state.end)
 }
 
-fn warn_of_early_ends(topic: &Topic, job: &Job) {
+fn warn_of_missing(topic: &Topic, job: &Job) {
     let name = &topic.name;
     if topic.unselected {
         job.warn(format!(
             "the last round of the backup has left out topic `{name}`, so its newer records are missing"
         ));
+    }
+    let starts_earlier =
+        |starts: &[i64]| starts.iter().zip(&topic.partitions).any(|(start, one)| *start < one.start);
+    if !may_be_compacted(topic) && topic.replaced.iter().any(|earlier| starts_earlier(&earlier.starts)) {
+        job.warn(
+            format!("topic `{name}` was copied again, and only its earlier copy has the oldest records")
+                .with_hint(&format!(
+                    "to get those, restore it under another name from manifest {}",
+                    topic.copy
+                )),
+        );
     }
     for (index, partition) in topic.partitions.iter().enumerate().filter(|(_, one)| one.stopped.is_some()) {
         job.warn(format!("{name}-{index}: the backup had stopped at offset {}", partition.end));

@@ -141,7 +141,7 @@ fn report_point(cut: &Cut, at: At, job: &Job) -> Option<RestoredPoint> {
         let (records, age) = (counted(records_beyond as usize, "record"), age_ms / 1000);
         job.warn(
             format!("leaving out {records} beyond the last recovery point, which is {age} s old")
-                .with_hint("they stay in the backup, and `--beyond keep` restores them too")
+                .with_hint("they stay in the backup, and a restore into new topics with `--beyond keep` has them too")
                 .mentions("beyond", Some("keep")),
         );
     }

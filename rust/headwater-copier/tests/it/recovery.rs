@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use headwater_client::IsolationLevel::ReadCommitted;
 use headwater_client::mirror::MirrorStatus;
 use headwater_client::{ClientError, GroupMetadata, ProduceRecord, Producer};
-use headwater_copier::{Beyond, Job, Options, Result, promote, status};
+use headwater_copier::{Beyond, Job, Options, Result, Selection, promote, status};
 use headwater_env::sim::{self, SimEnv};
 use headwater_record::TopicPartition;
 use tokio::time::sleep;
@@ -218,6 +218,8 @@ fn records_beyond_the_point_need_a_decision() {
             assert_eq!(status_of_t(&sites).await.state.name(), "mirroring");
             // As if the copier had ended before it committed the offsets of the point.
             sites.target.commit("g", "t", 0, 0).await;
+            let read = sites.target.range("results", 0).await.end;
+            sites.target.commit("local", "results", 0, read).await;
             let (warnings, keeps) = (force(&sites, Some(beyond)).await.unwrap(), beyond == Beyond::Keep);
             let expected = if keeps {
                 ["were kept", "may repeat"]
@@ -226,6 +228,9 @@ fn records_beyond_the_point_need_a_decision() {
             };
             assert!(expected.iter().all(|text| warnings.contains(text)), "{warnings}");
             assert_eq!(repeats(&sites.target).await > 0, keeps);
+            let end = status(&sites.target.admin, &everything().topics).await.unwrap()[0].partitions[0].end;
+            assert_eq!(sites.target.committed("local", "results", 0).await, end);
+            assert_eq!(end == Some(read), keeps);
 
             let again = force(&sites, None).await.unwrap();
             assert!(again.contains(expected[1]) && !again.contains("`g` is not"), "{again}");
@@ -311,9 +316,50 @@ fn status_and_promotion_report_a_group_that_a_trial_read_has_stopped() {
         target.commit("g", "t", 0, 9).await;
         let warnings = force(&sites, None).await.unwrap();
         assert!(
-            warnings.contains("`g` is not at the recovery point") && warnings.contains("t-0 to 2"),
+            warnings.contains("`g` is not at the recovery point") && warnings.contains("--topic t --to 0:2`"),
             "{warnings}"
         );
         assert_eq!(target.committed("g", "t", 0).await, Some(9));
+    });
+}
+
+#[test]
+fn status_and_promotion_report_topics_that_are_not_at_the_point() {
+    sim::run(6, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        let Sites { env, source, target } = &sites;
+        source.create("early", 1, &[]).await;
+        let mut mirror = sites.mirror(env, everything());
+        mirror.catch_up().await;
+        let job = Job::new(env, false);
+        promote(&target.admin, &Selection::of(&["early"]), None, None, [].into(), &job).await.unwrap();
+        assert!(lines(&job.take_warnings()).contains("a separate promotion: `t`"));
+
+        for name in ["deleted", "results"] {
+            target.create(name, 1, &[]).await;
+            source.create(name, 1, &[]).await;
+        }
+        mirror.catch_up().await;
+        assert_eq!(status_of_t(&sites).await.stopped_topics, ["deleted", "results"]);
+        target.delete("deleted").await;
+        mirror.catch_up().await;
+        assert_eq!(status_of_t(&sites).await.stopped_topics, ["results"]);
+        let warnings = force(&sites, None).await.unwrap();
+        for expected in ["`results` was not copied", "a separate promotion: `early`"] {
+            assert!(warnings.contains(expected), "{warnings}");
+        }
+    });
+}
+
+#[test]
+fn a_restart_that_names_no_groups_keeps_copying_them() {
+    sim::run(7, async |env| {
+        let sites = Sites::start(env, 1, &[]).await;
+        sites.source.write("t", 0, 0..9).await;
+        for (offset, groups) in [(2, Selection::of(&["g"])), (5, Selection::default())] {
+            sites.source.commit("g", "t", 0, offset).await;
+            sites.copy(Options { groups, ..everything() }).await.unwrap();
+            assert_eq!(sites.target.committed("g", "t", 0).await, Some(offset));
+        }
     });
 }

@@ -44,6 +44,7 @@ export function Mirror({ mirror }) {
       texts=${stops.slice(0, 10).map(({ partition, stopped }) => `Partition ${partition} has stopped: ${stopped}`)} />
     <${Warnings}
       texts=${mirror.stopped_groups.slice(0, 10).map((name) => `The offsets of the group ${name} are not copied.`)} />
+    <${Warnings} tone="bad" texts=${mirror.stopped_topics.map((name) => `Its copier cannot copy the topic ${name}.`)} />
     <${Figures} small values=${{
       "Source topic": mirror.source_topic,
       "Source cluster": mirror.source_cluster_id,

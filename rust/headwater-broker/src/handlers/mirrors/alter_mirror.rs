@@ -106,7 +106,8 @@ async fn alter(
         image.topics.by_name(name).ok_or_else(|| super::rejection(ErrorCode::UnknownTopicOrPartition))?;
     let Some(mirror) = image.mirrors.get(topic.id) else { return Ok(Vec::new()) };
     check_still_copier(mirror, &change, generation).map_err(|reason| (ErrorCode::ProducerFenced, reason))?;
-    Ok(super::encode_visible(mirror, &|_| false))
+    // A copier compares the notes with its own, but does not need the groups.
+    Ok(super::encode_visible(mirror, &|resource| matches!(resource, Resource::Topic(_))))
 }
 
 /// Returns how much more memory the parts of a recovery point need than those that they replace.

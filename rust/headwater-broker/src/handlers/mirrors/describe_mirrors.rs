@@ -51,7 +51,7 @@ pub(crate) async fn handle(
                 }
             })
         });
-        let is_visible = |group: &str| is_allowed(&call.context, Operation::Describe, Resource::Group(group));
+        let is_visible = |resource: Resource<'_>| is_allowed(&call.context, Operation::Describe, resource);
         let encoded = if request.only_logs { Vec::new() } else { super::encode_visible(mirror, &is_visible) };
         let (topic, state) = (name.into(), mirror.state.name().into());
         mirrors.push(DescribedMirror { topic, state, mirror: encoded.into(), logs: logs.collect() });

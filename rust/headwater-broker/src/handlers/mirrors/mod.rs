@@ -28,12 +28,17 @@ fn authorize_copier(context: &RequestContext, topic: &str) -> Result<(), Rejecti
     }
 }
 
-/// Encodes a mirror for a client, without the names and offsets of the groups that it may not see.
-fn encode_visible(mirror: &Mirror, is_visible: &dyn Fn(&str) -> bool) -> Vec<u8> {
+/// Encodes a mirror for a client, without the groups and topics that it may not see.
+fn encode_visible(mirror: &Mirror, is_visible: &dyn Fn(Resource<'_>) -> bool) -> Vec<u8> {
     let mut mirror = mirror.clone();
     for group in mirror.recovery_point.iter_mut().flat_map(|point| &mut point.groups) {
-        if group.name.take_if(|name| !is_visible(name)).is_some() {
+        if group.name.take_if(|name| !is_visible(Resource::Group(name))).is_some() {
             group.offsets.clear();
+        }
+    }
+    for name in mirror.notes.iter_mut().flat_map(|notes| &mut notes.stopped_topics) {
+        if !is_visible(Resource::Topic(name)) {
+            *name = "(hidden)".into();
         }
     }
     headwater_mirror::encode(&mirror)

@@ -60,6 +60,50 @@ fn a_stopped_partition_holds_back_the_point_only_of_restores_with_its_topic() {
 }
 
 #[test]
+fn a_point_that_is_older_than_the_retention_needs_a_decision() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.options.retention = Some(5 * SECOND);
+        sites.source.create("logs", 1, &[]).await;
+        sites.back_up().await.unwrap();
+        sites.source.write("logs", 0, 0..2).await;
+        sites.source.delete_before("logs", 0, 2).await;
+        for offset in 0..6 {
+            sites.source.write("t", 0, offset..offset + 1).await;
+            sites.back_up().await.unwrap_err();
+            sleep(2 * SECOND).await;
+        }
+        assert_says(&sites.restore().await.unwrap_err(), "older than all records of t-0");
+        sites
+            .restore_with(At::Latest, Options { beyond: Some(Beyond::Keep), ..Options::default() })
+            .await
+            .unwrap();
+        assert_eq!(sites.target.offsets("t", 0).await.last(), Some(&5));
+    });
+}
+
+#[test]
+fn a_restore_reports_a_topic_with_another_point_and_records_in_an_earlier_copy() {
+    sim::run(0, |env| async move {
+        let mut sites = Sites::start(env, 1, &[]).await;
+        sites.source.create("results", 1, &[]).await;
+        sites.source.write("t", 0, 0..2).await;
+        sites.back_up().await.unwrap();
+        sites.source.delete("results").await;
+        sites.source.write("t", 0, 2..5).await;
+        sites.source.delete_before("t", 0, 3).await;
+        sites.options.recopies = true;
+        sites.back_up().await.unwrap();
+        let topics = Selection::of(&["t", "results"]);
+        sites.restore_with(At::Latest, Options { topics, ..Options::default() }).await.unwrap();
+        assert_says(&sites.warnings, "`results` has another recovery point");
+        let hinted = sites.warnings.split_once("from manifest ").unwrap().1.lines().next().unwrap();
+        sites.restore_as("earlier", At::Manifest(hinted.parse().unwrap())).await.unwrap();
+        assert_eq!(sites.target.offsets("earlier", 0).await, [0, 1]);
+    });
+}
+
+#[test]
 fn an_interrupted_round_adds_no_point() {
     for has_point in [false, true] {
         sim::run(0, |env| async move {
@@ -104,9 +148,13 @@ fn an_interrupted_restore_of_a_deleted_topic_continues_although_its_copy_was_bac
             });
         assert!(matches!(outcome, Err(Error::Interrupted)));
         assert_eq!(sites.back_up().await.unwrap().topics.len(), 2);
+        sites.restore().await.unwrap();
+        assert_eq!(sites.target.offsets("t", 0).await.len(), 30, "an unfinished copy is never the default");
+        sites.target.delete("t").await;
         restore(bucket, At::Latest, &sites.source.admin, &named, &Job::new(&sites.env, false)).await.unwrap();
 
-        // A cluster without the unfinished copy cannot know which topic is meant.
+        // Once the copy is writable, another cluster cannot know which topic is meant.
+        sites.back_up().await.unwrap();
         let with = |id: &str| Options { topic_ids: vec![id.into()], ..named.clone() };
         for options in [named.clone(), with("typo")] {
             let error = sites.restore_with(At::Latest, options).await.unwrap_err();
