@@ -53,6 +53,8 @@ def test_records_that_were_given_up_are_reported_until_they_are_sent_back(tmp_pa
         assert "careless has given up 1 record: 1 dropped" in report
         with pytest.raises(hw.MisuseError, match="has no dead-letter topic"):
             admin.redrive("careless")
+        run("topic", "alter", "dlq.workers", "-c", "cleanup.policy=compact")
+        assert "dlq.workers is compacted" in run("doctor", "--observe", "0s", "--json")
 
 
 def test_only_the_first_member_of_a_group_sets_its_defaults():
@@ -78,8 +80,10 @@ def test_only_the_first_member_of_a_group_sets_its_defaults():
             until(lambda: target_admin.lag("mail/eu").given_up.dead_letters == 1)
 
 
-def test_a_letter_does_not_bring_back_another_record_at_its_offset():
+@pytest.mark.parametrize("has_copy", ["true", "false"])
+def test_a_letter_does_not_bring_back_another_record_at_its_offset(has_copy):
     with hw.Broker(config=QUICK_GROUPS) as broker, hw.Admin(broker) as admin:
+        admin.alter_group_config("workers", {"errors.deadletterqueue.copy.record.enable": has_copy})
         add(broker, "old")
         with hw.ShareConsumer(broker, "tasks", group="workers") as queue:
             queue.reject(queue.poll())
@@ -110,6 +114,19 @@ def test_a_worker_without_permissions_warns_once_and_still_backs_off(operations,
             assert queue.release(records)
             assert queue.poll()[0].delivery_count == 2
             assert time.monotonic() - began > 0.9
+
+
+def test_the_permissions_of_the_guide_are_enough_for_an_existing_dead_letter_topic():
+    with hw.Broker(secure=True, config=QUICK_GROUPS) as broker, hw.Admin(broker) as admin:
+        add(broker, "a")
+        admin.create_topic("dlq.workers", config={"errors.deadletterqueue.group.enable": "true"})
+        admin.set_scram_credentials("ann", "secret")
+        admin.create_acls([hw.Acl("ann", "read", "topic", "tasks"), hw.Acl("ann", "create", "topic", "dlq.workers")])
+        admin.create_acls([hw.Acl("ann", what, "group", "workers") for what in ("read", "alter-configs")])
+        settings = broker.client_settings("ann", "secret")
+        with hw.ShareConsumer(broker.bootstrap_servers, "tasks", group="workers", **settings) as queue:
+            queue.reject(queue.poll())
+        until(lambda: admin.lag("workers").given_up.dead_letters == 1)
 
 
 def test_a_redrive_needs_the_permission_to_read_in_the_group():

@@ -111,11 +111,17 @@ async fn dead_letter_problem(
             Ok(is_never_created.then(|| problem("does not exist", "create")))
         }
         outcome => {
-            let is_enabled = outcome?
-                .iter()
-                .flatten()
-                .any(|entry| entry.name == ENABLE && entry.value.as_deref() == Some("true"));
-            Ok((!is_enabled).then(|| problem("does not accept dead letters", "alter")))
+            let entries = outcome?.unwrap_or_default();
+            let has = |name: &str, text: &str| {
+                entries.iter().any(|entry| {
+                    entry.name == name && entry.value.as_ref().is_some_and(|value| value.contains(text))
+                })
+            };
+            if has("cleanup.policy", "compact") {
+                let remedy = format!("run `headwater topic alter {topic} --config cleanup.policy=delete`");
+                return Ok(Some(("is compacted, and so rejects letters without a key".into(), remedy)));
+            }
+            Ok((!has(ENABLE, "true")).then(|| problem("does not accept dead letters", "alter")))
         }
     }
 }

@@ -40,9 +40,27 @@ pub struct Redriven {
     pub remaining: i64,
 }
 
-/// A letter of the group, and the checksums of the key and the value in it.
-type Found = (Letter, Checksums);
-type Checksums = [Option<u32>; 2];
+/// A letter of the group.
+type Found = (Letter, Fingerprint);
+
+/// What a letter and a record are compared by.
+struct Fingerprint {
+    /// Of the key and the value.
+    checksums: [Option<u32>; 2],
+    timestamp: i64,
+}
+
+impl Fingerprint {
+    fn of(record: &RecordView<'_>) -> Self {
+        Self { checksums: [record.key.map(crc32c), record.value.map(crc32c)], timestamp: record.timestamp }
+    }
+
+    /// A letter without a copy only shows that its record is not newer than itself.
+    fn is_letter_of(&self, record: &Fingerprint) -> bool {
+        self.checksums == record.checksums
+            || (self.checksums == [None, None] && record.timestamp <= self.timestamp)
+    }
+}
 
 /// The redrive of one partition of the dead-letter topic.
 struct Redrive<'a> {
@@ -165,12 +183,14 @@ impl Redrive<'_> {
             let fetched = self.fetch(source, offset, RECORD_FETCH_BYTES).await?;
             let mut cursor = fetched.records();
             while let Some(record) = cursor.next_record()? {
-                records.extend(wanted.contains(&record.offset).then(|| (record.offset, checksums(&record))));
+                records.extend(
+                    wanted.contains(&record.offset).then(|| (record.offset, Fingerprint::of(&record))),
+                );
             }
             log.start = fetched.end_offset;
         }
         let marked = letters.iter().map(|(letter, copy)| match records.get(&letter.record_offset) {
-            Some(original) if original == copy || *copy == [None, None] => letter.clone(),
+            Some(original) if copy.is_letter_of(original) => letter.clone(),
             _ => Letter { record_offset: -1, ..*letter },
         });
         Ok(marked.collect())
@@ -212,11 +232,7 @@ fn parse(letter: &RecordView<'_>, group: &str) -> Option<(TopicPartition, Found)
     };
     let source = TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?);
     let offsets = Letter { letter_offset: letter.offset, record_offset: header("offset")?.parse().ok()? };
-    (header("group")? == group).then(|| (source, (offsets, checksums(letter))))
-}
-
-fn checksums(record: &RecordView<'_>) -> Checksums {
-    [record.key.map(crc32c), record.value.map(crc32c)]
+    (header("group")? == group).then(|| (source, (offsets, Fingerprint::of(letter))))
 }
 
 fn only<T>(mut results: ItemResults<TopicPartition, T>, name: &TopicPartition) -> Result<T, ClientError> {

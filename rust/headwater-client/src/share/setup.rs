@@ -33,6 +33,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15 * 60);
 /// Kafka's default, for a user who may not read the configs.
 const DELIVERY_LIMIT_DEFAULT: i16 = 5;
 const LETTER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Letters have more headers than their records and no compression, so they need more than the default of 1 MiB.
+const LETTER_BYTES_MAX: usize = 8 << 20;
 const TOPIC_LENGTH_MAX: usize = 249;
 /// The source of a config that is set for the group itself.
 const GROUP_SOURCE: i8 = 8;
@@ -65,7 +67,7 @@ impl Setup {
             );
             return Some(problem.with_hint(&format!(
                 "an administrator can create a topic `dlq.NAME` with `{ACCEPTS_LETTERS}=true`, and run \
-                 `headwater config alter --group {group} -c {DEAD_LETTER_TOPIC}=dlq.NAME`"
+                 `headwater config alter --group {group} -c {DEAD_LETTER_TOPIC}=dlq.NAME -c {COPY_RECORD}=true`"
             )));
         }
         (is_new && self.lacks_backoff).then(|| {
@@ -214,13 +216,26 @@ async fn create_dead_letter_topic(admin: &Admin, group: &str) -> Result<String, 
     let legal = |c: char| if c.is_ascii_alphanumeric() || "._".contains(c) { c } else { '-' };
     let name: String =
         prefix.unwrap_or("dlq.").chars().chain(group.chars().map(legal)).take(TOPIC_LENGTH_MAX).collect();
-    let retention = LETTER_RETENTION.as_millis().to_string();
-    let configs = [(ACCEPTS_LETTERS, "true"), ("cleanup.policy", "delete"), ("retention.ms", &retention)];
+    let (retention, size) = (LETTER_RETENTION.as_millis().to_string(), LETTER_BYTES_MAX.to_string());
+    let configs = [
+        (ACCEPTS_LETTERS, "true"),
+        ("cleanup.policy", "delete"),
+        ("retention.ms", &retention),
+        ("max.message.bytes", &size),
+    ];
     let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let topic = NewTopic { name: name.clone(), partitions: Some(1), configs, ..NewTopic::default() };
     let Some(Err(error)) = admin.create_topics(&[topic], false).await?.remove(&name) else { return Ok(name) };
     match Configs::read(admin, Destination::Any, &ConfigResource::Topic(name.clone())).await {
         Ok(existing) if existing.value(ACCEPTS_LETTERS) == Some("true") => Ok(name),
+        // The broker checks the topic for a user who may not read its configs.
+        Err(denied) if denied.is_authorization() && error.is(ErrorCode::TopicAlreadyExists) => {
+            let group = ConfigResource::Group(group.to_owned());
+            alter(admin, &group, &[(DEAD_LETTER_TOPIC, name.clone())], true)
+                .await
+                .map(|()| name)
+                .or(Err(error))
+        }
         // Another worker has just created it.
         Err(unknown) if unknown.retriable() && error.is(ErrorCode::TopicAlreadyExists) => Err(unknown),
         _ => Err(error),
