@@ -305,8 +305,8 @@ class Sqlite(Database):
         return is_value or "too many columns" in str(error)
 
     def is_conflict(self, error: Exception) -> bool:
-        # Python 3.10 does not expose SQLite's error codes.
-        return isinstance(error, sqlite3.IntegrityError) and str(error).startswith("UNIQUE constraint failed")
+        conflicts = ("SQLITE_CONSTRAINT_UNIQUE", "SQLITE_CONSTRAINT_PRIMARYKEY", "SQLITE_CONSTRAINT_ROWID")
+        return isinstance(error, sqlite3.IntegrityError) and error.sqlite_errorname in conflicts
 
     def holds_numbers(self, kind: str) -> bool:
         # These are SQLite's rules of type affinity.

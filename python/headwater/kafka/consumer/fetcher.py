@@ -1,6 +1,5 @@
 """Conversion of Headwater's records to kafka-python's."""
 
-import sys
 from typing import Any, NamedTuple
 
 from headwater._headwater import Record
@@ -37,11 +36,10 @@ def deserialize(convert_key: Converter, convert_value: Converter, record: Record
     try:
         content = (convert_key(topic, headers, key), convert_value(topic, headers, value), headers)
     except Exception as error:
-        if sys.version_info >= (3, 11):
-            error.add_note(
-                f"{topic}-{partition} has a record at offset {offset} that cannot be deserialized; "
-                f"consumer.seek(TopicPartition({topic!r}, {partition}), {offset + 1}) skips it"
-            )
+        error.add_note(
+            f"{topic}-{partition} has a record at offset {offset} that cannot be deserialized; "
+            f"consumer.seek(TopicPartition({topic!r}, {partition}), {offset + 1}) skips it"
+        )
         raise
     origin = (topic, partition, epoch_or_unknown(record.leader_epoch), offset, record.timestamp, record.timestamp_type)
     return ConsumerRecord(*origin, *content, None, *sizes(key, value, headers))
