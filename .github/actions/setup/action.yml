@@ -4,6 +4,10 @@ description: Installs what `make test-all` needs and the Ubuntu runner lacks. Th
 runs:
   using: composite
   steps:
+    # GitHub only promises 14 GB, and the builds for lints, tests and other platforms can need more.
+    - name: Free disk space
+      shell: bash
+      run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup
     - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
       with:
         python-version: "3.11"
