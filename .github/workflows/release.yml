@@ -18,7 +18,18 @@ env:
   TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
 
 jobs:
+  # Reports a tag that does not match the packages before the long tests start.
+  version:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG"
+
   test:
+    needs: version
     uses: ./.github/workflows/test.yml
 
   advisories:
