@@ -29,7 +29,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends netcat-openb
     && install --directory --owner headwater --group root --mode 770 \
         /var/lib/kafka /var/lib/kafka/data /tmp/kafka-logs /tmp/kraft-combined-logs /security
 
-ARG EXTRAS=sql,iceberg,delta,s3
+ARG EXTRAS=sql,iceberg,delta
 # The first command selects the wheel for this platform. Only the extras come from PyPI.
 RUN --mount=type=bind,from=wheel,target=/wheel \
     pip download --no-index --no-deps --only-binary :all: --find-links /wheel --dest /tmp/wheel headwater \
