@@ -16,6 +16,16 @@ has_option --from-env || options+=(--from-env)
 # A fixed port, for the health check.
 has_option '--http|--no-http' || options+=(--http 127.0.0.1:8082)
 
+# The defaults below depend on these values, so their files are read here. Headwater reports a setting with both forms.
+for variable in KAFKA_{LISTENERS,ADVERTISED_LISTENERS,CONTROLLER_QUORUM_BOOTSTRAP_SERVERS,LOG_DIR}; do
+  file=${variable}_FILE
+  if [ -n "${!file:-}" ] && [ -z "${!variable:-}" ]; then
+    value=$(tr -d '\r' <"${!file}")
+    export "$variable=${value:?the file of $file is empty}"
+    unset "$file"
+  fi
+done
+
 if [ -z "${KAFKA_LISTENERS:-}" ] && ! has_option '--config|--listen|-l|listeners'; then
   # The nodes of a cluster find their own addresses.
   if [ -z "${KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS:-}" ] && ! has_option '--join|-j'; then
