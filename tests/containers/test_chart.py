@@ -129,8 +129,8 @@ def test_one_node_grows_to_four_and_shrinks_to_three(
         kubernetes.install(values | {"replicas": 1})
 
 
-def render(settings: str) -> dict[str, Any]:
-    text = run(PROGRAMS / "helm", "template", CHART, f"--set=image.repository=image,{settings}")
+def render(settings: str, *options: str) -> dict[str, Any]:
+    text = run(PROGRAMS / "helm", "template", CHART, f"--set=image.repository=image,{settings}", *options)
     return {manifest["kind"]: manifest for manifest in yaml.safe_load_all(text)}
 
 
@@ -142,6 +142,16 @@ def test_the_pod_monitor_selects_the_nodes_of_this_version() -> None:
     assert monitor["selector"] == nodes["selector"]
     assert {"name": monitor["podMetricsEndpoints"][0]["port"], "containerPort": 8082} in container["ports"]
     assert container["image"] == f"image:{headwater.__version__}"
+
+
+@pytest.mark.parametrize("users", ["User:a;User:b", ["User:a", "User:b"]])
+def test_lists_and_large_numbers_keep_their_meaning(users: object) -> None:
+    backup = {"enabled": True, "location": "s3://a", "args": ["--rate", 50_000_000]}
+    values = json.dumps({"config": {"super.users": users}, "backup": backup})
+    manifests = render("security.tlsSecret=b,security.usersSecret=c", f"--set-json={values}")
+    assert ";User:a;User:b\n" in manifests["ConfigMap"]["data"]["server.properties"]
+    (container,) = manifests["Deployment"]["spec"]["template"]["spec"]["containers"]
+    assert container["args"] == ["s3://a", "--rate", "50000000"]
 
 
 @pytest.mark.parametrize(

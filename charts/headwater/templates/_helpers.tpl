@@ -44,7 +44,7 @@ listener.name.nodes.ssl.client.auth=required
 ssl.truststore.location=/etc/headwater/tls/ca.crt
 sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256,PLAIN
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users=User:admin;User:{{ .Values.security.nodeSubject }}{{ with get .Values.config "super.users" }};{{ . }}{{ end }}
+super.users=User:admin;User:{{ .Values.security.nodeSubject }}{{ with get .Values.config "super.users" }};{{ join ";" . }}{{ end }}
 {{- end }}
 {{- with .Values.topics }}
 headwater.initial.topics=

@@ -28,7 +28,10 @@ spec:
         - name: backup
           {{- include "headwater.container" . | nindent 10 }}
           command: [bash, -euc, '. /etc/headwater/config/client.sh; exec headwater backup --follow "$@"', backup]
-          args: {{ prepend $backup.args $backup.location | toStrings | toJson }}
+          args:
+            {{- range prepend $backup.args $backup.location }}
+            - {{ include "headwater.value" . | quote }}
+            {{- end }}
           env:
             - {name: HEADWATER_BOOTSTRAP, value: "{{ include "headwater.host" . }}:9092"}
             {{- if .Values.security.tlsSecret }}
