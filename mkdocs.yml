@@ -121,6 +121,7 @@ nav:
   - Guides:
       - guides/index.md
       - Write applications:
+          - Topics, retention and large messages: guides/topics.md
           - Consumer groups, lag and offsets: guides/consumer-groups.md
           - Work queues, retries and dead letters: guides/queues.md
           - Transactions and exactly-once: guides/transactions.md
