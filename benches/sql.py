@@ -16,7 +16,7 @@ import tempfile
 import time
 import timeit
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import headwater
@@ -42,7 +42,7 @@ def fill(broker: headwater.Broker, topic: str, values: list[bytes], count: int) 
         for first in range(0, count, len(values)):
             some = times[first : first + len(values)]
             producer.produce_many(topic, values[: len(some)], timestamps=list(some))
-    return datetime.fromtimestamp(end_ms / 1000 - 60, timezone.utc)
+    return datetime.fromtimestamp(end_ms / 1000 - 60, UTC)
 
 
 def compare_fields(server: str) -> None:

@@ -13,7 +13,7 @@ Prints:
 """
 
 import random
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import headwater
 import polars as pl
@@ -35,7 +35,7 @@ price, time, url = pl.col("price"), pl.col("time"), pl.col("url")
 def generate(events, per_second=10):
     """Returns the rows of each topic. 50 events have 1 person, 3 auctions, 46 bids."""
     draw = random.Random(1)
-    start = datetime(2024, 5, 1, 23, 59, tzinfo=timezone.utc)
+    start = datetime(2024, 5, 1, 23, 59, tzinfo=UTC)
     people, auctions, bids = [], [], []
 
     def recent(rows):

@@ -1,6 +1,6 @@
 """Checks the exercises of 07-log-to-lake.ipynb."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import headwater
 import polars as pl
@@ -8,7 +8,7 @@ from course import check
 
 
 def exercise_1(departures, quarter):
-    start, end = (datetime(2013, 2, d, tzinfo=timezone.utc) for d in (14, 15))
+    start, end = (datetime(2013, 2, d, tzinfo=UTC) for d in (14, 15))
     right = int(((quarter["time"] >= start) & (quarter["time"] < end)).sum())
     check(
         "it is a number",

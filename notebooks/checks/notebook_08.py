@@ -1,6 +1,6 @@
 """Checks the exercises of 08-your-own-kafka.ipynb."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import headwater
 import polars as pl
@@ -21,7 +21,7 @@ def exercise_1(sizes, topic, admin, january):
 
 
 def exercise_2(report, target, january):
-    start, end = datetime(2013, 1, 31, tzinfo=timezone.utc), datetime(2013, 2, 1, tzinfo=timezone.utc)
+    start, end = datetime(2013, 1, 31, tzinfo=UTC), datetime(2013, 2, 1, tzinfo=UTC)
     right = int(((january["time"] >= start) & (january["time"] < end)).sum())
     check(
         "it is a report",

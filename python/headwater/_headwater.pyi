@@ -3,9 +3,7 @@ from contextlib import AbstractContextManager
 from datetime import date, datetime
 from os import PathLike
 from types import TracebackType
-from typing import Any, Literal, Protocol, TypeAlias, TypeVar, final
-
-from typing_extensions import Self
+from typing import Any, Literal, Protocol, Self, TypeAlias, TypeVar, final
 
 from headwater._console import ConsoleLink
 from headwater._durations import Duration

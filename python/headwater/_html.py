@@ -7,7 +7,7 @@ the page, so light and dark themes both work. No style sheets, scripts or images
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from headwater._headwater import Broker, Record, RecordMetadata
@@ -22,7 +22,7 @@ _LINE = "1px solid rgba(128,128,128,.35)"
 _TABLE = "border-collapse:collapse;color:inherit;background:transparent;font-size:90%"
 _CELL = f"padding:.2em .7em;border:{_LINE};text-align:left;vertical-align:top;color:inherit;background:transparent"
 _NUMBER = _CELL.replace("text-align:left", "text-align:right;font-variant-numeric:tabular-nums")
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Markup(str):

@@ -9,7 +9,7 @@ from headwater._headwater import Record, ShareConsumer
 from headwater.errors import ConfigError, MisuseError
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 _GROUP_CONFIGS = ("isolation.level", "session.timeout.ms", "heartbeat.interval.ms")
 _INSTEAD = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import headwater
@@ -87,7 +87,7 @@ def test_offset_lookups(target: Target, topic: str) -> None:
     first, second, third = (headwater.TopicPartition(topic, n) for n in range(3))
     with headwater.Producer(target) as producer:
         producer.produce_many(topic, ["v"] * 10, partition=0, timestamps=range(1_000, 1_010))
-    moment = datetime.fromtimestamp(1.004, timezone.utc)
+    moment = datetime.fromtimestamp(1.004, UTC)
     assert admin.list_offsets([first, second], at="@1004") == {first: 4, second: None}
     assert admin.list_offsets([first], at=moment) == {first: 4}
     assert admin.list_offsets([first], at="max_timestamp") == {first: 9}

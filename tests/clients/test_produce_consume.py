@@ -290,7 +290,7 @@ def test_pause_and_resume(target: Target, topic: str) -> None:
 
 
 def test_timestamps_are_milliseconds_or_datetimes(target: Target, topic: str) -> None:
-    time = dt.datetime(2013, 1, 1, tzinfo=dt.timezone.utc)
+    time = dt.datetime(2013, 1, 1, tzinfo=dt.UTC)
     time_ms = 1_356_998_400_000
     with headwater.Producer(target) as producer:
         producer.produce(topic, "0", partition=0, timestamp=time)

@@ -2,7 +2,7 @@
 
 import random
 from contextlib import closing
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import headwater
@@ -75,7 +75,7 @@ def test_a_row_from_the_future_hides_no_others_in_sqlite(sqlite, now, future, se
 def test_no_row_is_lost_when_the_clocks_go_back(sqlite, monkeypatch):
     sqlite("create table t (id integer primary key, at text)")
     poll, sent = Polls(sqlite, time_zone="Europe/Berlin"), []
-    now = datetime(2025, 10, 25, 23, 50, tzinfo=timezone.utc).timestamp()
+    now = datetime(2025, 10, 25, 23, 50, tzinfo=UTC).timestamp()
     monkeypatch.setattr(clock, "time", SimpleNamespace(time=lambda: now))
     for local in ("01:50", "02:30", "02:10", "02:50"):
         sqlite(f"insert into t (at) values ('2025-10-26 {local}:00')")
@@ -86,7 +86,7 @@ def test_no_row_is_lost_when_the_clocks_go_back(sqlite, monkeypatch):
 
 def test_postgres_holds_back_the_hour_that_will_be_repeated(pg):
     # A zone whose summer time ends in half an hour.
-    end = datetime.now(timezone.utc) + timedelta(minutes=90)
+    end = datetime.now(UTC) + timedelta(minutes=90)
     day = end.timetuple().tm_yday - 1
     pg(f"alter database {pg.name} set timezone = 'WIN0SUM,{(day - 100) % 365},{day}/{end:%H:%M}'")
     pg("create table t (id int primary key, at timestamp)")

@@ -7,7 +7,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -81,7 +81,7 @@ def test_a_start_inside_a_batch_under_another_name_in_the_same_cluster(source: B
 
 
 def test_one_line_gives_a_broker_with_the_records_of_one_day(source: Broker, target: Broker) -> None:
-    day = datetime.now(timezone.utc) - timedelta(days=9)
+    day = datetime.now(UTC) - timedelta(days=9)
     Admin(source).create_topic("old", config={"retention.ms": -1})
     for days in (-1, 0, 1):
         write(source, 2, "old", timestamp=day + timedelta(days=days, hours=1))

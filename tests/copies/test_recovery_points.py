@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import headwater
@@ -125,7 +125,7 @@ def test_a_restore_to_a_time(kind: str, source: str, target: str, tmp_path: Path
         headwater.backup(tmp_path, source)
         offset = offset_of_group(source)
         until(lambda: offset_of_group(source) > offset + 20)
-        moment = datetime.now(timezone.utc)
+        moment = datetime.now(UTC)
         headwater.backup(tmp_path, source)
     warnings = str(headwater.restore(tmp_path, target, topics="*", at=moment).warnings)
     assert ("may repeat" in warnings) == (kind == "kafka")

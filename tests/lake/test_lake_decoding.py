@@ -6,7 +6,7 @@ import json
 import re
 import warnings
 from collections.abc import Callable
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -101,7 +101,7 @@ def test_change_events_by_the_day_of_the_change(directory: Lake) -> None:
         for event in events:
             producer.produce(directory.topic, json.dumps(event), partition=0)
     directory.export(envelope="debezium", partition_by="__source_ts_ms", commit_records=5)
-    times = [datetime.fromtimestamp(event["payload"]["source"]["ts_ms"] / 1000, timezone.utc) for event in events]
+    times = [datetime.fromtimestamp(event["payload"]["source"]["ts_ms"] / 1000, UTC) for event in events]
     assert directory.polars().sort("__offset").collect()["record_source_ts_ms_day"].to_list() == [
         at.date() for at in times
     ]

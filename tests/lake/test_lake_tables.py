@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -93,7 +93,7 @@ def test_late_records_join_their_day(local: Lake) -> None:
     local.export(merge=True)
     assert local.column("record_timestamp_day") == [date(2026, 3, day) for day in (1, 2, 3, 1, 2, 3, 4, 1)]
     assert lake.describe(local.to).files == 4
-    midnight = datetime(2026, 3, 1, tzinfo=timezone.utc)
+    midnight = datetime(2026, 3, 1, tzinfo=UTC)
     for condition in (pl.col("record_timestamp_day") == midnight.date(), pl.col("__timestamp") == midnight):
         assert sorted(local.polars().filter(condition).collect()["n"]) == [0, 3, 7]
 
@@ -217,7 +217,7 @@ def test_iceberg_keeps_a_bounded_history(new_lake: Callable[..., Lake], monkeypa
 
 
 def test_avro_with_two_schema_versions(local: Lake) -> None:
-    noon = datetime(2026, 3, 1, 12, tzinfo=timezone.utc)
+    noon = datetime(2026, 3, 1, 12, tzinfo=UTC)
     first = pa.table({"n": pa.array([0], pa.int32()), "at": [noon]})
     second = pa.table({"n": [2**40], "at": [noon], "price": [Decimal("1.25")]})
     for rows in (first, second):
@@ -315,7 +315,7 @@ def test_types_that_not_every_reader_has(directory: Lake) -> None:
         "large_list<byte>": ([1], [1], "list<element: int32>"),
         "timestamp[ms, tz=Asia/Tokyo]": (
             "1970-01-01T09:00:00",
-            datetime.fromtimestamp(0, timezone.utc),
+            datetime.fromtimestamp(0, UTC),
             "timestamp[us, tz=UTC]",
         ),
     }

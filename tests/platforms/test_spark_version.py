@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import headwater
 import pytest
-import tomllib
 from support import REPOSITORY
 
 CONNECTOR = REPOSITORY / "spark-connector"

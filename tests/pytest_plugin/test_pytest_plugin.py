@@ -3,11 +3,11 @@
 import subprocess
 import sys
 import threading
+import tomllib
 from pathlib import Path
 
 import headwater
 import pytest
-import tomllib
 from headwater.testing import fresh_topic, wait_for_records
 
 pytestmark = pytest.mark.strict_warnings

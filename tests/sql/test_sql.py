@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +34,7 @@ from support.apache_kafka import Kafka
 
 pytestmark = pytest.mark.strict_warnings
 
-BEGIN = datetime(2024, 1, 1, tzinfo=timezone.utc)
+BEGIN = datetime(2024, 1, 1, tzinfo=UTC)
 BEGIN_MS = int(BEGIN.timestamp() * 1000)
 EVENT = {"before": None, "after": {"id": 1}, "source": {"ts_ms": 5}, "op": "c"}
 OFFSET, PARTITION, TIME = map(pl.col, ("__offset", "__partition", "__timestamp"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter, defaultdict
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -152,7 +152,7 @@ def test_a_join_without_a_time_limit_keeps_the_memory_limit() -> None:
 
 
 def quarter_hours(day: str) -> list[int]:
-    middle = int(datetime.fromisoformat(day).replace(tzinfo=timezone.utc).timestamp())
+    middle = int(datetime.fromisoformat(day).replace(tzinfo=UTC).timestamp())
     return [1000 * (middle + 900 * n) for n in range(-900, 900)]
 
 

@@ -6,7 +6,7 @@ import ast
 import random
 from collections import defaultdict
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from xml.etree import ElementTree
@@ -128,7 +128,7 @@ def test_a_state_of_many_runs() -> None:
 
 def test_only_closed_windows_are_final() -> None:
     counts = streams.Job("test").stream("in", "v long", key="k").window("1h").agg(n=streams.count())
-    times = [datetime(2013, 1, 1, hour, tzinfo=timezone.utc) for hour in (5, 6)]
+    times = [datetime(2013, 1, 1, hour, tzinfo=UTC) for hour in (5, 6)]
     rows = pl.DataFrame({"k": "a", "v": 1, "__timestamp": times})
     assert counts.test(rows, close_windows=False).rows() == [("a", *times, 1)]
 
@@ -223,7 +223,7 @@ def test_the_picture_shows_every_step() -> None:
 
 
 def test_the_text_in_stored_state_is_fixed() -> None:
-    time = datetime(1970, 1, 2, tzinfo=timezone.utc)
+    time = datetime(1970, 1, 2, tzinfo=UTC)
     rows = pl.DataFrame([{"a": 2.0, "b": time, "c": {"d": ["é\n"], "e": True}, "f": Decimal("1.50"), "g": b"\xff"}])
     assert describe_columns(rows.schema) == (
         "`a` float64, `b` timestamp(us, UTC), `c` struct<`d` list<string>, `e` boolean>, `f` decimal(38, 2), `g` binary"

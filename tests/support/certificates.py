@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import struct
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -37,7 +37,7 @@ def issue(
     folder: Path, name: str, *extensions: Any, by: str = "ca", days: int = 2, starts_in: int = -2, key: Any = None
 ) -> None:
     """Writes `NAME.key`, `NAME.crt`, and `NAME.pem` with both. The certificate expires in `days`."""
-    key, now = key or ec.generate_private_key(ec.SECP256R1()), datetime.now(timezone.utc)
+    key, now = key or ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
     text = key.private_bytes(Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     (folder / f"{name}.key").write_bytes(text)
     signer = read_key(folder, by)

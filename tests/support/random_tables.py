@@ -93,7 +93,7 @@ def _plain(value: Any, kind: pa.DataType) -> Any:
     elif pa.types.is_decimal256(kind):
         value = Decimal(value)
     elif isinstance(value, dt.datetime) and value.tzinfo:
-        value = value.astimezone(dt.timezone.utc)
+        value = value.astimezone(dt.UTC)
     return value
 
 

@@ -59,7 +59,7 @@ def test_all_columns(target: Target, filled: str) -> None:
     assert row["key"] == b"5"
     assert row["value"] == b"value 5"
     assert (row["topic"], row["partition"], row["offset"], row["timestamp_type"]) == (filled, 2, 1, 0)
-    assert row["timestamp"] == dt.datetime.fromtimestamp(1_000.005, dt.timezone.utc)
+    assert row["timestamp"] == dt.datetime.fromtimestamp(1_000.005, dt.UTC)
     assert row["headers"] == [{"key": "n", "value": b"5"}, {"key": "n", "value": None}]
     assert rows[6]["key"] is None
     assert rows[9]["value"] is None
@@ -74,7 +74,7 @@ def test_ranges_partitions_and_columns(target: Target, filled: str) -> None:
     assert offsets(start=10, end=12) == [(p, o) for p in range(3) for o in (10, 11)]
     assert offsets(partitions=[2, 0], start=998) == [(2, 998), (2, 999), (0, 998), (0, 999)]
     assert offsets(start={0: 999, 1: 1_000, 2: 1_000}) == [(0, 999)]
-    moment = dt.datetime.fromtimestamp(1_002.995, dt.timezone.utc)
+    moment = dt.datetime.fromtimestamp(1_002.995, dt.UTC)
     assert offsets(start=moment) == [(0, 999), (1, 998), (1, 999), (2, 998), (2, 999)]
     assert len(offsets(end=moment)) == 2_995
 

@@ -18,7 +18,7 @@ from support.protos import message_class
 
 pytestmark = pytest.mark.strict_warnings
 
-EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.timezone.utc)
+EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 
 
 @pytest.fixture

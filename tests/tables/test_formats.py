@@ -22,7 +22,7 @@ from support.protos import message_class
 
 pytestmark = pytest.mark.strict_warnings
 
-UTC = dt.timezone.utc
+UTC = dt.UTC
 PLACE = {"type": "record", "name": "Place", "fields": [{"name": "city", "type": "string"}]}
 FIRST = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]}
 SECOND = FIRST | {"fields": [{"name": "to", "type": ["null", PLACE], "default": None}, {"name": "id", "type": "long"}]}

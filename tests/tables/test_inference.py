@@ -20,7 +20,7 @@ pytestmark = pytest.mark.strict_warnings
 
 Target = headwater.Broker | str
 JSON: dict[str, Any] = {"value_format": "json", "columns": ["__fields"]}
-UTC = dt.timezone.utc
+UTC = dt.UTC
 
 
 def fill(broker: headwater.Broker, topic: str, values: list[Any], day: int = 1) -> None:

@@ -21,7 +21,7 @@ from headwater._query.scan import source_of
 from headwater._scan.source import TopicSource
 
 pytestmark = [pytest.mark.strict_warnings, pytest.mark.filterwarnings("error::RuntimeWarning")]
-UTC = dt.timezone.utc
+UTC = dt.UTC
 
 
 class Subject:

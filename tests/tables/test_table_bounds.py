@@ -20,7 +20,7 @@ import pytest
 pytestmark = pytest.mark.strict_warnings
 
 Target = headwater.Broker | str
-MARCH_1 = dt.datetime(2026, 3, 1, tzinfo=dt.timezone.utc)
+MARCH_1 = dt.datetime(2026, 3, 1, tzinfo=dt.UTC)
 DAY = dt.timedelta(days=1)
 
 

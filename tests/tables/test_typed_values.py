@@ -20,7 +20,7 @@ import pytest
 pytestmark = pytest.mark.strict_warnings
 
 Target = headwater.Broker | str
-UTC = dt.timezone.utc
+UTC = dt.UTC
 COUNT = 3_000
 DDL = "carrier string, delay long, distance double, cancelled boolean, departure timestamp"
 

@@ -5,11 +5,11 @@ import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import headwater
 import pytest
-import tomllib
 from support import REPOSITORY
 from wheel.wheelfile import WheelFile
 

@@ -23,7 +23,7 @@ from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutErr
 
 if TYPE_CHECKING:
     # In the standard library from Python 3.11 on; the wheel does not depend on the package.
-    from typing_extensions import Self
+    from typing import Self
 
 _by_directory: weakref.WeakValueDictionary[Path, Nodes] = weakref.WeakValueDictionary()
 _opening = threading.Lock()

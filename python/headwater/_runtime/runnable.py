@@ -22,7 +22,7 @@ from headwater._runtime.worker import Goal, Worker
 from headwater.errors import ClosedError, DataLossError, TimedOutError
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 W = TypeVar("W", bound=Worker)
 

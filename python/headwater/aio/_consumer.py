@@ -21,7 +21,7 @@ from headwater.aio._loop import run
 from headwater.errors import MisuseError
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 CLOSE_SECONDS = 30.0
 

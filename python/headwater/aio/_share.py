@@ -13,7 +13,7 @@ from headwater.aio._client import Client, awaited, immediate, serializers
 from headwater.aio._loop import run
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 class ShareConsumer(Client):

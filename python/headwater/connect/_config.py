@@ -6,11 +6,10 @@ import dataclasses
 import os
 import pkgutil
 import re
+import tomllib
 from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
-
-import tomllib
 
 from headwater._durations import Duration, seconds
 from headwater.connect._connector import Connector

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from functools import partial
 from os import PathLike
 from typing import Any, Literal, NamedTuple
@@ -108,7 +108,7 @@ class BackupDescription(NamedTuple):
     @property
     def time(self) -> datetime:
         """`time_ms` as a date and time in UTC."""
-        return datetime.fromtimestamp(self.time_ms / 1000, timezone.utc)
+        return datetime.fromtimestamp(self.time_ms / 1000, UTC)
 
     def _repr_html_(self) -> str:
         rows = [(one.topic, len(one.partitions), one.records, _html.size(one.size_bytes)) for one in self.topics]

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -36,7 +36,7 @@ class Clock:
         self._oid = database.execute(f"select {self._column} from {quote_table(table)} limit 0").description[0][1]
         if not isinstance(database, Postgres):
             try:
-                self._rules = ZoneInfo(zone) if zone else timezone.utc
+                self._rules = ZoneInfo(zone) if zone else UTC
             except (LookupError, ValueError, OSError):
                 raise ConfigError("unknown `time_zone`", hint='use a name such as "Europe/Berlin"') from None
         elif zone and self._oid not in (_TIMESTAMP, _DATE):
@@ -64,7 +64,7 @@ class Clock:
         coming = [now, *(now - now % 60 + 60 * minutes for minutes in range(1, _AHEAD_MINUTES))]
         local = min(datetime.fromtimestamp(each, self._rules).replace(tzinfo=None) for each in coming)
         limit = f"case when substr({column}, 12) glob '*[Z+-]*' then {MARK} else {MARK} end"
-        utc = datetime.fromtimestamp(now, timezone.utc)
+        utc = datetime.fromtimestamp(now, UTC)
         return f"julianday({column}) <= julianday({limit})", [utc.isoformat(), local.isoformat()]
 
     def _in_postgres(self, database: Postgres) -> tuple[str, list[Any]]:
