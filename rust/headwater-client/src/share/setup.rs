@@ -228,14 +228,8 @@ async fn create_dead_letter_topic(admin: &Admin, group: &str) -> Result<String, 
     let Some(Err(error)) = admin.create_topics(&[topic], false).await?.remove(&name) else { return Ok(name) };
     match Configs::read(admin, Destination::Any, &ConfigResource::Topic(name.clone())).await {
         Ok(existing) if existing.value(ACCEPTS_LETTERS) == Some("true") => Ok(name),
-        // The broker checks the topic for a user who may not read its configs.
-        Err(denied) if denied.is_authorization() && error.is(ErrorCode::TopicAlreadyExists) => {
-            let group = ConfigResource::Group(group.to_owned());
-            alter(admin, &group, &[(DEAD_LETTER_TOPIC, name.clone())], true)
-                .await
-                .map(|()| name)
-                .or(Err(error))
-        }
+        // The user may not check it. If it takes no letters, records wait for them, which is better than dropping them.
+        Err(denied) if denied.is_authorization() && error.is(ErrorCode::TopicAlreadyExists) => Ok(name),
         // Another worker has just created it.
         Err(unknown) if unknown.retriable() && error.is(ErrorCode::TopicAlreadyExists) => Err(unknown),
         _ => Err(error),

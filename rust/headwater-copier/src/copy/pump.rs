@@ -15,7 +15,7 @@ use futures_util::future::select_all;
 use headwater_client::mirror::{Append, Appended, Change, Gap, PartitionChange, StopKind, Stopped};
 use headwater_client::{ClientError, ErrorCode};
 use headwater_error::{Explain, Explanation};
-use headwater_record::{BatchHeader, TopicPartition, batches};
+use headwater_record::{BatchHeader, TopicPartition};
 use tokio::time::Instant;
 
 use super::Context;
