@@ -18,11 +18,11 @@ def topics(server: Server, *options: str) -> dict[str, Any]:
 
 def test_variables_override_the_file_and_options_override_both(tmp_path: Path) -> None:
     file = tmp_path / "server.properties"
-    file.write_text("listeners=PLAINTEXT://127.0.0.1:0\nnum.partitions=2\n")
+    file.write_text("listeners=PLAINTEXT://127.0.0.1:0\nnum.partitions=2\nnum.io.threads=invalid\n")
     variables = ["env", "KAFKA_NUM_PARTITIONS=3", "KAFKA_HEADWATER_INITIAL_TOPICS=other", "KAFKA_HEAP_OPTS=-Xmx1g"]
     for count, options in [(2, ["--no-http"]), (3, FROM_ENV)]:
-        data = tmp_path / str(count)
-        with Server(data, "headwater.initial.topics=a", config_file=file, run_with=variables, http=options) as server:
+        data, settings = tmp_path / str(count), ["headwater.initial.topics=a", "num.io.threads=4"]
+        with Server(data, *settings, config_file=file, run_with=variables, http=options) as server:
             assert topics(server) == {"a": (count, 1)}
         assert ("warning: ignoring" in server.log_text()) == (options != FROM_ENV)
 

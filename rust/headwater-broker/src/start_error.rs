@@ -25,7 +25,7 @@ pub enum StartError {
     Metadata(#[from] OpenError),
     /// The metadata was deleted, or Apache Kafka wrote the data directory.
     #[error(
-        "{} contains partitions, but no metadata in `{METADATA_DIRECTORY}`: restore that folder, or start with an empty data directory",
+        "{} contains partitions, but no metadata in `{METADATA_DIRECTORY}`: restore that folder, or start with an empty data directory. If Apache Kafka wrote this one, copy its topics with `headwater clone`",
         path.display()
     )]
     NoMetadata {

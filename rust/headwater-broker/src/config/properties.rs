@@ -70,7 +70,12 @@ impl BrokerConfig {
     ) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
         let mut config = BrokerConfig::new(PathBuf::new());
         let mut unknown = Vec::new();
-        for (key, value) in pairs {
+        let pairs = Vec::from_iter(pairs);
+        for (index, (key, value)) in pairs.iter().enumerate() {
+            // A value that is overridden does not have to be valid.
+            if pairs[index + 1..].iter().any(|(later, _)| later.as_ref() == key.as_ref()) {
+                continue;
+            }
             match config.put(key.as_ref(), value.as_ref()) {
                 Err(ConfigError::Unknown(key)) => unknown.push(key),
                 other => other?,
