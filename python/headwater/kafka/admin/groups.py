@@ -18,7 +18,7 @@ _PARTITION_ERRORS = ("GROUP_SUBSCRIBED_TO_TOPIC", "TOPIC_AUTHORIZATION_FAILED", 
 _MEMBER_ERRORS = ("UNKNOWN_MEMBER_ID", "FENCED_INSTANCE_ID")
 
 
-class GroupState(str, Enum):
+class GroupState(str, Enum):  # noqa: UP042 (kafka-python prints the names, not the values)
     """The state of a group."""
 
     UNKNOWN = "Unknown"
@@ -31,7 +31,7 @@ class GroupState(str, Enum):
     RECONCILING = "Reconciling"
 
 
-class GroupType(str, Enum):
+class GroupType(str, Enum):  # noqa: UP042 (kafka-python prints the names, not the values)
     """The protocol of a group."""
 
     UNKNOWN = "Unknown"
