@@ -208,7 +208,8 @@ def test_a_queue_continues_at_its_start(source: headwater.Broker, target: headwa
         admin.alter_group_offsets("workers", {("t", 0): 2})
     headwater.backup(tmp_path, source)
     assert warnings(headwater.restore(tmp_path, target)) == (
-        "the share group `workers` gets all records after its start offsets, even finished ones",
+        "the share group `workers` gets all records after its start offsets, even finished ones; "
+        "its first redrive sends back all its dead letters, even those that were sent back before",
     )
     with headwater.Admin(target) as admin, headwater.ShareConsumer(target, "t", group="workers") as consumer:
         assert next(iter(consumer)).value == b"c"
