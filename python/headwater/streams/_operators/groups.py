@@ -27,7 +27,7 @@ from headwater.streams._operators.rows import (
     record_key,
     storable,
 )
-from headwater.streams._operators.store import BUCKET, ID, UNTIL, Store, with_new_ids
+from headwater.streams._operators.store import BUCKET, ID, UNTIL, Store, id_in, with_new_ids
 from headwater.streams._operators.summaries import Summary
 from headwater.streams._operators.windows import BOUNDS, COPIES_MAX, WINDOW_END, WINDOW_START, Window
 
@@ -203,7 +203,7 @@ class Sessions(Grouping):
 
     def _stored(self, merged: pl.DataFrame) -> pl.DataFrame:
         rows = merged.with_columns(self._bucket(), self._until)
-        return rows.with_columns(pl.format("{}#{}", BUCKET, WINDOW_START).alias(ID))
+        return rows.with_columns(id_in(BUCKET, WINDOW_START).alias(ID))
 
 
 class Subtraction(Grouping):

@@ -21,10 +21,15 @@ _RUN_ROWS_MIN = 1024
 _STRING_VIEW_BYTES = 16
 
 
+def id_in(bucket: str, suffix: str | pl.Expr) -> pl.Expr:
+    """Returns the ids of rows with a bucket. `pl.format` would panic if a filter has left an empty chunk."""
+    return pl.concat_str(bucket, suffix, separator="#")
+
+
 def with_new_ids(rows: pl.DataFrame) -> pl.DataFrame:
     """Gives rows with a bucket their ids. Offsets cannot be ids, because one record can become several equal rows."""
     suffix = secrets.token_hex(8) + pl.int_range(pl.len()).cast(pl.String)
-    return rows.with_columns(pl.format("{}#{}", BUCKET, suffix).alias(ID))
+    return rows.with_columns(id_in(BUCKET, suffix).alias(ID))
 
 
 class _Run:

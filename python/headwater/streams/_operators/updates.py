@@ -14,7 +14,7 @@ import polars as pl
 
 from headwater.streams._operators.node import Node, Step
 from headwater.streams._operators.rows import END, RESULT, TIME, identity
-from headwater.streams._operators.store import BUCKET, ID, UNTIL
+from headwater.streams._operators.store import BUCKET, ID, UNTIL, id_in
 
 
 def destinations(rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
@@ -23,7 +23,7 @@ def destinations(rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
     place = identity(rows.schema, columns).str.replace_all("#", r"\u0023", literal=True)
     # The result of a window is final when the watermark has passed its time. Other updates have no time.
     until = pl.col(TIME).fill_null(END) + 1
-    hidden = {BUCKET: pl.col(RESULT), ID: pl.format("{}#{}", RESULT, place), UNTIL: until}
+    hidden = {BUCKET: pl.col(RESULT), ID: id_in(RESULT, place), UNTIL: until}
     return rows.drop_nulls(RESULT).select(*columns, **hidden).unique(ID)
 
 
