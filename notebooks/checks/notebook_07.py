@@ -15,7 +15,7 @@ def exercise_1(departures, quarter):
         isinstance(departures, int),
         "scan a range of times, and count its rows",
     )
-    check("it is one day", departures < 2000, "give both start= and end=: datetime(2013, 2, 14, tzinfo=timezone.utc)")
+    check("it is one day", departures < 2000, "give both start= and end=: datetime(2013, 2, 14, tzinfo=UTC)")
     check("it is that day", departures == right, "from 14 February 0:00 to 15 February 0:00, in UTC")
 
 
