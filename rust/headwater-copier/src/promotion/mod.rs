@@ -58,8 +58,7 @@ pub async fn promote(
     }
     let changes =
         Vec::from_iter(topic_config.clone().into_iter().map(|(key, value)| ConfigChange::Set(key, value)));
-    let mut pending = mirrors.clone();
-    pending.retain(|_, one| one.mirror.state == MirrorState::Mirroring);
+    let pending = pending(&mirrors);
     for topic in pending.values().flat_map(|one| one.status().stopped_topics) {
         job.warn(format!(
             "`{topic}` was not copied, so groups that write to it may be ahead of their results"
@@ -82,9 +81,6 @@ pub async fn promote(
             ..Report::default()
         },
     };
-    if beyond == Some(Beyond::Discard) && !pending.is_empty() {
-        Box::pin(forced::rewind_groups(target, &pending, job)).await;
-    }
     make_writable(target, &mirrors, beyond, &options, job).await?;
     let mut promoted = describe(target, &Vec::from_iter(mirrors.keys().cloned())).await?;
     let mut report = Report { topics: Report::of(&promoted).topics, ..copied };
@@ -132,13 +128,16 @@ pub(crate) async fn make_writable(
     job: &Job,
 ) -> Result<()> {
     job.update(|progress| progress.state = "promoting");
-    for description in mirrors.values() {
-        if description.mirror.state == MirrorState::Mirroring {
-            Box::pin(retention::check(target, &description.mirror, options, job)).await?;
-        }
+    let pending = pending(mirrors);
+    for description in pending.values() {
+        Box::pin(retention::check(target, &description.mirror, options, job)).await?;
     }
     if job.stopping().is_cancelled() {
         return Err(Error::Interrupted);
+    }
+    // Before the promotion, so that a crash in between makes groups repeat records instead of skipping them.
+    if beyond == Some(Beyond::Discard) && !pending.is_empty() {
+        Box::pin(forced::rewind_groups(target, &pending, job)).await;
     }
     if let Some(first) = mirrors.values().next() {
         let topics = mirrors.values().map(|one| one.mirror.topic_id).collect();
@@ -157,6 +156,13 @@ pub(crate) async fn make_writable(
         }
     }
     Ok(())
+}
+
+/// Returns the mirrors whose promotion has not begun.
+fn pending(mirrors: &Mirrors) -> Mirrors {
+    let mut pending = mirrors.clone();
+    pending.retain(|_, one| one.mirror.state == MirrorState::Mirroring);
+    pending
 }
 
 fn warn_of_aborted(mirror: &Mirror, job: &Job) {
