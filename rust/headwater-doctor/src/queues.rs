@@ -58,8 +58,9 @@ pub(crate) async fn check(
 
 fn given_up(group: &GroupLag, now_ms: i64) -> Option<Finding> {
     let (id, counts) = (&group.id, group.given_up()?);
+    let quoted = shlex::try_quote(id).unwrap_or("GROUP".into());
     let remedies = [
-        (counts.dead_letters, format!("fix the cause, and run `headwater group redrive {id}`")),
+        (counts.dead_letters, format!("fix the cause, and run `headwater group redrive {quoted}`")),
         (counts.dropped, format!("set `{DEAD_LETTER_TOPIC}` for the group to keep such records")),
         (counts.removed, "add workers, or raise the retention of the topic".to_owned()),
     ];

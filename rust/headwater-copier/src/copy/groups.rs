@@ -209,6 +209,8 @@ fn is_copied(context: &Context<'_>, target: &TopicPartition, offset: i64) -> boo
 
 /// Returns the commands that give a group these offsets.
 pub(crate) fn reset_hint(group: &str, offsets: &GroupOffsets) -> String {
+    // Any client can choose a group's name, and an operator pastes these commands into a shell.
+    let group = shlex::try_quote(group).unwrap_or("GROUP".into());
     let mut topics = BTreeMap::<&str, Vec<String>>::new();
     for (name, at) in offsets {
         topics.entry(&name.topic).or_default().push(format!("{}:{}", name.partition, at.offset));

@@ -233,9 +233,5 @@ fn not_written(error: io::Error) -> Failure {
 
 /// Quotes a path for the shell, if necessary.
 fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    match text.chars().all(|character| character.is_alphanumeric() || "/._-".contains(character)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    shlex::try_quote(&path.to_string_lossy()).unwrap_or("PATH".into()).into_owned()
 }
