@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use headwater_client::IsolationLevel::ReadCommitted;
 use headwater_client::mirror::MirrorStatus;
 use headwater_client::{ClientError, GroupMetadata, ProduceRecord, Producer};
-use headwater_copier::{Beyond, Job, Options, Result, Selection, promote, status};
+use headwater_copier::{Beyond, Error, Job, Options, Result, Selection, promote, status};
 use headwater_env::sim::{self, SimEnv};
 use headwater_record::TopicPartition;
 use tokio::time::sleep;
@@ -220,6 +220,12 @@ fn records_beyond_the_point_need_a_decision() {
             sites.target.commit("g", "t", 0, 0).await;
             let read = sites.target.range("results", 0).await.end;
             sites.target.commit("local", "results", 0, read).await;
+            let (job, topics) = (Job::new(&sites.env.clone().into(), false), everything().topics);
+            job.stop();
+            let stopped = promote(&sites.target.admin, &topics, None, Some(beyond), [].into(), &job).await;
+            assert!(matches!(stopped, Err(Error::Interrupted)));
+            assert_eq!(sites.target.committed("local", "results", 0).await, Some(read));
+
             let (warnings, keeps) = (force(&sites, Some(beyond)).await.unwrap(), beyond == Beyond::Keep);
             let expected = if keeps {
                 ["were kept", "may repeat"]
@@ -320,6 +326,20 @@ fn status_and_promotion_report_a_group_that_a_trial_read_has_stopped() {
             "{warnings}"
         );
         assert_eq!(target.committed("g", "t", 0).await, Some(9));
+    });
+}
+
+#[test]
+fn a_suggested_command_quotes_the_group() {
+    sim::run(5, async |env| {
+        let (sites, group) = (Sites::start(env, 1, &[]).await, "$(reboot)");
+        sites.source.write("t", 0, 0..9).await;
+        sites.source.commit(group, "t", 0, 2).await;
+        let mut mirror = sites.mirror(&sites.env, everything());
+        mirror.catch_up().await;
+        sites.target.commit(group, "t", 0, 9).await;
+        let warnings = force(&sites, None).await.unwrap();
+        assert!(warnings.contains("headwater group reset '$(reboot)' --topic t"), "{warnings}");
     });
 }
 
