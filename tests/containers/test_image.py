@@ -115,6 +115,24 @@ def test_the_compose_file_of_three_nodes(network: Network, image: str) -> None:
     assert shell("headwater consume a", "node3") == "hello\n"
 
 
+def test_the_compose_file_of_three_secured_nodes(network: Network, image: str) -> None:
+    nodes = yaml.safe_load((ROOT / "docker/compose.secured.yaml").read_text())["services"]
+    init = nodes.pop("init")
+    once = ["--rm", f"--volume={init['volumes'][0]}", "--entrypoint=", image]
+    run(*network.connect("init"), *once, *init["entrypoint"])
+    # Podman 4.3 cannot mount a folder of a volume by its `subpath`.
+    folder = run(*PODMAN, "volume", "inspect", "--format={{.Mountpoint}}", "security").strip()
+    for node in nodes.values():
+        mount = node["volumes"].pop()
+        node["volumes"].append(f"{folder}/{mount['volume']['subpath']}:{mount['target']}:ro")
+    up(network, image, **nodes)
+
+    settings = "-F /security/client.properties"
+    script = f"echo hello | headwater produce a {settings}; headwater consume a {settings} -b node3:9092"
+    assert run(*network.connect("client"), *once, "sh", "-ec", script) == "hello\n"
+    shell("! headwater topic list", "node1")
+
+
 def check_sql_and_export(network: Network, image: str) -> None:
     up(network, image, kafka={})
     shell("""printf '{"n": 2}\n{"n": 3}\n' | headwater produce numbers""")
