@@ -385,7 +385,7 @@ def idle(server: Server) -> None:
     wakes = sum(after[thread] - count for thread, count in before.items() if thread in after) / seconds
     status = Path(f"/proc/{server.pid}/status").read_text()
     resident = int(next(x for x in status.splitlines() if x.startswith("VmRSS")).split()[1]) / 1024
-    print(f"  idle server: {resident:.1f} MB resident (goal: under 40), {wakes:.1f} wake-ups/s (goal: at most 5)")
+    print(f"  idle server: {resident:.1f} MB resident (goal: under 35), {wakes:.1f} wake-ups/s (goal: at most 5)")
 
 
 def start_time(data: Path) -> None:

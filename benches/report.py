@@ -1,6 +1,6 @@
 """Runs the benchmarks of docs/performance.md on one release build, and writes its tables and plots.
 
-    make bench-report                                 everything; needs an idle machine and 30 GB of disk
+    make bench-report                                 everything; needs an idle machine for an hour, and 30 GB of disk
     make bench-report BENCH_ARGS="--only mirror"      repeats some parts, for example after a failure
     python benches/report.py --render                 only draws the stored results again
 
