@@ -1,6 +1,6 @@
 """Runs the benchmarks of docs/performance.md on one release build, and writes its tables and plots.
 
-    make bench-report                                 everything; needs an idle machine for an hour, and 30 GB of disk
+    make bench-report                                 everything; needs an idle machine for 90 minutes and 30 GB of disk
     make bench-report BENCH_ARGS="--only mirror"      repeats some parts, for example after a failure
     python benches/report.py --render                 only draws the stored results again
 
@@ -38,7 +38,7 @@ class Part(NamedTuple):
     plotted: str | None = None
 
 
-KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 120"
+KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 480"
 PARTS = {
     "load": Part("produce_load.py --warm-up-seconds 120", plotted="records/s"),
     "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*(records/s$|s/GB)|^round.*(average|99)|start|at rest"),
