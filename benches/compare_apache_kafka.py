@@ -140,30 +140,35 @@ class Kafka(Server):
     def stop(self) -> None:
         self.run("stop")
 
-    def compiler_seconds(self) -> Counter[str]:
-        """Returns the CPU time of each thread of the JIT compiler. The JVM ends some of them when they are idle."""
-        seconds: Counter[str] = Counter()
-        for pid in self.pids:
-            for thread in Path(f"/proc/{pid}/task").iterdir():
-                with suppress(FileNotFoundError, ProcessLookupError):
-                    if "CompilerThre" in (thread / "comm").read_text():
-                        seconds[thread.name] = cpu_seconds(f"{pid}/task/{thread.name}")
-        assert seconds, "cannot tell whether Kafka is warm: its JVM has no compiler threads with HotSpot's names"
-        return seconds
-
     def warm_up(self, workload: Callable[[], list[Sample]], seconds_max: float) -> bool:
-        """Repeats a workload until its rate has stopped rising. Returns false if that takes over `seconds_max`."""
+        return warm_up_jvms(self.pids, workload, seconds_max)
 
-        def run() -> Run:
-            cpu, compiler = self.cpu_seconds(), self.compiler_seconds()
-            samples = workload()
-            cpu, compiling = self.cpu_seconds() - cpu, (self.compiler_seconds() - compiler).total()
-            rates = [sample.values["rate"] for sample in samples]
-            shown = ", ".join(f"{sample.workload} {sample.values['rate']:,.0f}/s" for sample in samples)
-            print(f"  warm-up: {shown}; compiling for {compiling:.2f} of {cpu:.2f} s of CPU time", flush=True)
-            return Run(rates, cpu, compiling)
 
-        return warm_up(run, seconds_max)
+def compiler_seconds(pids: Sequence[int]) -> Counter[str]:
+    """Returns the CPU time of each thread of the JIT compiler. The JVM ends some of them when they are idle."""
+    seconds: Counter[str] = Counter()
+    for pid in pids:
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                if "CompilerThre" in (thread / "comm").read_text():
+                    seconds[thread.name] = cpu_seconds(f"{pid}/task/{thread.name}")
+    assert seconds, "cannot tell whether Kafka is warm: its JVM has no compiler threads with HotSpot's names"
+    return seconds
+
+
+def warm_up_jvms(pids: Sequence[int], workload: Callable[[], list[Sample]], seconds_max: float) -> bool:
+    """Repeats a workload until its rate has stopped rising. Returns false if that takes over `seconds_max`."""
+
+    def run() -> Run:
+        cpu, compiler = sum(map(cpu_seconds, pids)), compiler_seconds(pids)
+        samples = workload()
+        cpu, compiling = sum(map(cpu_seconds, pids)) - cpu, (compiler_seconds(pids) - compiler).total()
+        rates = [sample.values["rate"] for sample in samples]
+        shown = ", ".join(f"{sample.workload} {sample.values['rate']:,.0f}/s" for sample in samples)
+        print(f"  warm-up: {shown}; compiling for {compiling:.2f} of {cpu:.2f} s of CPU time", flush=True)
+        return Run(rates, cpu, compiling)
+
+    return warm_up(run, seconds_max)
 
 
 class Headwater(Server):

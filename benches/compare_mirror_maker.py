@@ -1,10 +1,10 @@
 """Compares `headwater mirror` with MirrorMaker 2: rate, CPU time, memory and delay.
 
-    make bench-mirror                          about two minutes
+    make bench-mirror                          about six minutes
     make bench-mirror BENCH_ARGS="--quick"     shorter, noisier
 
 Both copy the same topic from one Apache Kafka to one Headwater server. They are paused while a backlog is written, and
-then copy it one after the other, so their start is not measured. The first rounds warm up the JVMs and do not count.
+then copy it one after the other, so their start is not measured. Rounds count once MirrorMaker is warm (warm_up.py).
 MirrorMaker has the JVM options of its start script, one task per core, and large batches with the source's codec.
 """
 
@@ -24,21 +24,26 @@ from pathlib import Path
 from statistics import median, quantiles
 
 from compare_apache_kafka import (
+    COLD,
+    COLD_NOTE,
     KAFKA_SH,
     PARTITIONS,
     REPOSITORY,
+    WARM_UP_SECONDS_MAX,
     Headwater,
     Kafka,
+    Sample,
     cpu_seconds,
     data_folder,
+    warm_up_jvms,
 )
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from results import record
 
 JARS = REPOSITORY / ".cache/apache-kafka/mirror-maker"
+NAME = "MirrorMaker 2"
 TOPIC = "events"
 RECORDS = 2_000_000
-WARM_UP_ROUNDS = 3
 DELAY_SAMPLES = 200
 SECONDS_MAX = 300
 JVM_OPTIONS = "-Xms256M -Xmx2G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35"
@@ -111,7 +116,8 @@ class Copier:
             return int(self.consumer.get_watermark_offsets(TopicPartition(self.topic, partition), 5)[1])
         return 0
 
-    def measure_backlog(self, end: int, records: int) -> None:
+    def measure_backlog(self, end: int, records: int) -> float:
+        """Copies the last `records` up to `end`, and returns the records per second."""
         cpu, began = cpu_seconds(self.process.pid), time.perf_counter()
         with self.running():
             self.wait_for(end)
@@ -121,6 +127,7 @@ class Copier:
         self.samples["CPU seconds per million records"].append((cpu_seconds(self.process.pid) - cpu) / records * 1e6)
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         self.samples["Peak memory, MB"] = [int(re.findall(r"VmHWM:\s+(\d+)", status)[0]) / 1024]
+        return rate
 
     def measure_delay(self, producer: Producer, partition: int) -> None:
         """Measures the time from sending a single record to the source until a consumer of the target has it."""
@@ -151,31 +158,41 @@ def fill(producer: Producer, count: int) -> None:
         assert producer.flush(SECONDS_MAX) == 0
 
 
-def measure(copiers: list[Copier], source: str, records: int, rounds: int) -> None:
+def measure(ours: Copier, theirs: Copier, source: str, records: int, rounds: int) -> bool:
+    """Collects the samples of both copiers. Returns whether MirrorMaker was warm."""
+    copiers = [ours, theirs]
     settings = {"compression.type": "lz4", "batch.size": 128 * 1024, "queue.buffering.max.messages": 0}
     producer = Producer({"bootstrap.servers": source, "delivery.report.only.error": True, **settings})
     fill(producer, end := 1)
     for copier in copiers:
         with copier.running():
             copier.wait_for(end)
-    for number in range(WARM_UP_ROUNDS + rounds):
+
+    def run_round() -> list[Sample]:
+        nonlocal end
         fill(producer, records // PARTITIONS)
         end += records // PARTITIONS
-        for copier in random.sample(copiers, len(copiers)):
-            copier.measure_backlog(end, records)
-            if number < WARM_UP_ROUNDS:
-                copier.samples.clear()
+        rates = {copier: copier.measure_backlog(end, records) for copier in random.sample(copiers, len(copiers))}
+        return [Sample("copy", NAME, {"rate": rates[theirs]})]
+
+    is_warm = warm_up_jvms([theirs.process.pid], run_round, WARM_UP_SECONDS_MAX * records / RECORDS)
+    for copier in copiers:
+        copier.samples.clear()
+    for _ in range(rounds):
+        run_round()
     for partition, copier in enumerate(copiers):
         copier.measure_delay(producer, partition)
+    return is_warm
 
 
-def report(ours: Copier, theirs: Copier, records: int, rounds: int) -> str:
+def report(ours: Copier, theirs: Copier, records: int, rounds: int, *, is_warm: bool) -> str:
     lines = ["| | `headwater mirror` | MirrorMaker 2 | Ratio |", "|---|---|---|---|"]
     for name in ours.samples:
         own, other = median(ours.samples[name]), median(theirs.samples[name])
-        lines.append(f"| {name} | {own:,.2f} | {other:,.2f} | {own / other:.2f} |")
-    method = f"Medians of {rounds} rounds with {records:,} records each, after {WARM_UP_ROUNDS} rounds of warm-up."
-    return "\n".join([*lines, "", method, ""])
+        ratio = f"{own / other:.2f}" if is_warm else COLD
+        lines.append(f"| {name} | {own:,.2f} | {other:,.2f} | {ratio} |")
+    method = f"Medians of {rounds} rounds with {records:,} records each."
+    return "\n".join([*lines, "", method if is_warm else f"{method} {COLD_NOTE}", ""])
 
 
 def main() -> None:
@@ -205,12 +222,12 @@ def main() -> None:
         ]
         theirs = Copier(command, kafka.env | {"JVM_OPTS": JVM_OPTIONS}, f"kafka.{TOPIC}", target)
         stack.callback(theirs.close)
-        measure([ours, theirs], source, records, arguments.rounds)
-    text = report(ours, theirs, records, arguments.rounds)
+        is_warm = measure(ours, theirs, source, records, arguments.rounds)
+    text = report(ours, theirs, records, arguments.rounds, is_warm=is_warm)
     print(f"\n{text}")
     for name in ours.samples:
-        medians = {"Headwater": [median(ours.samples[name])], "MirrorMaker 2": [median(theirs.samples[name])]}
-        record("copy", name, medians)
+        medians = {"Headwater": [median(ours.samples[name])], NAME: [median(theirs.samples[name])]}
+        record("copy", name, medians, is_warm=is_warm)
 
 
 if __name__ == "__main__":

@@ -54,6 +54,8 @@ PARTS = {
 }
 #: The rows of the README's chart, by part.
 OVERVIEW = {"one-node": "start|memory", "load": "records/s|one at a time.*99th"}
+#: The contestants that need a warm-up.
+JVMS = ("Apache Kafka", "MirrorMaker 2")
 COLORS = {"Headwater": "#00796b", "Headwater, no fsync": "#80cbc4"}
 PANEL_WIDTH, LABEL_WIDTH, BAR_WIDTH, LINE_HEIGHT = 440, 140, 210, 20
 
@@ -72,7 +74,7 @@ class Row(NamedTuple):
 
     def figure(self, name: str) -> str:
         """Returns the median."""
-        return number(median(self.values[name])) + (COLD if name == "Apache Kafka" and not self.is_warm else "")
+        return number(median(self.values[name])) + (COLD if name in JVMS and not self.is_warm else "")
 
     def cell(self, name: str) -> str:
         """Returns the median and the range."""
