@@ -243,10 +243,8 @@ wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/, an
 	@scripts/wheel-size dist/headwater-*.whl
 
 # Build time grows with the machine code. Before you raise a limit, read "Builds" in docs/performance-notes.md.
-# The same sources have another size on each platform, so the limits apply where they were measured.
-ifeq ($(shell uname -sm),Linux x86_64)
-SIZE_LIMITS := --code-mb-max 38 --wheel-mb-max 22
-endif
+CODE_MB_MAX := 38
+WHEEL_MB_MAX := 22
 
 # zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
 # proves that it is complete.
@@ -255,7 +253,7 @@ release-check: .venv/release-tools.stamp licenses ## build the sdist, a portable
 	@rm -rf dist/headwater* dist/symbols
 	@$(STEP) "sdist and wheel" scripts/quietly maturin build --profile dist --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
 	@$(STEP) "symbols" scripts/split-symbols dist/headwater-*.whl dist/symbols
-	@scripts/wheel-size dist/headwater-*.whl $(SIZE_LIMITS)
+	@scripts/wheel-size dist/headwater-*.whl --code-mb-max $(CODE_MB_MAX) --wheel-mb-max $(WHEEL_MB_MAX)
 	@$(STEP) "spark package" scripts/quietly $(PY) -m build --outdir dist spark-connector
 	@$(STEP) "twine" twine check --strict dist/headwater*
 	@$(STEP) "wheel in an empty environment" scripts/try-wheel dist/headwater-*.whl
