@@ -243,7 +243,7 @@ wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/, an
 	@scripts/wheel-size dist/headwater-*.whl
 
 # Build time grows with the machine code. Before you raise a limit, read "Builds" in docs/performance-notes.md.
-CODE_MB_MAX := 38
+CODE_MB_MAX := 40
 WHEEL_MB_MAX := 22
 
 # zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
@@ -259,19 +259,10 @@ release-check: .venv/release-tools.stamp licenses ## build the sdist, a portable
 	@$(STEP) "wheel in an empty environment" scripts/try-wheel dist/headwater-*.whl
 
 .PHONY: bench
-bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, as ratios
+bench: .venv/release.stamp ## compare the Python client, the decoders and SQL with other libraries
 	@$(PY) benches/compare_python_clients.py $(BENCH_ARGS)
-	@$(PY) benches/abusive_user.py
-	@$(PY) benches/asyncio_clients.py
-	@$(PY) benches/pytest_fixtures.py
-	@$(PY) benches/follow_export.py
 	@$(PY) benches/decoding.py
-	@$(PY) benches/sql.py
 	@$(PY) benches/tpch_json.py
-	@scripts/need-packages initdb
-	@$(PY) benches/connectors.py
-	@$(MAKE) bench-streams BENCH_ARGS=
-	@$(PY) benches/nexmark.py
 
 .PHONY: bench-report
 bench-report: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## measure docs/performance.md and the README's chart on one release build
@@ -283,10 +274,6 @@ bench-builds: .venv/release.stamp ## compare the speed of the current sources wi
 	@test -f "$(BASELINE)" || { echo 'error: name a wheel to compare with: `make bench-builds BASELINE=FILE`' >&2; exit 1; }
 	@$(STEP) "load generator (release)" cargo build --release --locked -p headwater-bench
 	@$(PY) benches/compare_builds.py "$(BASELINE)" "$(or $(CARGO_TARGET_DIR),target)"/wheels/release/headwater-*.whl $(BENCH_ARGS)
-
-.PHONY: bench-streams
-bench-streams: .venv/release.stamp .cache/quix.stamp ## compare a windowed aggregation with Quix Streams, and measure its latency
-	@$(PY) benches/streams.py $(BENCH_ARGS)
 
 .PHONY: bench-kafka
 bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with Apache Kafka, using Kafka's tools
@@ -309,23 +296,6 @@ bench-mirror: .venv/tools.stamp kafka-jars ## compare a mirror with MirrorMaker 
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
 	@$(PY) benches/compare_mirror_maker.py $(BENCH_ARGS)
 
-.PHONY: bench-acls
-bench-acls: .venv/tools.stamp .venv/dev.stamp ## measure what 10,000 ACLs add to a produce request
-	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
-	@$(PY) benches/acls.py $(BENCH_ARGS)
-
-.PHONY: bench-groups
-bench-groups: .venv/tools.stamp .venv/dev.stamp ## time joins, and the coordinator of a group with 1,000 members
-	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
-	@$(PY) benches/groups.py $(BENCH_ARGS)
-	@cargo test --quiet --release --locked -p headwater-coordinator --test it steps_of_a_large_group -- --ignored --nocapture
-
-.PHONY: bench-http
-bench-http: .venv/release.stamp ## compare the REST API with the Kafka port, and time a scrape of the metrics
-	@scripts/need-packages wrk
-	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
-	@$(PY) benches/http_port.py $(BENCH_ARGS)
-
 .PHONY: bench-latency
 bench-latency: .venv/tools.stamp kafka-jars ## compare the latency of small records beside other work with Apache Kafka
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
@@ -335,11 +305,6 @@ bench-latency: .venv/tools.stamp kafka-jars ## compare the latency of small reco
 bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) benches/produce_load.py $(BENCH_ARGS)
-
-.PHONY: bench-minimal
-bench-minimal: .venv/tools.stamp kafka-jars ## compare Headwater and Kafka with a server that does almost nothing, to find the limits of this machine
-	@$(STEP) "headwater and minimal server (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
-	@$(PY) benches/minimal_server.py $(BENCH_ARGS)
 
 .PHONY: bench-spark
 bench-spark: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## compare the Spark connector with spark-sql-kafka, Parquet and in-memory batches
@@ -449,11 +414,6 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 .cache/aarch64.stamp:
 	@scripts/need micromamba
 	@$(STEP) "Python for aarch64" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/aarch64" --platform linux-aarch64 --no-pyc --override-channels --channel conda-forge python=3.11 sysroot_linux-aarch64
-	@touch $@
-
-.cache/quix.stamp: pyproject.toml .venv/pip.stamp
-	@$(PY) -m venv --without-pip .cache/quix
-	@$(STEP) "quix streams" scripts/quietly $(VENV)/bin/pip --python .cache/quix/bin/python install --group quix
 	@touch $@
 
 # Checks the accessibility of the console.

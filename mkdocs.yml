@@ -227,6 +227,5 @@ nav:
       - The course: course.md
       - Contributing: contributing.md
       - Architecture: architecture.md
-      - Background tasks: tasks.md
       - Performance notes: performance-notes.md
       - Changelog: changelog.md

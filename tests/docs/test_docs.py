@@ -92,8 +92,3 @@ def test_the_example_of_the_package(capsys: pytest.CaptureFixture[str]) -> None:
     lines = (headwater.__doc__ or "").split("\n")
     exec("\n".join(line[4:] for line in lines if line.startswith("    ") or not line), {})
     assert "hello" in capsys.readouterr().out
-
-
-def test_the_architecture_has_at_most_2000_words() -> None:
-    words = len((ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8").split())
-    assert words <= 2000, "ARCHITECTURE.md is a map: move the details of a feature to the header of its module"

@@ -1,4 +1,4 @@
-"""A node with an abusive user and a normal one, for `test_budgets.py` and `benches/abusive_user.py`.
+"""A node with an abusive user and a normal one.
 
 `mallory` may do everything with names that start with `mine`, and `alice` with those that start with `hers`.
 """
@@ -138,17 +138,15 @@ def by_time(topic: str) -> Message:
 
 
 @contextmanager
-def normal_user(node: Node) -> Iterator[list[float]]:
-    """Works as `alice` during the block and once after it. Yields the seconds that her writes take."""
+def normal_user(node: Node) -> Iterator[None]:
+    """Works as `alice` during the block and once after it."""
     builder = DefaultRecordBatchBuilder(2, DefaultRecordBatchBuilder.CODEC_LZ4, False, -1, -1, -1, MIB)
     builder.append(0, timestamp=None, key=None, value=random.Random(0).randbytes(80_000) + bytes(80_000), headers=[])
-    records, seconds, done = bytes(builder.build()), [], threading.Event()
+    records, done = bytes(builder.build()), threading.Event()
 
     def work() -> None:
         with node.login("alice") as alice:
-            began = time.monotonic()
             assert not errors(alice.call("Produce", 9, **produce_request("hers", records)))
-            seconds.append(time.monotonic() - began)
             name = f"hers-{time.time_ns()}"
             assert not errors(alice.call("Fetch", 12, **fetch_request("hers")))
             assert not errors(alice.call("ListOffsets", 6, **by_time("hers")))
@@ -165,7 +163,7 @@ def normal_user(node: Node) -> Iterator[list[float]]:
     with ThreadPoolExecutor() as pool:
         working = pool.submit(keep_working)
         try:
-            yield seconds
+            yield
         finally:
             done.set()
         working.result()

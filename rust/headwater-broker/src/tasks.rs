@@ -1,4 +1,4 @@
-//! The background tasks of a broker, and the signal that stops them. `docs/tasks.md` lists the tasks.
+//! The background tasks of a broker, and the signal that stops them.
 
 use std::sync::OnceLock;
 

@@ -88,7 +88,7 @@ def _plugin(name: object) -> str:
 def kafka_connect(
     folder: Path, bootstrap: str, connector: Mapping[str, object], *options: str, converter: str | None = None
 ) -> Iterator[Java]:
-    """Runs the connector named `source` or `sink` in a standalone worker. `options` are for the JVM."""
+    """Runs a connector in a standalone worker. `options` are for the JVM."""
     worker = {
         "bootstrap.servers": bootstrap,
         "listeners": f"http://127.0.0.1:{free_port()}",

@@ -6,7 +6,7 @@
 //!                Leadership                            └──▶ effects: the markers that end a transaction
 //! ```
 //!
-//! `docs/tasks.md` lists the tasks. Each kind of coordinator consists of a shard, a topic and settings.
+//! Each kind of coordinator consists of a shard, a topic and settings.
 
 mod actor;
 mod batch;

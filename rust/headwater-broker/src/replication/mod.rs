@@ -15,7 +15,7 @@
 //! Requests and responses only contain partitions that have changed (fetch sessions, KIP-227). So the cost of
 //! replication depends on the records, and hardly on the number of partitions.
 //!
-//! `docs/tasks.md` lists the tasks. In a single-node cluster, all of them sleep.
+//! In a single-node cluster, all tasks of this module sleep.
 
 mod conflicts;
 mod fetcher;

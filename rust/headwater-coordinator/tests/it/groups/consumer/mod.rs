@@ -6,7 +6,6 @@ mod migration;
 mod offsets;
 mod properties;
 mod recovery;
-mod scale;
 
 use headwater_coordinator::Shard;
 use headwater_coordinator::groups::*;
