@@ -9,8 +9,8 @@ MAKEFLAGS += --no-print-directory
 PYTHON3 ?= python3
 VENV := .venv
 PY := $(VENV)/bin/python
-STEP := scripts/step
-PIP := scripts/quietly $(VENV)/bin/pip install --no-compile
+STEP := tools/scripts/step
+PIP := tools/scripts/quietly $(VENV)/bin/pip install --no-compile
 # Makes the targets that follow at the same time.
 TOGETHER := --jobs=4 --silent
 SEEDS ?= 2000
@@ -43,8 +43,8 @@ ifeq ($(BUILD),dev)
 	@echo 'these rates are those of a development build; `make demo BUILD=release` compiles longer and shows the real speed'
 endif
 
-# Each target `run-NAME` is a suite. scripts/suites runs them in order and prints a summary.
-SUITES := $(PY) scripts/suites
+# Each target `run-NAME` is a suite. tools/scripts/suites runs them in order and prints a summary.
+SUITES := $(PY) tools/scripts/suites
 OWN_SUITES := rust rust-docs python stubs
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
 SLOW_SUITES := fuzz-targets seeds year slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
@@ -79,21 +79,21 @@ test-setup: | $(PY)
 	@$(MAKE) $(TOGETHER) build-rust-tests .venv/tools.stamp
 	@$(MAKE) --silent .venv/dev.stamp
 external-setup: | $(PY)
-	@scripts/need java mvn go npm micromamba
+	@tools/scripts/need java mvn go npm micromamba
 	@$(MAKE) $(TOGETHER) build-rust-tests .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
 	@$(MAKE) --silent .venv/dev.stamp
 platform-setup: .venv/tools.stamp .venv/release-tools.stamp .cache/aarch64.stamp
-	@scripts/need rustup
-	@scripts/need-packages qemu-aarch64
-	@scripts/quietly rustup target add aarch64-apple-darwin aarch64-unknown-linux-gnu
+	@tools/scripts/need rustup
+	@tools/scripts/need-packages qemu-aarch64
+	@tools/scripts/quietly rustup target add aarch64-apple-darwin aarch64-unknown-linux-gnu
 container-setup: .cache/kubernetes.stamp
-	@scripts/need-packages podman crun mmdebstrap ip curl openssl
+	@tools/scripts/need-packages podman crun mmdebstrap ip curl openssl
 build-rust-tests: | $(PY)
-	@$(STEP) "build of the rust tests" scripts/quietly cargo test $(RUST_TESTS) --no-run
+	@$(STEP) "build of the rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --no-run
 
 RUST_TESTS := --locked --workspace
 NEXTEST := cargo nextest run $(RUST_TESTS)
-# scripts/suites reads the counts from this report; .config/nextest.toml names the same file.
+# tools/scripts/suites reads the counts from this report; .config/nextest.toml names the same file.
 REPORT := --junitxml .cache/reports/default/junit.xml
 PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 # Most tests wait more than they compute, so more files run at a time than a small machine has cores.
@@ -104,9 +104,9 @@ SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
 .PHONY: $(addprefix run-,$(OWN_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
 run-rust:
-	@scripts/with-server $(NEXTEST) $(if $(ONLY),--filterset '$(ONLY)')
+	@tools/scripts/with-server $(NEXTEST) $(if $(ONLY),--filterset '$(ONLY)')
 run-rust-docs:
-	@scripts/quietly cargo test $(RUST_TESTS) --doc
+	@tools/scripts/quietly cargo test $(RUST_TESTS) --doc
 run-python:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses $(WORKERS) -m "not slow and not external" -k '$(ONLY)'
 run-stubs:
@@ -119,7 +119,7 @@ run-s3-bucket:
 run-external:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m "not slow and external"
 run-network:
-	@scripts/network-tests $(REPORT) -m "not slow"
+	@tools/scripts/network-tests $(REPORT) -m "not slow"
 run-spark:
 	@$(PYTEST) $(SPARK_TESTS) -m "not slow"
 run-notebooks:
@@ -127,7 +127,7 @@ run-notebooks:
 
 # The fuzz targets are a separate workspace, which no other check compiles.
 run-fuzz-targets:
-	@RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path fuzz/Cargo.toml
+	@RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path tools/fuzz/Cargo.toml
 # The seeds after those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
 	@HEADWATER_SEEDS=6..24 $(NEXTEST) --filterset 'binary(chaos) | (package(headwater-copier) & test(recovery::))'
@@ -136,14 +136,14 @@ run-year:
 run-slow:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m slow
 run-slow-network:
-	@scripts/network-tests $(REPORT) -m slow
+	@tools/scripts/network-tests $(REPORT) -m slow
 run-containers:
-	@scripts/container-tests $(REPORT) -k '$(ONLY)'
+	@tools/scripts/container-tests $(REPORT) -k '$(ONLY)'
 # A separate workspace, because its client would change the features of our dependencies. Like a user's project, it has
 # neither our compiler flags nor our patches.
 run-rust-example:
 	@cp Cargo.lock examples/rust/
-	@RUSTFLAGS= CARGO_PROFILE_DEV_DEBUG=false scripts/quietly cargo test --manifest-path examples/rust/Cargo.toml
+	@RUSTFLAGS= CARGO_PROFILE_DEV_DEBUG=false tools/scripts/quietly cargo test --manifest-path examples/rust/Cargo.toml
 run-slow-spark:
 	@$(PYTEST) $(SPARK_TESTS) -m slow
 run-spark-3.5:
@@ -156,7 +156,7 @@ run-macos:
 	@cargo-zigbuild clippy --quiet --locked --workspace --all-targets --target aarch64-apple-darwin -- -D warnings
 run-aarch64:
 	@rm -rf .cache/aarch64/wheels
-	@scripts/quietly maturin build --locked --zig --target aarch64-unknown-linux-gnu --compatibility manylinux2014 --out .cache/aarch64/wheels
+	@tools/scripts/quietly maturin build --locked --zig --target aarch64-unknown-linux-gnu --compatibility manylinux2014 --out .cache/aarch64/wheels
 	@$(PYTEST) tests/platforms/test_aarch64.py
 run-install:
 	@$(PYTEST) tests/platforms/test_install.py
@@ -172,7 +172,7 @@ DEV_WHEEL = "$(or $(CARGO_TARGET_DIR),target)"/wheels/dev/headwater-*.whl
 test-versions: .venv/dev.stamp programs s3-server ## the part of `make test-slow` for the oldest and the newest Python and libraries
 	@$(SUITES) $(VERSION_SUITES)
 run-oldest-python run-newest-python: run-%-python:
-	@$(PY) scripts/test-python-version $* $(DEV_WHEEL) $(REPORT) -m "not slow" $(VERSION_TESTS)
+	@$(PY) tools/scripts/test-python-version $* $(DEV_WHEEL) $(REPORT) -m "not slow" $(VERSION_TESTS)
 
 .PHONY: notebooks
 notebooks: .venv/dev.stamp .venv/spark.stamp kafka-jars ## check and run the notebooks of the course, with their solutions
@@ -193,13 +193,13 @@ lint: tools .cache/actionlint ## check format, lints, workflows, generated code,
 	@$(STEP) "ruff format" ruff format --check .
 	@$(STEP) "ruff" ruff check .
 	@$(STEP) "actionlint" .cache/actionlint
-	@$(STEP) "python layers" env PYTHONPATH=python scripts/quietly lint-imports --no-cache
+	@$(STEP) "python layers" env PYTHONPATH=python tools/scripts/quietly lint-imports --no-cache
 	@$(STEP) "xtask tidy" cargo xtask tidy
 	@$(STEP) "xtask layers" cargo xtask layers
 	@$(STEP) "xtask features" cargo xtask features
 	@$(STEP) "xtask codegen" cargo xtask codegen --check
 	@$(STEP) "cargo deny" cargo deny --locked check bans licenses sources
-	@$(STEP) "license texts" scripts/quietly $(PY) -X utf8 scripts/third_party_licenses.py
+	@$(STEP) "license texts" tools/scripts/quietly $(PY) -X utf8 tools/scripts/third_party_licenses.py
 	@$(MAKE) $(TOGETHER) lint-python lint-rust
 lint-python: .venv/spark.stamp
 	@$(STEP) "mypy" mypy
@@ -229,18 +229,20 @@ fix: tools ## format, apply lint fixes, regenerate committed files
 record: .venv/tools.stamp .venv/dev.stamp ## save what kafka-python returns for tests/support/kafka_python_examples, for `make test`
 	@cd tests && python -m support.kafka_python_examples $(EXAMPLES)
 
+MKDOCS := --config-file tools/docs/mkdocs.yml
+
 .PHONY: docs docs-serve
 docs: .venv/docs.stamp ## build the documentation site into site/; broken links are errors
-	@$(STEP) "documentation site" env NO_MKDOCS_2_WARNING=1 scripts/quietly $(VENV)/bin/mkdocs build
+	@$(STEP) "documentation site" env NO_MKDOCS_2_WARNING=1 tools/scripts/quietly $(VENV)/bin/mkdocs build $(MKDOCS)
 	@echo "open site/index.html"
 docs-serve: .venv/docs.stamp ## show the documentation at http://127.0.0.1:8000 and follow your changes
-	@NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs serve --dev-addr 127.0.0.1:8000
+	@NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs serve $(MKDOCS) --dev-addr 127.0.0.1:8000
 
 .PHONY: wheel
 wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/, and print its size
 	@rm -f dist/headwater-*.whl
-	@$(STEP) "wheel (release)" scripts/quietly maturin build --release --locked --out dist
-	@scripts/wheel-size dist/headwater-*.whl
+	@$(STEP) "wheel (release)" tools/scripts/quietly maturin build --release --locked --out dist
+	@tools/scripts/wheel-size dist/headwater-*.whl
 
 # Build time grows with the machine code. Before you raise a limit, read "Builds" in docs/performance-notes.md.
 CODE_MB_MAX := 40
@@ -251,64 +253,64 @@ WHEEL_MB_MAX := 22
 .PHONY: release-check
 release-check: .venv/release-tools.stamp licenses ## build the sdist, a portable wheel, its symbols and the Spark package into dist/, check them, and use the wheel
 	@rm -rf dist/headwater* dist/symbols
-	@$(STEP) "sdist and wheel" scripts/quietly maturin build --profile dist --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
-	@$(STEP) "symbols" scripts/split-symbols dist/headwater-*.whl dist/symbols
-	@scripts/wheel-size dist/headwater-*.whl --code-mb-max $(CODE_MB_MAX) --wheel-mb-max $(WHEEL_MB_MAX)
-	@$(STEP) "spark package" scripts/quietly $(PY) -m build --outdir dist spark-connector
+	@$(STEP) "sdist and wheel" tools/scripts/quietly maturin build --profile dist --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
+	@$(STEP) "symbols" tools/scripts/split-symbols dist/headwater-*.whl dist/symbols
+	@tools/scripts/wheel-size dist/headwater-*.whl --code-mb-max $(CODE_MB_MAX) --wheel-mb-max $(WHEEL_MB_MAX)
+	@$(STEP) "spark package" tools/scripts/quietly $(PY) -m build --outdir dist spark-connector
 	@$(STEP) "twine" twine check --strict dist/headwater*
-	@$(STEP) "wheel in an empty environment" scripts/try-wheel dist/headwater-*.whl
+	@$(STEP) "wheel in an empty environment" tools/scripts/try-wheel dist/headwater-*.whl
 
 .PHONY: bench
 bench: .venv/release.stamp ## compare the Python client, the decoders and SQL with other libraries
-	@$(PY) benches/compare_python_clients.py $(BENCH_ARGS)
-	@$(PY) benches/decoding.py
-	@$(PY) benches/tpch_json.py
+	@$(PY) tools/benches/compare_python_clients.py $(BENCH_ARGS)
+	@$(PY) tools/benches/decoding.py
+	@$(PY) tools/benches/tpch_json.py
 
 .PHONY: bench-report
 bench-report: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## measure docs/performance.md and the README's chart on one release build
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
-	@$(PY) benches/report.py $(BENCH_ARGS)
+	@$(PY) tools/benches/report.py $(BENCH_ARGS)
 
 .PHONY: bench-builds
 bench-builds: .venv/release.stamp ## compare the speed of the current sources with another wheel: BASELINE=FILE
 	@test -f "$(BASELINE)" || { echo 'error: name a wheel to compare with: `make bench-builds BASELINE=FILE`' >&2; exit 1; }
 	@$(STEP) "load generator (release)" cargo build --release --locked -p headwater-bench
-	@$(PY) benches/compare_builds.py "$(BASELINE)" "$(or $(CARGO_TARGET_DIR),target)"/wheels/release/headwater-*.whl $(BENCH_ARGS)
+	@$(PY) tools/benches/compare_builds.py "$(BASELINE)" "$(or $(CARGO_TARGET_DIR),target)"/wheels/release/headwater-*.whl $(BENCH_ARGS)
 
 .PHONY: bench-kafka
 bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with Apache Kafka, using Kafka's tools
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
-	@$(PY) benches/compare_apache_kafka.py $(BENCH_ARGS)
+	@$(PY) tools/benches/compare_apache_kafka.py $(BENCH_ARGS)
 ifeq ($(findstring --tls,$(BENCH_ARGS)),)
-	@$(PY) benches/compare_apache_kafka.py --tls $(BENCH_ARGS)
-	@$(PY) benches/compare_apache_kafka.py --nodes 3 $(BENCH_ARGS)
-	$(if $(findstring --only,$(BENCH_ARGS)),,@$(PY) benches/compare_mirror_maker.py $(filter --quick,$(BENCH_ARGS)))
+	@$(PY) tools/benches/compare_apache_kafka.py --tls $(BENCH_ARGS)
+	@$(PY) tools/benches/compare_apache_kafka.py --nodes 3 $(BENCH_ARGS)
+	$(if $(findstring --only,$(BENCH_ARGS)),,@$(PY) tools/benches/compare_mirror_maker.py $(filter --quick,$(BENCH_ARGS)))
 	@$(MAKE) --no-print-directory bench-backup BENCH_ARGS=
 endif
 
 .PHONY: bench-backup
 bench-backup: .venv/release.stamp ## compare a backup and a restore with cp and sync; part of bench-kafka
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
-	@$(PY) benches/backup.py $(BENCH_ARGS)
+	@$(PY) tools/benches/backup.py $(BENCH_ARGS)
 
 .PHONY: bench-mirror
 bench-mirror: .venv/tools.stamp kafka-jars ## compare a mirror with MirrorMaker 2; part of bench-kafka
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
-	@$(PY) benches/compare_mirror_maker.py $(BENCH_ARGS)
+	@$(PY) tools/benches/compare_mirror_maker.py $(BENCH_ARGS)
 
 .PHONY: bench-latency
 bench-latency: .venv/tools.stamp kafka-jars ## compare the latency of small records beside other work with Apache Kafka
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
-	@$(PY) benches/latency.py $(BENCH_ARGS)
+	@$(PY) tools/benches/latency.py $(BENCH_ARGS)
 
 .PHONY: bench-load
 bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
-	@$(PY) benches/produce_load.py $(BENCH_ARGS)
+	@$(PY) tools/benches/produce_load.py $(BENCH_ARGS)
 
 .PHONY: bench-spark
 bench-spark: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## compare the Spark connector with spark-sql-kafka, Parquet and in-memory batches
-	@$(PY) benches/spark.py $(BENCH_ARGS)
+	@$(PY) tools/benches/spark.py $(BENCH_ARGS)
 
 # A failure prints its seed; SEEDS=17..18 repeats seed 17 of the same commit.
 SIM := HEADWATER_SEEDS=$(SEEDS) cargo test --locked --profile sim
@@ -322,7 +324,7 @@ sim-parts: ## the same for the log, the controller, mirrors and a single node
 
 .PHONY: fuzz
 fuzz: ## fuzz all decoders, for SECONDS=n each
-	@scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
+	@tools/scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
 .PHONY: tools kafka-jars spark-jars spark-versions go-clients s3-server programs crates licenses
 tools: .venv/tools.stamp
@@ -333,14 +335,14 @@ spark-versions: .venv/pip.stamp
 go-clients: .cache/go-clients
 s3-server: .cache/minio.stamp
 programs:
-	@scripts/need-packages kcat curl openssl chromium prometheus promtool initdb mosquitto
+	@tools/scripts/need-packages kcat curl openssl chromium prometheus promtool initdb mosquitto
 crates: | $(PY)
-	@$(STEP) "rust crates" scripts/quietly cargo fetch --locked --target host-tuple
+	@$(STEP) "rust crates" tools/scripts/quietly cargo fetch --locked --target host-tuple
 licenses: | $(PY)
-	@$(PY) -X utf8 scripts/third_party_licenses.py > LICENSE-THIRD-PARTY
+	@$(PY) -X utf8 tools/scripts/third_party_licenses.py > LICENSE-THIRD-PARTY
 
 $(PY):
-	@PYTHON3=$(PYTHON3) scripts/need python3 cargo cc
+	@PYTHON3=$(PYTHON3) tools/scripts/need python3 cargo cc
 	@$(PYTHON3) -m venv $(VENV) || { rm -rf $(VENV); exit 1; }
 
 # Dependency groups need pip 25.1 or later.
@@ -381,7 +383,7 @@ WHEELS := .venv/dev.stamp .venv/release.stamp
 .venv/release.stamp: | .venv/tools.stamp
 .venv/dev.stamp: | .venv/demo-tools.stamp
 $(WHEELS): .venv/%.stamp: $(SOURCES)
-	@$(STEP) "wheel ($*)" scripts/install-wheel --profile $*
+	@$(STEP) "wheel ($*)" tools/scripts/install-wheel --profile $*
 	@rm -f $(WHEELS)
 	@touch $@
 
@@ -392,37 +394,37 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 
 # Without optimisations, which only make the build slower.
 .cache/go-clients: $(wildcard tests/support/programs/go/*)
-	@scripts/need go
-	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/support/programs/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/$@"
+	@tools/scripts/need go
+	@$(STEP) "franz-go and sarama" tools/scripts/quietly env CGO_ENABLED=0 go build -C tests/support/programs/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/$@"
 	@touch $@
 
 .cache/actionlint:
-	@scripts/need go
-	@$(STEP) "build of actionlint" scripts/quietly env CGO_ENABLED=0 GOBIN="$(CURDIR)/.cache" go install -gcflags='all=-N -l' github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+	@tools/scripts/need go
+	@$(STEP) "build of actionlint" tools/scripts/quietly env CGO_ENABLED=0 GOBIN="$(CURDIR)/.cache" go install -gcflags='all=-N -l' github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 .cache/minio.stamp:
-	@scripts/need micromamba
-	@$(STEP) "MinIO" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
+	@tools/scripts/need micromamba
+	@$(STEP) "MinIO" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
 	@touch $@
 
 .cache/kubernetes.stamp:
-	@scripts/need micromamba
-	@$(STEP) "Helm and Kubernetes" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/kubernetes" --override-channels --channel conda-forge kubernetes-helm=4.2.0 kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+	@tools/scripts/need micromamba
+	@$(STEP) "Helm and Kubernetes" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/kubernetes" --override-channels --channel conda-forge kubernetes-helm=4.2.0 kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
 	@touch $@
 
 # Python and glibc for Linux on Arm, which QEMU runs.
 .cache/aarch64.stamp:
-	@scripts/need micromamba
-	@$(STEP) "Python for aarch64" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/aarch64" --platform linux-aarch64 --no-pyc --override-channels --channel conda-forge python=3.11 sysroot_linux-aarch64
+	@tools/scripts/need micromamba
+	@$(STEP) "Python for aarch64" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/aarch64" --platform linux-aarch64 --no-pyc --override-channels --channel conda-forge python=3.11 sysroot_linux-aarch64
 	@touch $@
 
 # Checks the accessibility of the console.
 .cache/axe.min.js:
-	@scripts/need npm
-	@$(STEP) "axe-core" scripts/quietly npm install --prefix .cache/npm --no-save --ignore-scripts axe-core@4.14.1
+	@tools/scripts/need npm
+	@$(STEP) "axe-core" tools/scripts/quietly npm install --prefix .cache/npm --no-save --ignore-scripts axe-core@4.14.1
 	@cp .cache/npm/node_modules/axe-core/axe.min.js $@
 
 .cache/kafka-jars.stamp: tests/support/apache_kafka/pom.xml tests/support/apache_kafka/kafka.sh
-	@scripts/need java mvn
+	@tools/scripts/need java mvn
 	@$(STEP) "kafka jars" tests/support/apache_kafka/kafka.sh fetch
 	@touch $@

@@ -55,7 +55,7 @@ jobs:
       - name: Continue with the inputs of earlier nights
         uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
-          path: fuzz/corpus
+          path: tools/fuzz/corpus
           key: fuzz-${{ github.run_id }}
           restore-keys: fuzz-
       - run: make fuzz SECONDS=240
@@ -63,7 +63,7 @@ jobs:
         if: ${{ failure() }}
         with:
           name: failing-inputs
-          path: fuzz/artifacts
+          path: tools/fuzz/artifacts
 
   advisories:
     runs-on: ubuntu-24.04

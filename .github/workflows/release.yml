@@ -26,7 +26,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG"
+      - run: tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG"
 
   test:
     needs: version
@@ -72,7 +72,7 @@ jobs:
         run: |
           rustup toolchain install 1.95 --profile minimal
           rustup default 1.95
-      - run: scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > /dev/null
+      - run: tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > /dev/null
       - run: make release-check
       - name: Keep only one copy of the files that fit all platforms
         if: matrix.platform != 'linux-amd64'
@@ -106,7 +106,7 @@ jobs:
         run: |
           mkdir "$RUNNER_TEMP/wheel"
           cp dist/headwater-*.whl "$RUNNER_TEMP/wheel"
-          docker build --build-context "wheel=$RUNNER_TEMP/wheel" --tag "headwater:$ARCH" \
+          docker build --file deploy/docker/Dockerfile --build-context "wheel=$RUNNER_TEMP/wheel" --tag "headwater:$ARCH" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker save --output "$ARCH.tar" "headwater:$ARCH"
       - name: Write and query a record
@@ -133,9 +133,9 @@ jobs:
       - name: Package the chart for the image of this release
         run: |
           tag=${TAG:-v0.0.0}
-          IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}" yq --inplace '.image.repository = strenv(IMAGE)' charts/headwater/values.yaml
-          helm lint --strict charts/headwater
-          helm package charts/headwater --version "${tag#v}" --app-version "${tag#v}" --destination dist
+          IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}" yq --inplace '.image.repository = strenv(IMAGE)' deploy/charts/headwater/values.yaml
+          helm lint --strict deploy/charts/headwater
+          helm package deploy/charts/headwater --version "${tag#v}" --app-version "${tag#v}" --destination dist
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: dist-chart
@@ -253,5 +253,5 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > "$RUNNER_TEMP/notes.md"
+          tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > "$RUNNER_TEMP/notes.md"
           gh release create "$TAG" --verify-tag --notes-file "$RUNNER_TEMP/notes.md" dist/headwater* dist/symbols/*

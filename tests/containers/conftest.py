@@ -1,4 +1,4 @@
-"""`scripts/container-tests` runs the tests in this folder, one at a time."""
+"""`tools/scripts/container-tests` runs the tests in this folder, one at a time."""
 
 import os
 from collections.abc import Iterator

@@ -7,7 +7,18 @@ from typing import Any
 
 import pytest
 import yaml
-from support.containers import PODMAN, ROOT, Network, base_image, build, issue_certificate, run, succeeds, wait_until
+from support.containers import (
+    DOCKERFILE,
+    PODMAN,
+    ROOT,
+    Network,
+    base_image,
+    build,
+    issue_certificate,
+    run,
+    succeeds,
+    wait_until,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
@@ -110,13 +121,13 @@ def test_a_mounted_file_and_key_stores_with_their_passwords(network: Network, im
 
 
 def test_the_compose_file_of_three_nodes(network: Network, image: str) -> None:
-    up(network, image, **yaml.safe_load((ROOT / "docker/compose.yaml").read_text())["services"])
+    up(network, image, **yaml.safe_load((ROOT / "deploy/docker/compose.yaml").read_text())["services"])
     shell("headwater topic create a --replication-factor 3; echo hello | headwater produce a", "node1")
     assert shell("headwater consume a", "node3") == "hello\n"
 
 
 def test_the_compose_file_of_three_secured_nodes(network: Network, image: str) -> None:
-    nodes = yaml.safe_load((ROOT / "docker/compose.secured.yaml").read_text())["services"]
+    nodes = yaml.safe_load((ROOT / "deploy/docker/compose.secured.yaml").read_text())["services"]
     init = nodes.pop("init")
     once = ["--rm", f"--volume={init['volumes'][0]}", "--entrypoint=", image]
     run(*network.connect("init"), *once, *init["entrypoint"])
@@ -149,4 +160,4 @@ def test_sql_and_export(network: Network, image: str) -> None:
 @pytest.mark.timeout(5400)
 def test_the_image_builds_from_the_sources(network: Network) -> None:
     bases = [f"--build-arg={name}={base_image(name)}" for name in ("PYTHON_IMAGE", "RUST_IMAGE")]
-    check_sql_and_export(network, build("from-sources", "--layers=false", *bases, ROOT))
+    check_sql_and_export(network, build("from-sources", "--layers=false", *bases, "--file", DOCKERFILE, ROOT))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-MONITORING = Path(__file__).parents[2] / "monitoring"
+MONITORING = Path(__file__).parents[2] / "deploy/monitoring"
 FIRING = 'count by (alertname) (ALERTS{alertstate="firing", alertname!~"Headwater(Node|Cluster)Down"})'
 # The series besides the problem. The node is lost after 60 minutes, and all is well from 91 on.
 LOSSES = {

@@ -1,4 +1,4 @@
-"""`/metrics` and the health probes, and the files in monitoring/ with a real Prometheus."""
+"""`/metrics` and the health probes, and the files in deploy/monitoring/ with a real Prometheus."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from support.server import QUICK_GROUPS, Server, free_port, headwater_json
 from support.wire import Connection, batch, errors
 
 ROOT = Path(__file__).parents[2]
-MONITORING = ROOT / "monitoring"
+MONITORING = ROOT / "deploy/monitoring"
 SETTINGS = [f"{name}={value}" for name, value in QUICK_GROUPS.items()]
 METRIC_NAME = r"\b(?:kafka|headwater|process)_\w+"
 HOUR_MS = 3_600_000

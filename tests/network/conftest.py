@@ -7,4 +7,4 @@ import pytest
 
 def pytest_runtest_setup() -> None:
     if "HEADWATER_TEST_IN_NAMESPACES" not in os.environ:
-        pytest.skip("needs the namespaces that scripts/network-tests creates")
+        pytest.skip("needs the namespaces that tools/scripts/network-tests creates")

@@ -1,6 +1,6 @@
 """Full disks: a cluster continues without the node, `doctor` reports it, and the reserve lets the node free space.
 
-These tests are here because they mount file systems, which needs the namespaces of `scripts/network-tests`.
+These tests are here because they mount file systems, which needs the namespaces of `tools/scripts/network-tests`.
 """
 
 from __future__ import annotations

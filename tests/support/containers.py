@@ -16,6 +16,7 @@ from typing import Any
 ROOT = Path(__file__).parents[2]
 CACHE = ROOT / ".cache/containers"
 # With separate storage, so that the tests never touch your own images and containers.
+DOCKERFILE = ROOT / "deploy/docker/Dockerfile"
 PODMAN = ["podman", f"--root={CACHE}/storage", "--runroot=/run/headwater-podman", "--events-backend=none"]
 # Podman's default limits are higher than a process in a container may set.
 LIMITS = ["--ulimit=nofile=16384:16384", "--ulimit=nproc=4096:4096"]
@@ -48,7 +49,7 @@ def build(name: str, *options: object, stdin: str = "") -> str:
 
 def base_image(argument: str) -> str:
     """Returns the image of an `ARG` of the Dockerfile. Without a registry, builds a substitute on Debian."""
-    official = (ROOT / "Dockerfile").read_text().partition(f"ARG {argument}=")[2].split()[0]
+    official = DOCKERFILE.read_text().partition(f"ARG {argument}=")[2].split()[0]
     substitute = f"localhost/{argument.lower()}:test"
     if succeeds(*PODMAN, "image", "exists", substitute):
         return substitute
@@ -74,7 +75,7 @@ def image_with_dev_wheel() -> str:
     wheels = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "wheels/dev")
     base = f"--build-arg=PYTHON_IMAGE={base_image('PYTHON_IMAGE')}"
     # Without cached layers: Podman would not notice that the mounted wheel has changed.
-    image = build("headwater", "--layers=false", base, f"--build-context=wheel={wheels}", ROOT)
+    image = build("headwater", "--layers=false", base, f"--build-context=wheel={wheels}", "--file", DOCKERFILE, ROOT)
     run(*PODMAN, "image", "prune", "--force")
     return image
 

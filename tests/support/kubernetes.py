@@ -22,7 +22,7 @@ from support.containers import PODMAN, ROOT, Network, run, succeeds, wait_until
 from support.server import free_port
 
 PROGRAMS = ROOT / ".cache/kubernetes/bin"
-CHART = ROOT / "charts/headwater"
+CHART = ROOT / "deploy/charts/headwater"
 DOMAIN = "default.svc.cluster.local"
 CONTROLLERS = "statefulset,deployment,replicaset,disruption,serviceaccount,persistentvolume-binder"
 

@@ -108,7 +108,7 @@ def test_the_disk_syncs_the_values_of_all_requests_in_flight(
 
 def test_the_page_and_the_plots_show_the_stored_results() -> None:
     for path, content in report.render().items():
-        assert path.read_text() == content, "run `python benches/report.py --render`"
+        assert path.read_text() == content, "run `python tools/benches/report.py --render`"
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -119,7 +119,7 @@ def test_only_a_complete_run_replaces_results(tmp_path: Path, monkeypatch: pytes
         "save([Sample('tiny', 'Apache Kafka', {'rate': rate}, False) for rate in (10, 1234, 5000)])\n"
         f"raise SystemExit({int(fails)})"
     )
-    monkeypatch.setenv("PYTHONPATH", str(report.REPOSITORY / "benches"))
+    monkeypatch.setenv("PYTHONPATH", str(report.REPOSITORY / "tools/benches"))
     monkeypatch.setattr(report, "RESULTS", shutil.copytree(report.RESULTS, tmp_path / "data"))
     monkeypatch.setitem(report.PARTS, "load", report.Part(str(script)))
     assert report.measure("load", "Commit abc.") != fails

@@ -1,4 +1,4 @@
-"""`scripts/quietly` shows the progress of a build."""
+"""`tools/scripts/quietly` shows the progress of a build."""
 
 import os
 import pty
@@ -11,7 +11,7 @@ from support import REPOSITORY
 
 pytestmark = pytest.mark.strict_warnings
 
-QUIETLY = REPOSITORY / "scripts" / "quietly"
+QUIETLY = REPOSITORY / "tools/scripts/quietly"
 BAR = r"    Building [==>      ] 30/200: parquet, headwater-log\r"
 
 

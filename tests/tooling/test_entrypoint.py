@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-ENTRYPOINT = Path(__file__).parents[2] / "docker/entrypoint.sh"
+ENTRYPOINT = Path(__file__).parents[2] / "deploy/docker/entrypoint.sh"
 
 
 @pytest.mark.linux("mountpoint")

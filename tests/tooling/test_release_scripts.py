@@ -39,7 +39,7 @@ def wheel(library, tmp_path):
 
 def script(name, *arguments):
     path = f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}"
-    command = ["env", path, REPOSITORY / "scripts" / name, *arguments]
+    command = ["env", path, REPOSITORY / "tools/scripts" / name, *arguments]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
@@ -81,7 +81,7 @@ def test_a_release_needs_the_right_tag_and_gets_absolute_links(tmp_path: Path) -
     shutil.copytree(REPOSITORY / "spark-connector", tmp_path / "spark-connector")
     for name in ("Cargo.toml", "pyproject.toml", "README.md", "CHANGELOG.md"):
         shutil.copy(REPOSITORY / name, tmp_path)
-    command, tag = [sys.executable, REPOSITORY / "scripts/prepare-release", "a/b"], f"v{headwater.__version__}"
+    command, tag = [sys.executable, REPOSITORY / "tools/scripts/prepare-release", "a/b"], f"v{headwater.__version__}"
     wrong = subprocess.run([*command, "v99.0.0"], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert "the tag is `v99.0.0`" in wrong.stderr
     assert subprocess.check_output([*command, tag], cwd=tmp_path).strip()

@@ -1,4 +1,4 @@
-//! Access to internal decoders for `fuzz/`. Only built with `--cfg fuzzing`.
+//! Access to internal decoders for `tools/fuzz/`. Only built with `--cfg fuzzing`.
 
 use headwater_record::Uuid;
 

@@ -1,5 +1,5 @@
 // Produces or consumes with the Java client: Lines BOOTSTRAP TOPIC [GROUP [PROTOCOL]]
-// __init__.py describes the input and the output. benches/failover.py also runs the producer.
+// __init__.py describes the input and the output. tools/benches/failover.py also runs the producer.
 
 import java.time.Duration;
 import java.util.List;

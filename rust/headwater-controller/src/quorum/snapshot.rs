@@ -139,7 +139,8 @@ pub(super) fn decode(bytes: &[u8], cluster_id: Uuid) -> Result<MetadataImage, Re
     Ok(image)
 }
 
-/// For `fuzz/`: decodes the image in a snapshot of any cluster, encodes it, and decodes it again. Returns both images.
+/// For `tools/fuzz/`: decodes the image in a snapshot of any cluster, encodes it, and decodes it again. Returns both
+/// images.
 #[cfg(fuzzing)]
 pub(crate) fn decode_twice(bytes: &[u8]) -> Option<(MetadataImage, MetadataImage)> {
     let header = decode_header(&mut Decoder::new(bytes)).ok()?;

@@ -104,7 +104,7 @@ pub(crate) fn assignment_bytes(bytes: &Bytes, member_id: &str) -> usize {
         .map_or(0, |(_, message)| message.assigned_partitions.iter().map(rows).sum())
 }
 
-/// For `fuzz/`: decodes `bytes` in every supported way. A decoded assignment must survive encoding and decoding.
+/// For `tools/fuzz/`: decodes `bytes` in every supported way. A decoded assignment must survive encoding and decoding.
 #[cfg(fuzzing)]
 pub(crate) fn read_group_bytes(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);

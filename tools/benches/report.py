@@ -1,0 +1,199 @@
+"""Runs the benchmarks of docs/performance.md on one release build, and writes its tables and plots.
+
+    make bench-report                                 everything; needs an idle machine for 90 minutes and 30 GB of disk
+    make bench-report BENCH_ARGS="--only mirror"      repeats some parts, for example after a failure
+    python tools/benches/report.py --render           only draws the stored results again
+
+Each part stores its results in tools/benches/data/, with the commit and the machine. A part that fails keeps its
+earlier results, and the others continue. Every table and plot says where its figures come from.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from html import escape
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple
+
+from compare_apache_kafka import COLD, COLD_NOTE, REPOSITORY, machine
+from results import VARIABLE
+
+RESULTS = REPOSITORY / "tools/benches/data"
+PAGE = REPOSITORY / "docs/performance.md"
+PLOTS = REPOSITORY / "docs/assets/performance"
+
+
+class Part(NamedTuple):
+    """A table of the page: its script, and patterns for the titles of the rows that it shows and plots."""
+
+    command: str
+    shown: str = ""
+    plotted: str | None = None
+
+
+KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 480"
+PARTS = {
+    "load": Part("produce_load.py --warm-up-seconds 120", plotted="records/s"),
+    "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*(records/s$|s/GB)|^round.*(average|99)|start|at rest"),
+    "three-nodes": Part(f"{KAFKA_TOOLS} --size 0.2 --nodes 3 --only produce", "records/s|start|memory"),
+    "failover": Part("compare_apache_kafka.py --rounds 2 --nodes 3 --only failures", "acknowledgements"),
+    "clients": Part("compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 ", "consume|produce"),
+    "decoding": Part("decoding.py --confluent-records 100000"),
+    "spark": Part(
+        "spark.py --records 5000000 --value-bytes 100 --repeat 2 --servers headwater --sources headwater kafka"
+    ),
+    "mirror": Part("compare_mirror_maker.py"),
+    "backup": Part("backup.py"),
+}
+#: The rows of the README's chart, by part.
+OVERVIEW = {"one-node": "start|memory", "load": "records/s|one at a time.*99th"}
+#: The contestants that need a warm-up.
+JVMS = ("Apache Kafka", "MirrorMaker 2")
+COLORS = {"Headwater": "#00796b", "Headwater, no fsync": "#80cbc4"}
+PANEL_WIDTH, LABEL_WIDTH, BAR_WIDTH, LINE_HEIGHT = 440, 140, 210, 20
+
+
+class Row(NamedTuple):
+    """The arguments of `results.record`."""
+
+    workload: str
+    unit: str
+    values: dict[str, list[float]]
+    is_warm: bool
+
+    @property
+    def title(self) -> str:
+        return f"{self.workload}: {self.unit}"
+
+    def figure(self, name: str) -> str:
+        """Returns the median."""
+        return number(median(self.values[name])) + (COLD if name in JVMS and not self.is_warm else "")
+
+    def cell(self, name: str) -> str:
+        """Returns the median and the range."""
+        if name not in self.values:
+            return ""
+        low, high = number(min(self.values[name])), number(max(self.values[name]))
+        return self.figure(name) + (f" <small>({low} to {high})</small>" if low != high else "")
+
+
+def number(value: float) -> str:
+    """Rounds to three digits."""
+    return f"{float(f'{value:.3g}'):,.12g}"
+
+
+def measure(name: str, source: str) -> bool:
+    """Runs a part, and stores its results if it succeeds."""
+    command = PARTS[name].command
+    script, *options = command.split()
+    print(f"\n{name}: {command}", flush=True)
+    with tempfile.NamedTemporaryFile("r") as file:
+        program = [sys.executable, REPOSITORY / "tools/benches" / script, *options]
+        if subprocess.call(program, env={**os.environ, VARIABLE: file.name}) or not (rows := file.read()):
+            return False
+    (RESULTS / f"{name}.jsonl").write_text(f"{json.dumps({'source': source, 'command': command})}\n{rows}")
+    return True
+
+
+def load(name: str, pattern: str) -> tuple[str, list[Row]]:
+    """Returns where the results of a part come from, and the rows whose title matches."""
+    header, *lines = map(json.loads, (RESULTS / f"{name}.jsonl").read_text().splitlines())
+    return header["source"], [row for line in lines if re.search(pattern, (row := Row(**line)).title)]
+
+
+def contestants(rows: list[Row]) -> list[str]:
+    return sorted({name for row in rows for name in row.values}, key=lambda name: (name not in COLORS, name))
+
+
+def notes(rows: list[Row]) -> list[str]:
+    return [] if all(row.is_warm for row in rows) else [COLD_NOTE]
+
+
+def table(rows: list[Row]) -> str:
+    names = contestants(rows)
+    lines = [["", *names], ["---", *["--:"] * len(names)], *([row.title, *map(row.cell, names)] for row in rows)]
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines)
+
+
+def plot(rows: list[Row], captions: list[str]) -> str:
+    """Returns an SVG image with a panel of bars for each row. Each panel has its own scale, which starts at zero."""
+    shapes, top = [], 28
+
+    def text(x: float, y: float, content: str, style: str = "") -> None:
+        shapes.append(f'<text x="{x:.0f}" y="{y}"{style}>{escape(content)}</text>')
+
+    for first in range(0, len(rows), 2):
+        pair = rows[first : first + 2]
+        for column, row in enumerate(pair):
+            left, longest = 16 + column * PANEL_WIDTH, max(map(median, row.values.values()))
+            text(left, top, row.workload[0].upper() + row.workload[1:], ' font-weight="bold"')
+            text(left, top + 17, f"{row.unit} ({'more' if '/s' in row.unit else 'less'} is better)", ' fill="#555"')
+            for line, name in enumerate(contestants([row]), start=2):
+                x, y = left + LABEL_WIDTH, top + line * LINE_HEIGHT
+                width, color = max(1, BAR_WIDTH * median(row.values[name]) / longest), COLORS.get(name, "#9e9e9e")
+                text(left, y, name)
+                shapes.append(f'<rect x="{x}" y="{y - 12}" width="{width:.0f}" height="15" fill="{color}"/>')
+                text(x + width + 6, y, row.figure(name))
+        top += (max(len(row.values) for row in pair) + 3) * LINE_HEIGHT
+    for caption in [*notes(rows), *captions]:
+        text(16, top, caption, ' font-size="11" fill="#555"')
+        top += 16
+    size = f'width="{2 * PANEL_WIDTH}" height="{top}" viewBox="0 0 {2 * PANEL_WIDTH} {top}"'
+    start = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="13">'
+    return "\n".join([start, '<rect width="100%" height="100%" rx="6" fill="#fff"/>', *shapes, "</svg>\n"])
+
+
+def overview() -> str:
+    rows, sources = [], {}
+    for name, pattern in OVERVIEW.items():
+        source, found = load(name, pattern)
+        sources.setdefault(source, "Writes" if name == "load" else "Start and memory")
+        for row in found:
+            values = {server: rounds for server, rounds in row.values.items() if not server.startswith("disk")}
+            rows.append(row._replace(values=values, workload="produce, " * (name == "load") + row.workload))
+    return plot(rows, [f"{what}: {source}" if len(sources) > 1 else source for source, what in sources.items()])
+
+
+def render() -> dict[Path, str]:
+    """Returns the content of the page and of each plot."""
+    page, files = PAGE.read_text(), {PLOTS / "overview.svg": overview()}
+    for name, part in PARTS.items():
+        source, rows = load(name, part.shown)
+        blocks = [table(rows), f"<small>{' '.join([source, *notes(rows)])}</small>"]
+        if part.plotted:
+            files[PLOTS / f"{name}.svg"] = plot([row for row in rows if re.search(part.plotted, row.title)], [source])
+            blocks.insert(0, f"![The rates of the following table as bars](assets/performance/{name}.svg)")
+        begin, end = f"<!-- begin: {name} -->", f"<!-- end: {name} -->"
+        page = "\n\n".join([page[: page.index(begin)] + begin, *blocks, page[page.index(end) :]])
+    return {**files, PAGE: page}
+
+
+def describe_build() -> str:
+    commit = subprocess.check_output(["git", "log", "-1", "--format=%h (%cs)"], cwd=REPOSITORY, text=True).strip()
+    sources = ["rust", "python", "spark-connector", "Cargo.toml", "Cargo.lock"]
+    changes = subprocess.check_output(["git", "status", "--porcelain", *sources], cwd=REPOSITORY)
+    return f"Release build of commit {commit}{' with changes' if changes else ''}, on {machine(REPOSITORY)}."
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=list(PARTS), help="the parts to run")
+    parser.add_argument("--render", dest="only", action="store_const", const=[], help="run no part")
+    names = parser.parse_args().only
+    source = describe_build() if names else ""
+    failed = [name for name in names if not measure(name, source)]
+    for path, content in render().items():
+        path.write_text(content)
+    if failed:
+        sys.exit(f"error: some parts failed and keep their old results\nhint: add `--only {' '.join(failed)}`")
+
+
+if __name__ == "__main__":
+    main()

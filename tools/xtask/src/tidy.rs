@@ -1,0 +1,224 @@
+//! `cargo xtask tidy`: checks the text of the sources. Each finding explains how to fix it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::codegen::MARK;
+use crate::emit::contains_word;
+
+/// The maximum number of lines of a hand-written Rust file.
+const LINES_MAX: usize = 800;
+
+/// This file, which is exempt from the prose check because it lists the phrases.
+const THIS_FILE: &str = "tools/xtask/src/tidy.rs";
+
+/// Phrases to avoid in prose, in lower case, and what to write instead.
+const PROSE: [(&[&str], &str); 15] = [
+    (&["whoever", "whomever"], "name the actor: the client, the caller"),
+    (&["nobody"], "name the actor, or write `no client`, `unused`"),
+    (&["anew"], "write `again`"),
+    (&["mend", "mends", "mended"], "write `fix` or `repair`"),
+    (&["for ever"], "write `forever`"),
+    (&["midst"], "write `in the middle of` or `during`"),
+    (&["goes on", "went on"], "write `continues`"),
+    (&["told"], "write `receives` or `is notified`"),
+    (&["of its own", "of their own"], "write `its own` or `separate`"),
+    (&["gives back", "gave back"], "write `returns`"),
+    (&["hands out", "handed out"], "write `returns` or `assigns`"),
+    (&["thereby"], "start a new sentence"),
+    (
+        &["settle", "settles", "settled", "unsettled"],
+        "name the action: `complete`, `resume`, `become stable`",
+    ),
+    (&["refusal", "refusals"], "write `rejection`; only TCP connections are refused"),
+    (&["excused"], "name the condition"),
+];
+
+/// Calls whose first string is the message of an error for a user.
+const MESSAGE_CALLS: [&str; 11] = [
+    "misuse(",
+    "invalid_argument(",
+    "Misuse(",
+    "Conflict(",
+    "Incomplete(",
+    "Error::Invalid(",
+    "Error::Failed(",
+    "SettingsError(",
+    "Failure::new(",
+    "Failure::usage(",
+    "job.warn(",
+];
+
+/// Returns whether `arguments`, the code after the opening parenthesis of a call, has a message with `; `.
+fn has_hint_in_message(arguments: &str) -> bool {
+    let mut parts = arguments.split('"');
+    // Even parts are code, and odd parts are strings.
+    while let (Some(code), Some(string)) = (parts.next(), parts.next()) {
+        if code.replace("()", "").contains(')') || code.contains("hint(") {
+            break;
+        }
+        if string.contains("; ") {
+            return true;
+        }
+    }
+    false
+}
+
+/// Code that must not be committed, and what to write instead.
+fn banned() -> [(String, &'static str); 4] {
+    // Split in two, because this check includes this file.
+    [
+        (["FIX", "ME"].concat(), "fix it, or document the limitation"),
+        (["to", "do!("].concat(), "write the code, or remove the function"),
+        (["unimple", "mented!("].concat(), "return an error that names the unsupported feature"),
+        (["db", "g!("].concat(), "use `tracing`"),
+    ]
+}
+
+/// Checks all text files that Git tracks or does not ignore.
+pub fn run(root: &Path) -> Result<(), String> {
+    let mut findings = Vec::new();
+    let files = files(root)?;
+    for path in &files {
+        let Ok(text) = std::fs::read_to_string(root.join(path)) else { continue };
+        check(path, &text, &mut findings);
+    }
+    if findings.is_empty() {
+        println!("{} files are tidy", files.len());
+        return Ok(());
+    }
+    Err(findings.join("\n"))
+}
+
+/// Returns the files below `root` that Git tracks or does not ignore, relative to it.
+pub(crate) fn files(root: &Path) -> Result<Vec<PathBuf>, String> {
+    let output = Command::new("git")
+        .args(["ls-files", "--cached", "--others", "--exclude-standard"])
+        .current_dir(root)
+        .output()
+        .map_err(|e| format!("git: {e}"))?;
+    if !output.status.success() {
+        return Err(format!("git: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).lines().map(PathBuf::from).collect())
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension()
+        .and_then(|extension| extension.to_str())
+        .is_some_and(|extension| extensions.contains(&extension))
+}
+
+/// Adds a finding `path:line: message` for each problem in `text`.
+fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
+    let mut find =
+        |line: usize, finding: &str| findings.push(format!("{}:{line}: {finding}", path.display()));
+    let is_script = text.starts_with("#!");
+    if !is_script
+        && !has_extension(path, &["rs", "py", "pyi", "toml", "md", "ipynb", "schema", "sh", "yml", "yaml"])
+    {
+        return;
+    }
+    let generated = text.starts_with(MARK);
+    let checks_prose = !generated && path != Path::new(THIS_FILE);
+    for (index, line) in text.lines().enumerate() {
+        if line.ends_with([' ', '\t', '\r']) {
+            find(index + 1, "white space at the end of the line; remove it");
+        }
+        if checks_prose {
+            let line = line.to_lowercase().replace('_', " ");
+            for (phrases, instead) in PROSE {
+                for phrase in phrases.iter().filter(|phrase| contains_word(&line, phrase)) {
+                    find(index + 1, &format!("`{phrase}`; {instead}"));
+                }
+            }
+        }
+        for (word, instead) in banned() {
+            if has_extension(path, &["rs", "py", "pyi"]) && line.contains(&word) {
+                find(index + 1, &format!("`{word}`; {instead}"));
+            }
+        }
+    }
+    if !text.is_empty() && !text.ends_with('\n') {
+        find(text.lines().count(), "no newline at the end of the file; add one");
+    }
+    if !has_extension(path, &["rs"]) {
+        return;
+    }
+    for call in MESSAGE_CALLS.iter().filter(|_| checks_prose) {
+        for (start, _) in text.match_indices(call) {
+            let (before, arguments) = text.split_at(start + call.len());
+            if has_hint_in_message(arguments) {
+                find(before.lines().count(), "a hint in the message of an error; use `with_hint`");
+            }
+        }
+    }
+    let in_generated_folder = path.starts_with("rust/headwater-protocol/src/messages")
+        || path.starts_with("rust/headwater-protocol/src/records");
+    if in_generated_folder && !generated {
+        find(1, "hand-written file in a folder for generated code; move it elsewhere");
+    }
+    let documented = text.lines().find(|line| !line.is_empty() && !line.starts_with("// @generated"));
+    if !documented.is_some_and(|line| line.starts_with("//!")) {
+        find(1, "the file does not start with a `//!` comment; describe its purpose");
+    }
+    let lines = text.lines().count();
+    if lines > LINES_MAX && !generated {
+        find(lines, &format!("{lines} lines exceed the limit of {LINES_MAX}; split the file"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings(path: &str, text: &str) -> Vec<String> {
+        let mut findings = Vec::new();
+        check(Path::new(path), text, &mut findings);
+        findings
+    }
+
+    #[test]
+    fn finds_each_kind_of_problem() {
+        let word = banned()[1].0.clone();
+        for (path, text, line) in [
+            ("a.rs", "//! A.\nfn a() {} \n".to_owned(), 2),
+            ("a.rs", format!("//! A.\n\nfn a() {{ {word}) }}\n"), 3),
+            ("a.rs", "fn a() {}\n".to_owned(), 1),
+            ("a.rs", "//! A.\nmisuse(a.py(), &format!(\n\"no {a}; add it\"))\n".to_owned(), 2),
+            ("a.md", "no end".to_owned(), 1),
+            ("a.rs", format!("//! A.\n{}", "\n".repeat(LINES_MAX)), LINES_MAX + 1),
+            ("rust/headwater-protocol/src/messages/a.rs", "//! A.\n".to_owned(), 1),
+        ] {
+            let found = findings(path, &text);
+            assert_eq!(found.len(), 1, "{found:?}");
+            assert!(found[0].starts_with(&format!("{path}:{line}:")), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn finds_prose_to_avoid() {
+        for (phrases, instead) in PROSE {
+            for phrase in phrases {
+                let sentence = format!("First line.\n{}{}.\n", phrase[..1].to_uppercase(), &phrase[1..]);
+                for path in ["a.md", "a.py", "a.ipynb", "a.schema"] {
+                    assert_eq!(findings(path, &sentence), [format!("{path}:2: `{phrase}`; {instead}")]);
+                }
+                assert!(findings("a.rs", &format!("{MARK}; do not edit.\n\n//! {phrase}\n")).is_empty());
+                assert!(findings(THIS_FILE, &format!("//! {phrase}\n")).is_empty());
+            }
+        }
+        assert!(findings("a.md", "Amendments renewed: we recommend it.\n").is_empty());
+        assert_eq!(findings("script", "#!/bin/sh\nthe_client_is_told\n").len(), 1);
+    }
+
+    #[test]
+    fn accepts_tidy_files() {
+        assert!(findings("a.rs", "//! A.\nmisuse(py, &\"no a\".with_hint(\"add it; or b\"))\n").is_empty());
+        assert!(findings("a.rs", "//! A.\n\nfn a() {}\n").is_empty());
+        assert!(
+            findings("a.rs", &format!("{MARK}; do not edit.\n\n//! A.\n{}", "\n".repeat(2000))).is_empty()
+        );
+        assert!(findings("a.csv", "x \n").is_empty());
+    }
+}
