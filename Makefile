@@ -53,7 +53,7 @@ PLATFORM_SUITES := macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
 Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
 
-.PHONY: test test-all test-slow test-rust test-python test-external test-platforms test-containers
+.PHONY: test test-all test-slow test-changed test-rust test-python test-external test-platforms test-containers
 test: test-setup ## run the tests that need only Rust, Python and a C compiler
 	@$(SUITES) $(OWN_SUITES) --note '$(NOT_IN_TEST)'
 test-all: external-setup ## also test with other software: Kafka, Spark, Go, a browser, databases, the notebooks
@@ -61,6 +61,8 @@ test-all: external-setup ## also test with other software: Kafka, Spark, Go, a b
 test-slow: external-setup ## the other tests: long fault runs, more seeds, more Spark versions, other platforms
 	@$(MAKE) spark-versions platform-setup
 	@$(SUITES) $(SLOW_SUITES) $(VERSION_SUITES) $(PLATFORM_SUITES)
+test-changed: | $(PY) ## the lints and tests that uncommitted changes can break, or all changes since a commit: SINCE=main
+	@$(PY) tools/scripts/test-changed $(or $(SINCE),HEAD) $(if $(LIST),--list)
 test-rust: .venv/tools.stamp build-rust-tests ## the Rust tests of `make test`, or those of a nextest filter: ONLY='package(headwater-log)'
 	@$(SUITES) rust
 test-python: .venv/tools.stamp .venv/dev.stamp ## the Python tests of `make test`, or those of a pytest expression: ONLY=streams
@@ -72,16 +74,25 @@ test-platforms: platform-setup ## the part of `make test-slow` for macOS, Linux 
 test-containers: .venv/tools.stamp .venv/dev.stamp ## the part of `make test-slow` for the image and the Helm chart, as root: ONLY=chart
 	@$(SUITES) containers
 
+# For tools/scripts/test-changed: sets up only what the suites in NAMES need, and runs them.
+.PHONY: test-suites
+test-suites: .venv/tools.stamp
+	$(if $(filter $(EXTERNAL_SUITES),$(NAMES)),@$(MAKE) $(TOGETHER) external-programs)
+	$(if $(filter rust,$(NAMES)),@$(MAKE) --silent build-rust-tests)
+	$(if $(filter-out rust rust-docs,$(NAMES)),@$(MAKE) --silent .venv/dev.stamp)
+	@$(SUITES) $(NAMES)
+
 # Downloads run beside the compiler, but tests never do: it would slow down servers that have real timeouts. The wheel
 # comes last, because two processes must not install packages at the same time.
-.PHONY: test-setup external-setup platform-setup container-setup build-rust-tests
+.PHONY: test-setup external-setup external-programs platform-setup container-setup build-rust-tests
 test-setup: | $(PY)
 	@$(MAKE) $(TOGETHER) build-rust-tests .venv/tools.stamp
 	@$(MAKE) --silent .venv/dev.stamp
 external-setup: | $(PY)
 	@tools/scripts/need java mvn go npm micromamba
-	@$(MAKE) $(TOGETHER) build-rust-tests .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
+	@$(MAKE) $(TOGETHER) build-rust-tests external-programs
 	@$(MAKE) --silent .venv/dev.stamp
+external-programs: .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
 platform-setup: .venv/tools.stamp .venv/release-tools.stamp .cache/aarch64.stamp
 	@tools/scripts/need rustup
 	@tools/scripts/need-packages qemu-aarch64
@@ -104,7 +115,7 @@ SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
 .PHONY: $(addprefix run-,$(OWN_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
 run-rust:
-	@tools/scripts/with-server $(NEXTEST) $(if $(ONLY),--filterset '$(ONLY)')
+	@tools/scripts/with-server $(NEXTEST) $(if $(CRATES),--filterset '$(CRATES)' --no-tests pass)$(if $(ONLY), --filterset '$(ONLY)')
 run-rust-docs:
 	@tools/scripts/quietly cargo test $(RUST_TESTS) --doc
 run-python:
@@ -187,8 +198,10 @@ verify: lint ## `make lint` and `make test-all`: run this before you submit a ch
 	@$(MAKE) test-all
 
 # The fastest checks come first.
-.PHONY: lint lint-python lint-rust
-lint: tools .cache/actionlint ## check format, lints, workflows, generated code, licenses, types and documentation, without changing files
+.PHONY: lint lint-quick lint-python lint-python-and-docs lint-rust
+lint: lint-quick ## check format, lints, workflows, generated code, licenses, types and documentation, without changing files
+	@$(MAKE) $(TOGETHER) lint-rust lint-python-and-docs
+lint-quick: tools .cache/actionlint
 	@$(STEP) "rustfmt" $(RUSTFMT) --check
 	@$(STEP) "ruff format" ruff format --check .
 	@$(STEP) "ruff" ruff check .
@@ -200,9 +213,10 @@ lint: tools .cache/actionlint ## check format, lints, workflows, generated code,
 	@$(STEP) "xtask codegen" cargo xtask codegen --check
 	@$(STEP) "cargo deny" cargo deny --locked check bans licenses sources
 	@$(STEP) "license texts" tools/scripts/quietly $(PY) -X utf8 tools/scripts/third_party_licenses.py
-	@$(MAKE) $(TOGETHER) lint-python lint-rust
 lint-python: .venv/spark.stamp
 	@$(STEP) "mypy" mypy
+# One after the other, because both install packages.
+lint-python-and-docs: lint-python
 	@$(MAKE) docs
 lint-rust:
 	@$(STEP) "clippy" cargo clippy --quiet --workspace --all-targets --locked -- -D warnings

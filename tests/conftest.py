@@ -31,6 +31,8 @@ EXTERNAL_FOLDERS = {"network", "spark"}
 EXTERNAL_FIXTURES = {"chromium", "postgres", "s3"}
 # Our own programs, the compilers, and the programs of every Unix system.
 ALWAYS_INSTALLED = re.compile(r"python[\d.]*|headwater|cc|rustc|bash|sh|env|uname|ldconfig")
+# The only files to collect, if `make test-changed` has selected some.
+CHANGED = os.environ.get("HEADWATER_TEST_FILES", "").split()
 
 _other_programs: set[str] = set()
 _numbers = itertools.count()
@@ -77,6 +79,18 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
         return (yield)
     finally:
         os.close(descriptor)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    if CHANGED and collection_path.match("test_*.py"):
+        return collection_path.relative_to(config.rootpath).as_posix() not in CHANGED or None
+    return None
+
+
+def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
+    """The files of `make test-changed` may have no test for this suite."""
+    if CHANGED and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+        session.exitstatus = pytest.ExitCode.OK
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
