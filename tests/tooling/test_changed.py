@@ -34,8 +34,8 @@ def repository():
         ("python/headwater/_topic.py", "lint-python stubs notebooks spark tests/sql/test_sql.py", "lint-rust rust"),
         (
             "python/headwater/streams/_job.py",
-            "tests/streams/test_jobs.py tests/docs/test_docs.py tests/formats/test_formats.py",
-            "rust network tests/cluster/test_cluster.py",
+            "tests/streams/test_jobs.py tests/docs/test_docs.py tests/formats/test_frozen_formats.py",
+            "rust network tests/cluster/test_failover.py",
         ),
         ("spark-connector/pyspark_headwater/options.py", "lint-python spark notebooks", "rust tests/sql/test_sql.py"),
         ("tests/support/abuse.py", "tests/budgets/test_budgets.py", "rust tests/sql/test_sql.py"),
