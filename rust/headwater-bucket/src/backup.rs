@@ -127,7 +127,7 @@ impl Backup {
         })
     }
 
-    /// Loads the state with this number, and takes from `known` what the two share.
+    /// Loads the state with this number. Reuses the index and the catalog of `known` where possible.
     pub fn other_state<'a>(&'a self, known: &'a State, number: u64) -> Answer<'a, State> {
         Box::pin(async move {
             if number > known.index.number {
@@ -206,7 +206,8 @@ impl Backup {
         Ok(found)
     }
 
-    /// The history decides, because a superseded writer can create a number in `manifests/` again.
+    /// Loads a manifest. The one in `history/` takes precedence, because a superseded writer can create another one
+    /// with the same number in `manifests/`.
     async fn manifest(&self, number: u64) -> Result<State> {
         let is_missing = |outcome: &Result<State>| matches!(outcome, Err(Error::Missing { .. }));
         let moved = self.manifest_in(HISTORY, number).await;

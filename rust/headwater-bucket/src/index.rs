@@ -6,8 +6,9 @@
 //!  │ recent pieces     │ ───────────────────────────────────────────────────────► batches
 //! ```
 //!
-//! The nodes of all partitions share objects, so writing needs no request per partition. A reader only follows places,
-//! and does not depend on that. Batches move when they are merged, so earlier states also use the newest index.
+//! The tree nodes of all partitions are stored in shared objects, so writing needs no request per partition. A reader
+//! does not depend on this layout, because each extent says where its bytes are. A merge moves batches to other
+//! objects, so earlier states of the backup are also read through the newest index.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,11 +47,11 @@ pub(crate) enum Folder {
     Catalogs,
 }
 
-/// Names an object. It has no text, so a forged one cannot lead outside of the backup.
+/// Identifies an object. It contains no free text, so a forged id cannot name a path outside of the backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ObjectId {
     pub(crate) folder: Folder,
-    /// The last manifest of its writer before the upload.
+    /// The number of the writer's last manifest when it uploaded the object.
     pub(crate) number: u64,
     pub(crate) random: u64,
 }
@@ -115,7 +116,7 @@ pub(crate) struct Segment {
     /// Its whole index object, and the [`Sizes`] at the end of it.
     pub(crate) index: Place,
     pub(crate) sizes: Place,
-    /// Since when it has batches that are only kept for running readers.
+    /// Since when the segment has expired batches, which are only kept so that running readers can finish.
     pub(crate) expired_ms: Option<i64>,
 }
 
@@ -184,7 +185,7 @@ impl Place {
         self.position..self.position.saturating_add(self.size)
     }
 
-    /// Returns as much of it as is in `bytes`, which begin at `position` of the object.
+    /// Returns the part of this place that lies within `bytes`, which begin at `position` of the object.
     pub(crate) fn within(&self, bytes: &Bytes, position: u64) -> Bytes {
         let at = |absolute: u64| absolute.saturating_sub(position).min(bytes.len() as u64) as usize;
         bytes.slice(at(self.position)..at(self.range().end))

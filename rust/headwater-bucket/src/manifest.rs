@@ -130,7 +130,7 @@ fn compress(bytes: &[u8]) -> Result<Vec<u8>> {
     zstd::bulk::compress(bytes, COMPRESSION_LEVEL).map_err(|error| Error::Failed(error.to_string().into()))
 }
 
-/// Cuts off what exceeds the limit, so that decoding it fails.
+/// Decompresses a part of a manifest. Output beyond the size limit is cut off, so the caller then fails to decode it.
 fn decompress(key: &str, bytes: &[u8]) -> Result<Vec<u8>> {
     let mut plain = Vec::new();
     zstd::Decoder::with_buffer(bytes)

@@ -34,7 +34,8 @@ const MERGED_BYTES_MAX: u64 = 1 << 30;
 const SEGMENT_PIECES_MAX: u64 = 1 << 19;
 const NODE_PIECES_MAX: usize = 1024;
 
-/// Replaces segments with one of this level. The empty range at the end stands for the recent objects.
+/// One merge, which replaces `segments` with a single segment of `level`. An empty range means that it merges the
+/// recent objects, which are in no segment yet.
 struct Step {
     segments: Range<usize>,
     level: u8,
@@ -140,7 +141,7 @@ impl Writer {
 }
 
 impl Merge<'_> {
-    /// Collects the pieces that the step keeps. Returns the index object that prevents it, if there is one.
+    /// Collects the pieces that the step keeps. If a damaged index object makes the step impossible, returns its id.
     async fn load(&mut self, step: &Step) -> Result<Option<ObjectId>> {
         let writer = self.writer;
         if step.segments.is_empty() {

@@ -40,7 +40,7 @@ pub struct ObjectBuilder {
 }
 
 struct OpenPiece {
-    /// Of its place, only the size is known yet.
+    /// Its [`Place`] only has a size so far, because the position in the object is not known yet.
     extent: Extent,
     parts: Vec<Bytes>,
     digest: Crc32c,

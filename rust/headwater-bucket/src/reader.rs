@@ -113,7 +113,8 @@ impl LogReader {
         Box::pin(self.reloading(move |reader| Box::pin(reader.count(offset))))
     }
 
-    /// Repeats `work` with newer indexes, until it misses no object or the newest index misses the same one.
+    /// Runs `work`. If an object is missing, a merge may have replaced it, so this loads a newer index and tries again.
+    /// Fails if there is no newer index, or if the same object is still missing.
     async fn reloading<T>(&mut self, work: impl Fn(&mut LogReader) -> Answer<'_, T>) -> Result<T> {
         let mut suspected = None;
         for _ in 0..RELOADS_MAX {

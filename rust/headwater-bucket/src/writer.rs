@@ -27,13 +27,13 @@ pub struct Writer {
     pub(crate) nodes: Nodes,
     /// The index objects that a merge could not read. Their segments stay as they are.
     pub(crate) unreadable: BTreeSet<ObjectId>,
-    /// The objects that have been unused since this manifest, or longer, are deleted.
+    /// All objects that became unused at or before this manifest have been deleted.
     deleted_until: u64,
 }
 
 /// The outcome of creating a manifest.
 enum Proposal {
-    /// With the numbers that are in `manifests/` now.
+    /// The manifest was created. Holds the numbers of the manifests that are in `manifests/` now.
     Accepted(Vec<u64>),
     /// With the id of the writer that has taken the number, if that is known.
     Taken(Option<u64>),
@@ -261,8 +261,9 @@ async fn propose(backup: &Backup, next: &State) -> Result<Proposal> {
     check_last(backup, next.number).await.map(Proposal::Accepted)
 }
 
-/// Checks that a manifest is the last one and follows another. Its number may only have been free because a later
-/// writer has moved its manifests to the history. Returns the listed numbers.
+/// Checks that a new manifest is the last one and that its predecessor exists. Creating it does not prove that: its
+/// number is also free if a later writer has used it and moved that manifest to the history. Returns the numbers in
+/// `manifests/`.
 async fn check_last(backup: &Backup, number: u64) -> Result<Vec<u64>> {
     let listed = backup.numbers_in(NEWEST).await?;
     if listed.last() > Some(&number) {

@@ -120,7 +120,8 @@ impl MirrorDescription {
         }
     }
 
-    /// Returns the origins of the topic, nearest first. A growing end is 0 if its leader has not answered.
+    /// Returns the origins of the topic, nearest first. While the topic is a mirror, the end of a partition in its
+    /// source is the mirror's high watermark, or 0 if the leader has not answered.
     pub fn origins(&self) -> Vec<Origin> {
         let high_watermarks = self.logs.iter().map(|log| log.map_or(0, |log| log.high_watermark));
         self.mirror.origins(&Vec::from_iter(high_watermarks))

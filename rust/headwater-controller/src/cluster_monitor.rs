@@ -95,7 +95,8 @@ impl BrokerLiveness {
         }
     }
 
-    /// Records that this node has registered the broker `node_id`. Only its own broker affects probes.
+    /// Records that this node has registered the broker `node_id`. If that is its own broker, the node says so from now
+    /// on when it answers a probe.
     pub(crate) fn registered(&self, node_id: i32) {
         if node_id == self.own_id {
             self.is_registered.store(true, Ordering::Release);

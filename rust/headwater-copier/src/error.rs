@@ -29,7 +29,7 @@ pub enum Error {
     /// Accept the gap or copy again: a partition cannot be copied exactly.
     #[error("{0}")]
     Stopped(Stop),
-    /// The same for a whole job, which has copied all other partitions.
+    /// Accept the gaps or copy again: some partitions have stopped, and the job has copied all others.
     #[error("{0}")]
     Incomplete(Explanation),
     /// Do not restart automatically: the state of the source or the target does not allow the job.
@@ -130,7 +130,7 @@ impl Stop {
 
 impl Explain for Stop {}
 
-/// Explains a stored stop, with the two options that can end one.
+/// Explains a stored stop, and names the two options with which the copy can continue.
 pub(crate) fn stop_reason(stop: &Stopped) -> Explanation {
     stop.reason().mentions("recopy", None).mentions("on-data-loss", Some("warn"))
 }

@@ -165,7 +165,7 @@ impl Job {
         }
     }
 
-    /// Records that `activity` has failed. Returns the error unless the caller should try again.
+    /// Records that `activity` has failed. Returns `Ok` if the caller should try again, and otherwise the error.
     pub(crate) fn blocked(&self, activity: &str, error: Error) -> Result<()> {
         if !error.is_temporary() {
             return Err(error);

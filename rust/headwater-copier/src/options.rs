@@ -37,7 +37,7 @@ pub struct Options {
     pub read_only: bool,
     /// Whether to fail, instead of warning, before a promotion after which retention would delete records.
     pub protects_expired: bool,
-    /// For a restore: the ids of the topics that are meant where a name has several.
+    /// For a restore: the ids of the topics to use where the backup has several topics with the same name.
     pub topic_ids: Vec<String>,
     /// For a restore: what to do with the records beyond the recovery point. By default, they are left out.
     pub beyond: Option<Beyond>,

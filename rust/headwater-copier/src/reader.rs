@@ -31,7 +31,7 @@ const CONFIRMATION_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) enum Event {
     Read(Read),
-    /// The partition has left the reader. Assigning `resume` accepts the loss.
+    /// The reader has stopped reading the partition. To accept the loss and continue, assign it again at `resume`.
     Stopped {
         stop: Stop,
         resume: Option<Position>,
@@ -83,7 +83,8 @@ struct Slot {
     served: u64,
     retry_at: Instant,
     suspected_since: Option<Instant>,
-    /// An end of the source and its time. Reaching it counts as catching up, because a busy source always has more.
+    /// An earlier end offset of the source, and when it was seen. Reaching it counts as having caught up at that time,
+    /// because the copy may never reach the current end of a busy source.
     milestone: Option<(i64, i64)>,
     /// The end of the source when the copy began, if that was in this run; otherwise 0.
     initial_end: i64,

@@ -45,7 +45,8 @@ pub(crate) trait Source: Send + Sync {
         time_ms: i64,
     ) -> Answer<'a, Each<Option<i64>>>;
 
-    /// Returns the queue in which a partition is read, such as its leader. Each has one `read` in flight.
+    /// Returns the number of the queue through which a partition is read, such as the node id of its leader. Each queue
+    /// has one `read` in flight.
     fn queue(&self, partition: &TopicPartition) -> i32;
 
     /// Returns how many appends may be in flight, each for its own queues.
@@ -113,7 +114,7 @@ pub(crate) struct Position {
     pub(crate) epoch: Option<i32>,
     /// Whether nothing is copied yet, so that nothing can be lost.
     pub(crate) is_new: bool,
-    /// The copy has all that the source had at this time, or it began then.
+    /// When the copy last had all records of the source. If it has never caught up, when it began.
     pub(crate) caught_up_ms: i64,
     /// [`Fetched::forgotten`] when the copy began.
     pub(crate) forgotten: i64,

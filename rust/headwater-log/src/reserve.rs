@@ -34,7 +34,7 @@ const BASE_BYTES_MAX: u64 = 64 << 20;
 /// The base and the room for compaction each take at most the size of the disk divided by this.
 const DISK_DIVISOR: u64 = 8;
 const SPARE_BYTES_MAX: u64 = 8 << 20;
-/// The room that a release makes. The metadata log grows by half of this at a time.
+/// The bytes that one shrinking of the spare file makes usable. The metadata log grows by half of this at a time.
 const STEP_BYTES: u64 = 512 << 10;
 /// How long writers rely on a measurement.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);
@@ -111,7 +111,8 @@ impl Usage {
         self.usable().saturating_add(self.spare_bytes).saturating_sub(self.floor(writer))
     }
 
-    /// The last write may cross its floor. Otherwise a disk could stay full for large batches, but not for small ones.
+    /// Returns whether `writer` may write `bytes`. It may if it has any room left, even if this write then exceeds that
+    /// room. Otherwise a disk could stay full for large batches, but not for small ones.
     fn admits(&self, writer: Writer, bytes: u64) -> bool {
         self.room(writer) > 0 && self.room(Writer::Internal) >= bytes
     }
@@ -182,7 +183,8 @@ impl Reserve {
         self.notify_if_full(usage);
     }
 
-    /// Counts bytes that are about to be written, or rejects them. Only a new measurement rejects.
+    /// Counts bytes that are about to be written, or rejects them. The free space is always measured again before a
+    /// write is rejected.
     pub(crate) fn claim(&self, writer: Writer, bytes: u64) -> io::Result<()> {
         let now = self.env.now();
         {

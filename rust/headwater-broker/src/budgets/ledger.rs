@@ -27,7 +27,8 @@ pub(crate) struct Ledger {
 struct Entry {
     /// One for each user who has added something.
     leases: Vec<Lease>,
-    /// The latest user of loaded state to which no request has added anything.
+    /// The user who last used this state, if it was loaded and has no lease yet. That user pays if the state grows
+    /// without a request.
     user: Option<Share>,
     /// The part that is charged to the node.
     loaded: usize,

@@ -13,7 +13,8 @@ pub(crate) const TINY_BYTES_MAX: usize = 8 * 1024;
 /// a multiple of this, even if the client may do nothing.
 const LISTS_BYTES_MAX: usize = 8 << 20;
 
-/// The memory of one request. It is empty for a tiny request, which thus writes to nothing that connections share.
+/// The memory that is reserved for one request. A tiny request reserves none, so it does not touch the budget that
+/// connections share.
 pub(crate) struct Reservation {
     _lease: Option<Lease>,
 }

@@ -7,9 +7,9 @@
 //!
 //! [`headwater_security::memory`] has their sizes. The registry reads and writes its topic as another user.
 //!
-//! A request waits for them only in this order, and never for `state`, so they cannot deadlock. A turn of `threads`
-//! lasts for one poll, which waits for nothing. Other nodes have their own budgets, and so have connections before their
-//! login. [`headwater_security::budget`] has the rule for sharing.
+//! A request waits for budgets only in this order, and never for `state`, so requests cannot deadlock. A permit of
+//! `threads` is released after each poll, so it cannot cause a deadlock either. Other nodes have separate budgets, and
+//! so do connections that have not logged in yet. [`headwater_security::budget`] has the rule for sharing.
 //!
 //! To keep a new kind of state, give it a [`Ledger`]. Coordinators have one, so their shards only report sizes.
 
@@ -230,7 +230,8 @@ impl Usage {
         }
     }
 
-    /// Returns whether a request may start. One that `is_urgent` only waits if its own connection keeps much.
+    /// Returns whether a request may start, which needs room in the user's budget for responses. A request that
+    /// `is_urgent` may also start without room, if its own connection holds less than [`STEP_BYTES`].
     pub(crate) fn has_room(&self, is_urgent: bool) -> bool {
         self.user.responses.has_room(STEP_BYTES) || (is_urgent && self.kept.lock().0 < STEP_BYTES)
     }

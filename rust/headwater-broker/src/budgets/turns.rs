@@ -20,7 +20,7 @@ use super::{Lease, User};
 
 /// After this time, a poll starts no further request.
 const SLICE: Duration = Duration::from_millis(5);
-/// A poll is slow if one like it for each connection of its user would take longer than this.
+/// A poll counts as slow if its duration, multiplied by the number of its user's connections, exceeds this.
 const ROUND_MAX: Duration = Duration::from_millis(100);
 /// A shorter poll is never slow.
 const SLOW_MIN: Duration = Duration::from_micros(250);
@@ -45,7 +45,8 @@ impl<'a> Turns<'a> {
         self.is_over.load(Relaxed)
     }
 
-    /// Notes that a request has started. Only that can prolong a poll, so only this reads the clock.
+    /// Notes that a request has started, and checks whether the poll has used up its time. Only new requests make a
+    /// poll longer, so `is_over` need not read the clock.
     pub(crate) fn note_request(&self) {
         self.is_over.store(self.elapsed() > SLICE, Relaxed);
     }

@@ -55,7 +55,8 @@ const REQUESTS_WAITING_MAX: usize = 65_536;
 
 /// How long after an event the state is measured for its budget.
 const RECOUNT_DELAY: Duration = Duration::from_secs(1);
-/// Measuring visits all groups or transactional ids, so it waits that long again for each this many of them.
+/// The delay grows by [`RECOUNT_DELAY`] for every this many groups or transactional ids, because measuring visits all
+/// of them.
 const RECOUNT_ITEMS: usize = 4_096;
 
 /// The user of a request.

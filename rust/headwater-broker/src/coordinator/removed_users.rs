@@ -95,7 +95,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Removes the members with one of these endings from the groups that `is_affected` selects.
+    /// Removes the members whose id or user ends in one of `endings`, from the groups that `is_affected` selects.
     async fn remove_members(
         &self,
         endings: Arc<[String]>,

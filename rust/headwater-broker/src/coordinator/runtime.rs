@@ -38,7 +38,7 @@ use crate::tasks::Tasks;
 
 /// The queue length of one partition. When the queue is full, senders wait.
 const QUEUE_MAX: usize = 1_024;
-/// The queue length from which a coordinator that is not loaded gets no optional requests.
+/// While a coordinator is not loaded, optional requests are only queued if its queue is shorter than this.
 const UNLOADED_OFFERS_MAX: usize = 16;
 /// Partitions that are loaded at the same time.
 const LOADS_AT_ONCE: usize = 4;

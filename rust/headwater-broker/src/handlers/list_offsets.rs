@@ -86,7 +86,8 @@ pub(crate) async fn handle(
     lookups.call.reply(&lookups.response)
 }
 
-/// A requested partition, after the indexes of its topic and of its answer in the response.
+/// The index of a topic in the response, the index of the partition's answer in that topic, and the requested
+/// partition.
 type Lookup = (usize, usize, ListOffsetsPartition);
 
 /// A response and the lookups that it still lacks.

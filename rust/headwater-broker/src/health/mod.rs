@@ -81,8 +81,8 @@ impl Health {
         }
     }
 
-    /// Returns a channel with the nodes whose disks hold up the cluster. While there are any, it repeats them every
-    /// second, for the partitions that this node has begun to lead meanwhile.
+    /// Returns a channel with the nodes that are demoted for their slow disks. While there are any, the list is sent
+    /// again every second, so that it also reaches partitions that this node has begun to lead since.
     pub(crate) fn watch_demoted(&self) -> watch::Receiver<Vec<i32>> {
         self.demoted.subscribe()
     }

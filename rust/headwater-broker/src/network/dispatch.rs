@@ -110,8 +110,8 @@ async fn handle(
     outcome
 }
 
-/// Returns the budget that limits how many such requests run at a time, if a small one can cause much work for a task
-/// that all users share.
+/// Returns the budget that limits how many requests of this API a user may run at a time. Only APIs for which a small
+/// request can cause much work in a task that all users share have one.
 fn turns_for(api_key: ApiKey, user: &User) -> Option<&Share> {
     use ApiKey::*;
     match api_key {

@@ -72,7 +72,7 @@ pub(crate) struct Partition {
     /// Fetches of followers.
     watchers: Watchers,
     /// Whether consumers have read from a follower in this epoch: from this replica if it follows, from another one if
-    /// it leads. Only then is a new high watermark worth a response of the leader.
+    /// it leads. Only then does the leader answer a follower's fetch just to report a new high watermark.
     has_follower_reads: AtomicBool,
     /// This partition adds itself to the set when its ISR should change, for example when a follower has caught up.
     caught_up: Arc<PendingPartitions>,

@@ -26,7 +26,7 @@ use crate::partition::{LocalPartitions, Partition, Position};
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a stopping broker looks at its high watermarks.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long it waits for a fetch response that is due, and how long in all.
+/// How long a stopping broker waits for a fetch response that is due. `STOP_DELAY_MAX` limits the whole wait.
 const RESPONSE_TIME: Duration = Duration::from_millis(500);
 const STOP_DELAY_MAX: Duration = Duration::from_secs(5);
 

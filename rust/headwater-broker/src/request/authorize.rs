@@ -50,7 +50,7 @@ impl ConnectionContext {
         self.decide(|requester| access.acls.allows(requester, operation, kind, name))
     }
 
-    /// Returns whether an ACL denies the operation, which is more than that none allows it.
+    /// Returns whether an ACL explicitly denies the operation. It is not enough that no ACL allows it.
     pub(crate) fn is_denied(&self, access: &Access, operation: Operation, resource: Resource<'_>) -> bool {
         let (kind, name) = resource.parts();
         !self.decide(|requester| !access.acls.denies(requester, operation, kind, name))

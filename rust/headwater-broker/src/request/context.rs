@@ -54,7 +54,7 @@ impl fmt::Display for PeerAddress {
 pub(crate) struct ConnectionContext {
     /// Who the client is, once it has authenticated.
     pub(crate) identity: OnceLock<Identity>,
-    /// Whose budgets it uses, once its first request has shown whether it comes from a node.
+    /// The budgets that the connection uses. Set once its first request has shown whether it comes from a node.
     pub(crate) usage: OnceLock<Usage>,
     /// The operations on topics that the client has requested and that were allowed.
     pub(crate) grants: Mutex<Grants>,

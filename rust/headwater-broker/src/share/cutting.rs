@@ -16,7 +16,7 @@ use crate::request::reply::{Chunk, FileRange};
 
 /// Smaller batches are sent whole.
 const BATCH_BYTES_MIN: usize = 1 << 10;
-/// So are those that are larger than this, before or after decompression.
+/// Batches that are larger than this, before or after decompression, are also sent whole.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 /// The most bytes of cut batches in a response.
 pub(crate) const CUT_BYTES_MAX: usize = 4 << 20;

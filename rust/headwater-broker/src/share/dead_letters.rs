@@ -154,7 +154,7 @@ impl Shares {
     }
 }
 
-/// A batch of letters that is being built. It gets the first of those that are added, and at least one.
+/// A batch of dead letters that is being built. It takes letters in order until it is full, and always at least one.
 struct Letters {
     queue: Arc<Queue>,
     now_ms: i64,

@@ -40,7 +40,8 @@ pub(crate) struct Queue {
     pub(super) leader_epoch: i32,
     /// Pays for the memory and the work.
     pub(super) user: Arc<User>,
-    /// When the queue began, also in milliseconds since 1970. From then on, its clock is monotonic.
+    /// When the queue was created, by the monotonic clock and in milliseconds since 1970. The queue computes all later
+    /// times from this pair, so a jump of the wall clock does not affect it.
     origin: (Instant, i64),
     pub(super) at_first_fetch: headwater_log::Progress,
     /// The batch that was last cut.

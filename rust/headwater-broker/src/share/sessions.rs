@@ -66,7 +66,7 @@ struct State {
     fetches: usize,
     /// Wakes the latest request, if that is a fetch.
     waiting: Option<Arc<Notify>>,
-    /// The settings of the group, after the index of the metadata that they come from.
+    /// The index of a metadata image, and the group's settings in that image.
     settings: Option<(u64, Arc<ShareSettings>)>,
     /// The number of records released since the last acceptance.
     releases: i64,

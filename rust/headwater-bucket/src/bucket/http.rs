@@ -27,7 +27,7 @@ use crate::{Error, Result};
 
 /// How long a server may take to accept a connection, to answer, or to continue its answer.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// The same while it copies an object or joins its parts.
+/// Replaces [`SILENCE_MAX`] while the server copies an object or joins the parts of an upload.
 const WORK_TIME_MAX: Duration = Duration::from_secs(300);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 /// Servers and firewalls drop idle connections, sometimes without a notice.

@@ -22,7 +22,7 @@ const FILE_BYTES_MAX: usize = 16 << 20;
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(120);
 /// How long before their expiry credentials are renewed, at most.
 const RENEWAL_MS: i64 = 300_000;
-/// It finds the profile through the same variables.
+/// The command that prints the credentials. It reads the same environment variables, so it uses the same profile.
 const AWS_CLI: &str = "aws configure export-credentials --format process";
 /// The settings of the logins that need [`AWS_CLI`].
 const DELEGATED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "login_session"];

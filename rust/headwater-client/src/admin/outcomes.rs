@@ -35,7 +35,8 @@ pub enum Uncommitted {
 
 #[derive(Default)]
 struct Outcomes {
-    /// The batches whose marker was not seen, by producer id. Those of one producer are one transaction.
+    /// The offsets of the batches whose marker was not seen, by producer id. All such batches of one producer belong to
+    /// the same transaction.
     pending: BTreeMap<i64, Vec<Range<i64>>>,
     found: Vec<(Range<i64>, Uncommitted)>,
     /// The offset after the examined batches.

@@ -55,7 +55,8 @@ impl Fingerprint {
         Self { checksums: [record.key.map(crc32c), record.value.map(crc32c)], timestamp: record.timestamp }
     }
 
-    /// A letter without a copy only shows that its record is not newer than itself.
+    /// Returns whether this dead letter can belong to `record`. If the letter has no copy of the key and the value, the
+    /// only possible check is that the record is not newer than the letter.
     fn is_letter_of(&self, record: &Fingerprint) -> bool {
         self.checksums == record.checksums
             || (self.checksums == [None, None] && record.timestamp <= self.timestamp)
@@ -70,7 +71,8 @@ struct Redrive<'a> {
     consumed: &'a BTreeSet<TopicPartition>,
     letters: TopicPartition,
     letter_topic_id: Uuid,
-    /// The partitions without room. A later letter must not overtake those that they have left.
+    /// The partitions that have too many unfinished records to take all their letters. Their later letters are not sent
+    /// either, so that they do not overtake the remaining ones.
     full: BTreeSet<TopicPartition>,
     outcome: &'a mut Redriven,
 }

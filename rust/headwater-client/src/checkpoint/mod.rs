@@ -197,7 +197,8 @@ fn recreation(checkpoint: &Checkpoint, topic: &TopicState) -> Option<Loss> {
     Some(Loss::new(LossKind::Recreated, message))
 }
 
-/// The offset of one partition, on its way from the checkpoint into the topic.
+/// The offset of one partition while it is adjusted from the checkpoint to what the topic holds now. Each adjustment
+/// that skips or gives up records adds a loss.
 struct Cursor<'a> {
     topic: &'a TopicState,
     partition: i32,

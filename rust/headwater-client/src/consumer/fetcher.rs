@@ -87,7 +87,8 @@ struct InFlight {
 }
 
 impl InFlight {
-    /// Returns whether it still waits although a partition was added, resumed or moved by a seek since.
+    /// Returns whether this fetch waits for new records, and a partition was added, resumed or moved by a seek since it
+    /// was sent.
     fn is_outdated(&self, fetches: &BTreeMap<TopicPartition, (FetchParameters, u64)>) -> bool {
         let Some(sent) = &self.versions_at_send else { return false };
         fetches.iter().any(|(name, (_, version))| sent.get(name) != Some(version))

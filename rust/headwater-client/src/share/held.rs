@@ -1,7 +1,8 @@
-//! A lock as its session keeps it, and its way to the next leader of its partition.
+//! The locks that a session holds, and how they move to the next leader of their partition.
 //!
 //! Headwater stores which member holds a record. So when the leader changes or restarts, the lock moves to the session
-//! with the new leader, and the task keeps running. It keeps trying until the lock would have expired.
+//! with the new leader, and the application can continue to process the record. The consumer tries to reach the new
+//! leader until the lock would have expired.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,14 +28,15 @@ pub(super) struct Held {
     pub(super) lock: Arc<LockState>,
     pub(super) last_offset: i64,
     pub(super) renew_at: Instant,
-    /// One expired lock fails all acknowledgements of its partition. They are then repeated one by one.
+    /// Whether to acknowledge this lock separately. One expired lock fails all acknowledgements of its partition in a
+    /// request, so they are then repeated one by one.
     pub(super) goes_alone: bool,
     pub(super) task: Option<Task>,
     pub(super) release: Release,
     pub(super) place: Place,
 }
 
-/// When a release is sent. A delay replaces the back-off of a group that has none.
+/// When a release is sent to the broker. If the group has no back-off, the consumer delays the release instead.
 #[derive(Clone, Copy)]
 pub(super) enum Release {
     AtOnce,

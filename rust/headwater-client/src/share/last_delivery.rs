@@ -1,9 +1,10 @@
-//! Keeps a record on its last delivery alone in its consumer, so that a task that kills the process cannot use up the
-//! last delivery of another.
+//! Makes sure that a consumer holds no other record while it processes one on its last delivery. Otherwise another
+//! record could crash the process, and this one would be archived although nothing is wrong with it.
 //!
-//! The consumer fetches nothing while it holds such a record, and Headwater gives none to a consumer that is busy. One
-//! that is always busy would never get it, so the broker says that it waits, and the consumer pauses its fetches. The
-//! pause is limited, because one task that hangs must not stop all other loops.
+//! The consumer fetches nothing while it holds such a record, and Headwater gives none to a consumer that is busy. A
+//! consumer that is always busy would never get the record. So the broker reports that one is waiting, and the consumer
+//! pauses its fetches until it is idle. The pause is limited, because one task that hangs must not keep the consumer's
+//! other callers from getting records.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -148,7 +148,8 @@ pub(super) async fn prepare(shared: &Shared) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// Clears `start`, and what `setup` lacks, as it finds or sets them.
+/// Sets the configs that the group lacks. Clears `start` and the `lacks_` fields of `setup` for each config that was
+/// already set, or is set now.
 async fn configure(
     admin: &Admin,
     group: &str,

@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const UNKNOWN_CANDIDATE_DELAY: Duration = Duration::from_secs(2);
 /// How long the other nodes get to start before a wait is reported.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
-/// How long they get if the operator has accepted a loss. Only the running voters count after that.
+/// How long to wait for the other nodes if the operator has accepted a loss. Only the running voters count after that.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// The term and the index of an entry, in the order in which raft compares logs.
@@ -49,7 +49,7 @@ fn position(id: Option<RaftLogId>) -> Position {
     id.map(|id| (id.leader_id.term, id.index))
 }
 
-/// Returns whether two leaders were elected in the same term, which takes a voter that has forgotten its vote.
+/// Returns whether two leaders were elected in the same term. That can only happen if a voter has forgotten its vote.
 fn are_rivals(one: RaftVote, other: RaftVote) -> bool {
     let is_same_term = one.leader_id.term == other.leader_id.term;
     one.committed && other.committed && is_same_term && one.leader_id.voted_for != other.leader_id.voted_for

@@ -4,8 +4,8 @@
 //! without group membership, and for topics that a consumer group no longer subscribes to, it starts at the commit.
 //! Other offsets of a group with members never expire. Old clients can set an expiry for each offset.
 //!
-//! Nor do those of a share group: its next worker would repeat or skip tasks. It is removed once it has neither members
-//! nor topics.
+//! The offsets of a share group never expire, because its next worker would repeat or skip tasks. Such a group is
+//! removed once it has neither members nor topics.
 
 use std::ops::Bound::{Excluded, Unbounded};
 

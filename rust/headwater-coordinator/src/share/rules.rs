@@ -29,7 +29,8 @@ impl Rules {
         self.backoff_ms.saturating_mul(factor).min(self.backoff_ms_max.max(self.backoff_ms))
     }
 
-    /// Returns the most failures of a record that may share its consumer with others. A first retry always may.
+    /// Returns how many failed deliveries a record may have and still go to a consumer that holds other records. This
+    /// is at least 1, so a first retry never needs an idle consumer.
     pub fn shared_failures_max(&self) -> i16 {
         (self.deliveries_max - 2).max(1)
     }
@@ -39,7 +40,8 @@ impl Rules {
         self.backoff_ms > 0 && releases >= FAILING_FROM
     }
 
-    /// Returns the most failures of a record for a failing member, while another member is not failing.
+    /// Returns how many failed deliveries a record may have and still go to a failing member. This limit applies while
+    /// the group has another member that is not failing.
     ///
     /// A broken worker is always free, so it would get every retry, however long the back-off. It therefore gets a
     /// retry only after a pause, to show that it has recovered, and never a last delivery.

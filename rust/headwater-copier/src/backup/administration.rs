@@ -177,7 +177,8 @@ async fn warn_of_users(admin: &Admin, state: &State, job: &Job) {
     }
 }
 
-/// Warns if the target does not support a change. Fails if another attempt or another user could make it.
+/// Returns whether the target has applied a change. Fails if the error is temporary or a permission is missing. Any
+/// other rejection only causes a warning.
 fn is_applied(what: &str, reply: Reply<()>, job: &Job) -> Result<bool> {
     match reply {
         Err(error) if error.retriable() || error.is_authorization() => Err(Error::Target(error)),

@@ -203,7 +203,8 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
     }))
 }
 
-/// Audits the newest state, until it finds nothing or the same as before.
+/// Audits the newest state. A running backup can merge objects meanwhile, which looks like damage. So the audit is
+/// repeated until it finds no damage, or the same damage twice in a row.
 async fn audit(backup: &Backup, is_full: bool) -> headwater_bucket::Result<(State, Audit)> {
     let (mut suspected, mut attempts) = (None, 0);
     loop {
@@ -304,7 +305,7 @@ impl BackupCheck {
         Ok(())
     }
 
-    /// Reports records, unless they have expired during the check. Returns their end.
+    /// Reports unreadable records, unless they have expired during the check. Returns the offset after them.
     async fn unreadable(&mut self, backup: &Backup, log: LogId, error: Error) -> Result<i64> {
         let (end, has_expired) = match &error {
             Error::Records { offsets, .. } => (offsets.end, false),

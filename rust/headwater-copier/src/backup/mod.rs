@@ -4,9 +4,9 @@
 //!  topics ─► recovery point ─► log ends ─► records ─► schemas ─► manifest ─► merges
 //! ```
 //!
-//! This order keeps the point behind the records, and the records behind their schemas. A round skips the parts of the
-//! cluster that do not answer, so that one offline partition does not hold back the others. Its manifest is then not
-//! marked as complete, and the next round starts at once.
+//! With this order, a backup has all records up to its recovery point, and the schemas of all its records. A round
+//! skips the parts of the cluster that do not answer, so that one offline partition does not hold back the others. Its
+//! manifest is then not marked as complete, and the next round starts at once.
 
 pub(crate) mod administration;
 pub(crate) mod entries;

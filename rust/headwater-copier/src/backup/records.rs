@@ -38,7 +38,8 @@ struct Transfer {
     read_bytes: usize,
     builder: ObjectBuilder,
     uploads: VecDeque<Upload>,
-    /// Topics with partitions that may have missed tombstones, and with ones that have stopped for other reasons.
+    /// The topics with a partition that may have missed tombstones. `stopped` has the topics with a partition that has
+    /// stopped for another reason.
     outdated: BTreeMap<Uuid, Stop>,
     stopped: BTreeSet<Uuid>,
     /// Whether each partition reaches its end or stops.

@@ -1,6 +1,7 @@
-//! Takes old records out of the state of a backup. Its writer deletes them after a delay for readers.
+//! Removes old records from the state of a backup. Their objects are deleted later, so that running readers can finish.
 //!
-//! The age of a record counts from its upload. By their timestamps, old records would expire in their first round.
+//! The age of a record counts from its upload. If it counted from its timestamp, an old record would expire in the same
+//! round that backs it up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,7 +64,8 @@ impl Run<'_> {
         }
     }
 
-    /// Deletes the manifests that no time within the retention needs. `last` remembers the previous attempt.
+    /// Deletes the manifests that are not needed to restore any time within the retention. `last` remembers the
+    /// previous attempt.
     pub(super) async fn delete_manifests(&self, last: &mut Option<u64>) {
         let Some(retention) = self.options.retention else { return };
         let turn = self.writer.state().number / MANIFESTS_PER_DELETION;

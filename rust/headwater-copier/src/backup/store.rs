@@ -1,4 +1,4 @@
-//! Makes the outages of a bucket those of a job, which shows them and decides how long to retry.
+//! Reports the outages of a bucket to the job, which shows them in its progress and decides how long to retry.
 
 use std::ops::Range;
 use std::sync::Arc;

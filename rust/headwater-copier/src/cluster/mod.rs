@@ -1,4 +1,5 @@
-//! A Kafka cluster as a source. It is only read, and only the records need a permission.
+//! A Kafka cluster as the source of a copy. Nothing is written to it, and the only required permission is to read the
+//! records.
 
 mod fetch;
 mod recovery_point;

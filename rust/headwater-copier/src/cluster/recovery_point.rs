@@ -33,7 +33,7 @@ type Ends = BTreeMap<TopicPartition, i64>;
 pub(super) struct EarlyGroups {
     time_ms: i64,
     groups: BTreeMap<String, SourceGroup>,
-    /// All those results are below these offsets.
+    /// The log ends, read after the group offsets. All results that the groups had written are below them.
     ends: Ends,
 }
 

@@ -59,9 +59,11 @@ pub(super) struct Partition {
     pub(super) copied: Option<Position>,
     pub(super) source_start: i64,
     pub(super) source_end: Option<i64>,
-    /// The first offset that a group needs at the recovery point, and until when the target keeps it for that.
+    /// The lowest offset that a group has yet to read at the recovery point, and the time until which the target keeps
+    /// the records from there on.
     pub(super) kept: Option<(i64, Instant)>,
-    /// The source's end at the last read that lacked records. Those that have replaced them are below it.
+    /// The source's end offset at the last read in which records were missing. If compaction has removed them, the
+    /// newer records with the same keys are below this offset.
     pub(super) replacements_end: i64,
     /// When the target last received the source's end.
     pub(super) reported: Option<Instant>,

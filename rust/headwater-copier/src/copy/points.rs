@@ -39,7 +39,7 @@ pub(super) type Parts = BTreeMap<String, RecoveryPoint>;
 struct Pending {
     taken: Instant,
     point: PointTopics,
-    /// The lowest offset of a group, among those that were still in the source's log.
+    /// For each partition, the lowest offset of any group. Offsets that were no longer in the source's log are ignored.
     needed: BTreeMap<TopicPartition, i64>,
 }
 
@@ -48,11 +48,12 @@ pub(super) struct Points {
     /// Oldest first.
     pending: Vec<Pending>,
     last_attempt: Option<Instant>,
-    /// The job has caught up when the points until this time are stored.
+    /// The job has caught up once no point that was taken at or before this time is pending.
     goal: Option<Instant>,
     /// The topics of the newest point.
     newest: BTreeSet<(String, Uuid)>,
-    /// `newest` at the last search for topics. Those that it has not added to the copy are left out.
+    /// The topics of the newest point when the source was last listed. Points skip those of them that this listing did
+    /// not add to the copy.
     searched: BTreeSet<(String, Uuid)>,
     stored: Parts,
     pub(super) groups: Groups,

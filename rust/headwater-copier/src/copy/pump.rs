@@ -38,7 +38,7 @@ struct Step {
 
 struct Pump<'a> {
     context: &'a Context<'a>,
-    /// It takes the partitions whose queue leaves this remainder when divided by `lanes`.
+    /// The number of this pump. It copies the partitions for which `queue % lanes == lane`.
     lane: i32,
     lanes: i32,
     reader: Reader,

@@ -141,7 +141,8 @@ async fn check_source(source: &Admin, topics: &[&str], mirrors: &Mirrors) -> Res
     Ok(())
 }
 
-/// Returns whether all topics are read-only, and adds those that were not before to `locked`.
+/// Makes the topics read-only in the source, and returns whether all of them are now. Adds the topics that were
+/// writable before to `locked`.
 async fn lock(source: &Admin, topics: &[&str], locked: &mut Vec<String>, job: &Job) -> Result<bool> {
     if !source.has_mirrors().await.map_err(Error::Source)? {
         return Ok(false);

@@ -32,7 +32,8 @@ pub(super) struct Cut {
     pub(super) point: Option<Point>,
     /// Whether the records beyond the point are restored.
     pub(super) keeps: bool,
-    /// The records beyond the point that are restored if they are kept, and otherwise all that the backup has.
+    /// The number of records beyond the point. With `keeps`, it counts those that are restored, and otherwise all that
+    /// the backup has.
     pub(super) records_beyond: u64,
 }
 
@@ -146,7 +147,7 @@ fn check_not_expired(part: Option<&TopicPoint>, log: &StoredLog) -> Result<()> {
     }
 }
 
-/// Returns the end of a partition at a point. One that is newer than the point is empty.
+/// Returns the end offset of a partition at a recovery point. A partition that was created later is empty.
 fn end_of(part: Option<&TopicPoint>, log: &StoredLog) -> i64 {
     let end = match part {
         // Cutting a later copy would lose the keys whose earlier values it no longer has.

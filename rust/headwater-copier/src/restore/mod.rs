@@ -52,7 +52,8 @@ pub struct RestoredPoint {
     pub exact: bool,
     /// Whether records beyond it were restored too.
     pub kept: bool,
-    /// The number of those records, or else of all that the backup has beyond it. Includes aborted ones.
+    /// The number of records beyond the point, including aborted ones. With `kept`, it counts those that were restored,
+    /// and otherwise all that the backup has.
     pub records_beyond: u64,
     /// Whether groups may process records again whose results are restored.
     pub may_repeat: bool,
@@ -158,7 +159,8 @@ async fn mirrors_in(target: &Admin, job: &Job) -> Result<Mirrors> {
     }
 }
 
-/// Fails if an earlier restore has left a topic that cannot reach the end of this one: it is longer, or already writable.
+/// Fails if an earlier restore has left a topic that cannot end where this restore does, because it is already longer
+/// or already writable.
 fn check_target(mirrors: &Mirrors, cut: &Cut, options: &Options) -> Result<()> {
     let names = Vec::from_iter(cut.topics.keys().map(|name| options.target_name(name)));
     for (name, (id, logs)) in names.iter().zip(cut.topics.values()) {

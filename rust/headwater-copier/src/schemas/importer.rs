@@ -20,7 +20,7 @@ use crate::job::Job;
 pub(crate) struct Scope {
     /// The name in the target of each topic of the source.
     pub(crate) topics: BTreeMap<String, String>,
-    /// The id of the target cluster, unless its registry is also the source.
+    /// The id of the target cluster; `None` if the source and the target use the same registry.
     pub(crate) other_cluster_id: Option<String>,
     /// Whether the source is a cluster, and not a backup.
     pub(crate) has_live_source: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Scope {
 /// The state of the target after an import.
 #[derive(Default)]
 pub(super) struct Outcome {
-    /// The number of versions whose ids it has.
+    /// The number of schema versions that the target has under the source's ids.
     pub(super) count: usize,
     /// The ids that mean the same on both sides.
     pub(super) copied: BTreeSet<SchemaId>,
@@ -91,7 +91,7 @@ impl Names {
 }
 
 impl Importer<'_> {
-    /// Fails only if a later attempt may succeed.
+    /// Imports the schemas. Only temporary errors fail the call; permanent ones are listed in the outcome.
     pub(super) async fn run(mut self) -> Result<Outcome> {
         let source = self.source;
         self.outcome.problems.extend(failures(source));
@@ -129,7 +129,8 @@ impl Importer<'_> {
         Ok(outcome)
     }
 
-    /// Returns why the target cannot do so. It would then continue the source's ids, so it must not get them.
+    /// Makes the target assign only ids that the source does not. Returns the reason if the target rejects that. No
+    /// schemas may be imported then, because both registries would assign the same ids to new schemas.
     async fn separate_ids(&self) -> Result<Option<Explanation>> {
         // Both sides of a mirror may register their first schema later.
         let is_needed = self.scope.is_mirror || !self.source.versions.is_empty();
@@ -272,7 +273,7 @@ impl Importer<'_> {
     }
 }
 
-/// Separates temporary errors, which are the outer ones, from those that last.
+/// Returns a temporary error as the outer `Err`, and a permanent one as the inner `Err`.
 fn lasting<T>(
     outcome: std::result::Result<T, headwater_registry::Error>,
 ) -> Result<std::result::Result<T, Explanation>> {

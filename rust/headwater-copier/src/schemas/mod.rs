@@ -6,9 +6,9 @@
 //!  the pump ─► Subjects::admit ┘   (only if a record names a new id)
 //! ```
 //!
-//! A producer registers its schema before it writes. So a round that reads the registry after the ends of the logs has
-//! the schemas of all records below these ends, and those pass unread. Only newer batches are searched for ids, and all
-//! batches while some schema cannot be copied.
+//! A producer registers its schema before it writes. A round first looks up the ends of the logs and then reads the
+//! registry, so it has the schemas of all records below these ends. Those records are copied without being inspected,
+//! and only newer batches are searched for schema ids. While some schema cannot be copied, all batches are searched.
 
 mod ids;
 mod importer;

@@ -21,7 +21,8 @@ use crate::reader::{Event, Read};
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// How many unknown ids are looked up at a URL before one append.
 const LOOKUPS_MAX: usize = 16;
-/// Unless a record or the user waits, a copy that took one second is repeated after this many.
+/// The pause between two copies of the schemas, as a multiple of the time that the last copy took. There is no pause if
+/// a record or the user waits for a schema.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 const REPORTED_PROBLEMS_MAX: usize = 5;
@@ -49,7 +50,7 @@ pub(crate) struct Subjects {
 
 #[derive(Default)]
 struct LastCopy {
-    /// `None` before the first one.
+    /// The scope of the last copy; `None` before the first copy.
     scope: Option<Scope>,
     source: Export,
     locked: BTreeSet<String>,
@@ -68,7 +69,7 @@ struct State {
     due: Option<Instant>,
     /// Why the last attempt has failed. Only rounds try again, so that the pump does not wait each time.
     outage: Option<Explanation>,
-    /// Whether batches wait for its end.
+    /// Whether batches are waiting for the outage to end.
     is_awaited: bool,
 }
 
@@ -106,7 +107,7 @@ impl Subjects {
 
     /// Copies what has changed. `ends` are offsets that the partitions of the source have already reached.
     ///
-    /// Once a following job has succeeded, all its errors are temporary.
+    /// If the job follows its source, every error of a registry after the first successful copy counts as temporary.
     pub(crate) async fn copy(&self, scope: Scope, ends: BTreeMap<TopicPartition, i64>) -> Result<()> {
         let is_first = {
             let mut state = self.state.lock();
@@ -242,7 +243,8 @@ impl Subjects {
         false
     }
 
-    /// Returns the ids that the source has. Binary data looks like many ids, but new ones directly follow `highest`.
+    /// Returns those of `ids` that the source has. Binary data can look like many ids, so only a few are looked up.
+    /// GUIDs come first, and then the numbers from `highest` on, where the ids of new schemas are.
     async fn look_up(&self, ids: BTreeSet<SchemaId>, highest: i32) -> Result<Vec<SchemaId>> {
         let (guids, next) = (SchemaId::Guid([0; 16]), SchemaId::Number(highest));
         let likely = ids.range(guids..).chain(ids.range(next..guids)).chain(ids.range(..next));

@@ -39,8 +39,8 @@ impl Log {
         damage.values().cloned().collect()
     }
 
-    /// Removes the mark behind [`RecoveryReport::is_incomplete`](crate::RecoveryReport::is_incomplete), once the
-    /// cluster no longer relies on the missing records.
+    /// Removes the file that sets [`RecoveryReport::is_incomplete`](crate::RecoveryReport::is_incomplete). Call this
+    /// once the cluster no longer relies on the missing records.
     ///
     /// # Errors
     /// [`StorageError`].

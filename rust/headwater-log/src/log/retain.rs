@@ -21,7 +21,7 @@ const EARLY_ROLL_BYTES_MIN: u64 = 256 << 10;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExpiredSegments {
     pub(super) count: usize,
-    /// The log end when they were counted, if they are all segments of the log.
+    /// If all segments of the log have expired: the log end when they were counted.
     pub(super) log_end: Option<i64>,
 }
 

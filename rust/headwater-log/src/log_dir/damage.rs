@@ -13,8 +13,9 @@ use crate::log::Log;
 use crate::rebuild::{LogFiles, SegmentRebuild};
 use crate::types::RecoveryReport;
 
-/// Reads check this many bytes per second that were checked before, or written by this process. A reader that retries
-/// because of a wrong CRC therefore soon reveals the damage, and a fast reader loses no measurable time.
+/// The rate at which reads check the CRCs of trusted data, which was checked before or written by this process. A
+/// reader that retries because of a wrong CRC therefore soon reveals the damage, and a fast reader loses no measurable
+/// time.
 const RECHECKED_BYTES_PER_SECOND: u64 = 8 << 20;
 /// Smaller reads count as this many bytes.
 const RECHECK_COST_BYTES_MIN: u64 = 32 << 10;

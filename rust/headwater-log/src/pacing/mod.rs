@@ -38,13 +38,14 @@ const PAUSE_FACTOR: u32 = 3;
 const PAUSE_MIN: Duration = Duration::from_micros(100);
 /// The longest pause, which is also how long the work takes to notice a full disk or a shutdown.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// No step counts as faster than this. A disk's cache or a file system's journal can accept work and do it later.
+/// Pauses are computed as if no step were faster than this. A step can return early, because a disk's cache or a file
+/// system's journal accepts the work and does it later.
 const STEP_BYTES_PER_SECOND_MAX: f64 = 2e9;
 /// Pauses never slow work down to less than this multiple of the rate of appends.
 const APPEND_RATE_FACTOR: f64 = 2.0;
 /// The shortest time over which the rate of appends is measured.
 const APPEND_RATE_WINDOW: Duration = Duration::from_millis(100);
-/// Work is paced until this long after the last flush, and not until this long after a write lacked space.
+/// Work is paced only if a flush has happened within this time, and no write has lacked space within it.
 const RECENT: Duration = Duration::from_secs(5);
 /// Space is low below this many free bytes, or below a tenth of the disk.
 const FREE_BYTES_MIN: u64 = 4 << 30;

@@ -65,8 +65,8 @@ const SCARCE_FILES_MAX: usize = 32;
 pub(super) const WAITING_BYTES: usize = 5 << 10;
 pub(super) const PARTITION_BYTES: usize = 384;
 
-/// The longest wait. A connection with many waiting requests is not read, so only their end shows that its client has
-/// left.
+/// The longest time that a fetch waits. The broker stops reading from a connection with many waiting requests, so it
+/// only notices that the client has left when they end.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The outcome of reading one partition.

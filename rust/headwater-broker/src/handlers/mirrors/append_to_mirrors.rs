@@ -190,7 +190,8 @@ fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Targ
     Ok(Target { partition, epoch: assigned.leader_epoch, is_accepted, skips_gap, start, end })
 }
 
-/// Checks that the append hides no loss. Returns whether it jumps over an accepted gap.
+/// Checks that the append does not skip records that the source has removed, unless their loss was accepted. Returns
+/// whether it jumps over such an accepted gap.
 fn check_continuation(state: &MirrorPartition, requested: &MirrorAppend) -> Result<bool, Rejection> {
     if let Some(reason) = state.stopped.as_ref().map(|stop| stop.reason()) {
         return Err((ErrorCode::PolicyViolation, format!("copying has stopped: {reason:.300}")));

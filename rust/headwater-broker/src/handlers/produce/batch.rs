@@ -19,8 +19,8 @@ const INLINE_COMPRESSED_BYTES_MAX: usize = 64 * 1024;
 /// Batches that decompress to more than this are also checked on the blocking pool. That size is not known in advance.
 const INLINE_DECOMPRESSED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Batches that decompress to more than their limit divided by this take a turn for expansions, because their codec may
-/// keep that much.
+/// A batch that decompresses to more than the size limit divided by this is checked under the budget `expansions`
+/// instead of `compute`, because its codec may need that much memory.
 const USUAL_DIVISOR: usize = 16;
 
 /// The first version that supports zstd.
@@ -63,7 +63,7 @@ fn other_codec(codec: Compression, settings: &TopicSettings) -> Option<TopicComp
     settings.compression.filter(|configured| configured.codec != codec)
 }
 
-/// Validates and converts a batch on the blocking pool, in the turn of its user.
+/// Validates and converts a batch on the blocking pool, once its user's budget has a thread free.
 pub(super) async fn check_in_turn(
     env: &Env,
     call: &Call,

@@ -99,7 +99,8 @@ pub(super) fn find(
 pub(super) struct Exchange {
     pub(super) session: Arc<Session>,
     pub(super) settings: Arc<ShareSettings>,
-    /// The acknowledgements that count once their queue has stored this version.
+    /// The partitions with applied acknowledgements. Each has its queue, and the version that the queue must store
+    /// before the acknowledgements are confirmed.
     applied: Vec<(PartitionId, Arc<Queue>, u64)>,
     failed: Vec<(PartitionId, Failure)>,
 }

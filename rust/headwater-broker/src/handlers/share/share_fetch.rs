@@ -53,7 +53,7 @@ struct Fetch {
     notify: Arc<Notify>,
     /// Whether the consumer has said that it holds other records.
     is_busy: bool,
-    /// Whether it was passed over for a last delivery because of that.
+    /// Whether a record on its last delivery was withheld from the consumer because it is busy.
     needs_idle_consumer: bool,
 }
 

@@ -77,7 +77,8 @@ fn range(topics: &[Subscribed], members: &[Subscriber<'_>]) -> Vec<Partitions> {
     targets
 }
 
-/// A partition index and the position of its topic. In this order, members take and give up all topics evenly.
+/// A partition index and the position of its topic. Slots sort by partition first, so that a member takes and gives up
+/// partitions evenly across all topics.
 type Slot = (i32, usize);
 
 fn uniform(topics: &[Subscribed], members: &[Subscriber<'_>]) -> Vec<Partitions> {
@@ -148,7 +149,7 @@ struct Loads {
     class_of: Vec<usize>,
     /// The pairs of count and member in each class.
     ranked: Vec<BTreeSet<(usize, usize)>>,
-    /// The first pair of each class, for a fast search through many classes.
+    /// The least loaded entry of each class in `ranked`, for a fast search through many classes.
     lightest: Vec<(usize, usize)>,
 }
 

@@ -1,7 +1,8 @@
 //! The state of one consumer group, as a function of its records.
 //!
-//! Compaction and rewrites drop and reorder records, so [`ConsumerGroup::apply`] accepts them in any order. That is why
-//! the indexes count: for a moment, two members may seem to own a partition, or to have the same instance id.
+//! Compaction and rewrites drop and reorder records, so [`ConsumerGroup::apply`] accepts them in any order. For a
+//! moment, two members may therefore seem to own a partition, or to have the same instance id. That is why the indexes
+//! keep a count for each key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The assignors of share groups.
 //!
-//! Topics with the same subscribers form a pool. Each of its partitions is dealt a number of times, to the members in
-//! the order of their ids. The assignors only differ in that number.
+//! Topics with the same subscribers form a pool. The partitions of a pool are assigned round-robin to its members, in
+//! the order of their ids. The assignors only differ in how many members each partition gets.
 
 use std::collections::BTreeMap;
 

@@ -138,7 +138,8 @@ impl ShareGroup {
         if self.members.is_empty() { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
     }
 
-    /// Returns the tombstones for a topic. Its own comes last, so that no progress is left without it.
+    /// Returns the tombstones for a topic. That of the topic's own record comes last, so that an interrupted write
+    /// leaves no progress of partitions without their topic.
     pub(in crate::groups) fn forget_topic(&self, group_id: &str, topic_id: Uuid) -> Vec<Record> {
         let partitions = self.partitions.range((topic_id, i32::MIN)..=(topic_id, i32::MAX));
         let own = self.topics.contains_key(&topic_id).then(|| records::topic(group_id, topic_id, None));

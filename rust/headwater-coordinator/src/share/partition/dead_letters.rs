@@ -59,8 +59,9 @@ impl SharePartition {
         self.version += 1;
     }
 
-    /// Gives the records of ascending `letters` from the partition `source` all their deliveries again. Returns `None`,
-    /// and changes nothing, if one of them is still being archived.
+    /// Makes the records of `letters` available again, with their delivery counts reset. The letters come from the
+    /// partition `source`, in ascending order. Returns `None`, and changes nothing, if one of the records is still
+    /// being archived.
     pub fn redrive(&mut self, source: Partition, letters: &[Letter]) -> Option<Redriven> {
         let mut last = self.redriven.iter().find(|known| known.0 == source).map_or(-1, |known| known.1);
         let letters = &letters[letters.partition_point(|letter| letter.offset <= last)..];

@@ -18,7 +18,7 @@ use crate::groups::Partition;
 pub struct Holder {
     /// Unique on this broker.
     pub session: u64,
-    /// The same on all brokers. Only set for a member that takes its locks to the next leader.
+    /// Identifies the member on all brokers. Only set for a member that keeps its locks when the leader changes.
     pub member: Option<u32>,
 }
 
@@ -40,7 +40,7 @@ pub enum Content {
     Records,
     /// A marker, or aborted records that the group does not read.
     Hidden,
-    /// Nothing, because retention or compaction has removed its records.
+    /// No records, because retention or compaction has removed them.
     Removed,
 }
 
@@ -165,7 +165,7 @@ pub struct SharePartition {
     /// What has happened since the caller last reset it.
     pub counts: Counts,
     next_offset: i64,
-    /// By their end, so that the first entry after an offset is the one that may contain it.
+    /// The runs by their end offset, so the first entry after an offset is the only one that may contain it.
     runs: BTreeMap<i64, Run>,
     /// The number of records in `runs`.
     unfinished: i64,

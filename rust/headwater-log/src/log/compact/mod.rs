@@ -321,7 +321,8 @@ fn for_each_batch(
 /// Why a batch could not be processed.
 enum Failure {
     Storage(StorageError),
-    /// Its checksum is correct, so it was copied like this. That is no damage: all replicas have the same bytes.
+    /// The batch has invalid content but a correct checksum, so it was already invalid when it was appended. This is
+    /// not damage, because all replicas have the same bytes.
     Invalid(String),
 }
 
