@@ -24,10 +24,11 @@ _Table = TypeVar("_Table")
 class Scan:
     """A lazy Arrow stream over a topic, for `pyarrow.table`, `polars.DataFrame`, `duckdb` and others.
 
-    Its first use fixes the records. Reading it again returns the same ones; create a new scan to see newer records.
+    Its first use pins the offset range. Reading it again returns the same records; create a new scan to see newer
+    records.
 
-    A scan of an address or a directory can be pickled, which fixes its records and its schema for all processes. The
-    pickle contains `config` and `schema_registry`, including any passwords.
+    A scan of an address or a directory can be pickled, which pins its offset range and its schema for all processes.
+    The pickle contains `config` and `schema_registry`, including any passwords.
     """
 
     def __init__(self, source: Source, label: str) -> None:

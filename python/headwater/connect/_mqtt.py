@@ -181,9 +181,9 @@ class _Session:
     def _drain(self) -> bool:
         """Reads what the broker sends before it answers a request, and returns whether it may have more.
 
-        MQTT does not tell the length of a queue, and under steady traffic we cannot wait for a pause. A broker with a
-        backlog fills its window of unacknowledged messages, so fewer messages than the most seen mean that it has none.
-        We do not send ourselves a marker message, because that would need the right to publish.
+        MQTT does not tell the length of a queue, and under steady traffic we cannot wait for a pause. But a broker with
+        a backlog sends as many unacknowledged messages as it may. So if it sends fewer than the highest number seen so
+        far, it has no backlog. We do not send ourselves a marker message, because that would need the right to publish.
         """
         _, request = self.client.unsubscribe(_UNUSED_FILTER)
         self._wait(lambda: self._unsubscribed == request or self._is_full())

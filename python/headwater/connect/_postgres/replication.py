@@ -3,9 +3,9 @@
 The position is `[lsn, count]`: all transactions that commit before `lsn`, and `count` changes of the one that commits
 at `lsn`. The LSN of a change would not do, because changes share LSNs, and those of concurrent transactions interleave.
 
-A database that was restored with its slot writes other transactions at the same LSNs. So the entry `last` has LSN and
-time of the last commit, and a restart reads again from there, unless the slot has confirmed more. It must find that
-commit, and no other one before the position.
+A database that was restored with its slot writes other transactions at the same LSNs. To detect this, the entry `last`
+of the position has the LSN and the time of the last commit. A restart reads again from that commit, unless the slot has
+confirmed a later LSN. The stream must then contain that commit, and no other one before the position.
 """
 
 from __future__ import annotations

@@ -345,7 +345,7 @@ def _check_slot_is_ours(database: Postgres, context: Context) -> None:
 
 
 def _check_slot_is_not_newer(database: Postgres, context: Context) -> None:
-    """Our slot never confirms more than the stored position. One that does may be a new one of another cluster."""
+    """Fails if the slot is ahead of the stored position. Ours never is, so another cluster may have recreated it."""
     slot, at = _slot(context.name), context.position.get("at")
     if at and (database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT}", slot) or 0) > at[0]:
         raise PipelineError(

@@ -88,7 +88,7 @@ class _Delivery:
         )
 
     def resume(self) -> bool:
-        """Moves the checkpoint into the topic as it is now, and reads from there. Returns whether it has changed."""
+        """Adjusts the checkpoint to what the topic holds now, and reads from there. Returns whether it has changed."""
         sink, worker = self._sink, self._worker
         checkpoint = Offsets({int(at): offset for at, offset in self._offsets.items()}, self._origin.get("topic id"))
         start = checkpoint if self._origin else sink.start

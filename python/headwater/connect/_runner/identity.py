@@ -6,8 +6,8 @@ runner checks it before it fences anyone. The one in the position topic is commi
 also decides between runners that start at the same moment.
 
 A path or `localhost` names other data on each machine. So a runner must also be on the same machine as the last one, or
-see the same storage: the same file on a shared volume, or the same PostgreSQL server. The machine alone would reject
-every new container, and the storage alone a file that was restored from a backup.
+see the same storage: the same file on a shared volume, or the same PostgreSQL server. Checking only the machine would
+reject every new container. Checking only the storage would reject a file that was restored from a backup.
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ class Recipe:
 
 
 def is_subtractable(aggregate: Aggregate, schema: pl.Schema) -> bool:
-    """Returns whether the negated partial result of a row takes that row back exactly."""
+    """Returns whether a row can be removed from the aggregate by subtraction, without a rounding error."""
     return aggregate.function == "count" or (
         aggregate.function == "sum" and not schema[str(aggregate.column)].is_float()
     )

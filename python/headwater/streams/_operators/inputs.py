@@ -329,7 +329,7 @@ class Repartition(Node):
         return {at: part for (at,), part in rows.partition_by("@@to", as_dict=True, include_key=False).items()}
 
     def rows(self, step: Step, chunks: pl.Series) -> pl.DataFrame:
-        """Decodes chunks. Announces their removals, and omits the rows that these have already replaced."""
+        """Decodes chunks. Puts their removals into `step.replaced`, and omits rows that a later removal cancels."""
         rows = pl.concat([pl.read_ipc_stream(io.BytesIO(chunk)) for chunk in chunks if chunk] or [self.empty])
         if _IS_REMOVAL not in rows:
             return rows

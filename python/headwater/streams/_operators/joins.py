@@ -78,8 +78,9 @@ class _StreamJoin(_Join):
 class UnlimitedJoin(_StreamJoin):
     """Keeps the rows of both sides forever.
 
-    A result has the later time of its two rows, and the later clock with its origin. With the time of the left row, a
-    partner that comes much later would make the result late for the next window.
+    A result has the later event time of its two rows, and the clock and the origin of the row with the later clock. If
+    it had the time of the left row, a partner that arrives much later would make the result late for a following
+    window.
     """
 
     def __init__(self, name: str, left: Node, right: Node, suffix: str) -> None:

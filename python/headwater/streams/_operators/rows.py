@@ -131,7 +131,7 @@ def unsigned_zero(number: pl.Expr) -> pl.Expr:
 
 
 def _encodable(value: pl.Expr, dtype: Any) -> pl.Expr:
-    """Encodes bytes as hex, which JSON lacks, and floats as their bits, which have only one spelling."""
+    """Prepares a value for JSON: bytes become hex, and floats become their bits, so equal floats give equal text."""
     if isinstance(dtype, pl.Struct):
         fields = (_encodable(value.struct.field(each.name), each.dtype).alias(each.name) for each in dtype.fields)
         return pl.when(value.is_not_null()).then(pl.struct(fields))

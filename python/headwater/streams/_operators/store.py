@@ -84,7 +84,7 @@ class Store:
         return pl.concat([self._empty, *(run.rows[run.positions(hashes)] for run in self._runs)])
 
     def take(self, rows: pl.DataFrame) -> pl.DataFrame:
-        """Removes and returns the stored versions of `rows`. `changes` omits the removal, so `add` new versions."""
+        """Removes and returns the stored versions of `rows`. `changes` omits this, so callers must `add` new ones."""
         hashes, ids = rows[self._index].hash().unique().sort(), rows[ID].implode()
         taken = [self._empty]
         for run in self._runs:

@@ -21,10 +21,11 @@ _NO_PARTITION = pl.lit(None, pl.Int32).alias(_PARTITION)
 
 
 def _is_row_wise(schema: pl.Schema, expression: pl.Expr | str) -> bool:
-    """Runs the expression followed by a filter or a limit, and watches how many rows the expression gets.
+    """Returns whether an expression computes each row independently of the others.
 
-    Polars moves both before an expression only if that works row by row. Comparing results for sample rows would miss
-    expressions that need special values, and `Expr.meta` does not know the schema.
+    This runs the expression followed by a filter or a limit, and counts the rows that the expression gets. Polars
+    applies the filter or the limit first only if the expression works row by row. Comparing results for sample rows
+    would miss expressions that need special values, and `Expr.meta` does not know the schema.
     """
     heights = []
 

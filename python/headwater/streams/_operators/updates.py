@@ -2,8 +2,9 @@
 
 An operator that emits updates gives each row the id of its result in `RESULT`, and announces in `Step.replaced` the ids
 whose earlier rows no longer count. Operators without state need to know nothing of this. `key_by` and `to` remember
-where they have sent each result, and remove it there. Sending the old row through the graph again would need no state,
-but would remove the wrong row after a table or a function has changed.
+where they have sent each result, and remove it there. The alternative is to send the old row through the graph again,
+to find out where it went. That needs no state, but it would remove the wrong row if a joined table or a function has
+changed since.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from headwater.streams._operators.store import BUCKET, ID, UNTIL, id_in
 
 
 def destinations(rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
-    """Returns the rows to store for updates that go to the place that `columns` describe."""
+    """Returns the state rows that record where each update was sent. `columns` identify that destination."""
     # The suffix of an id must not contain `#`.
     place = identity(rows.schema, columns).str.replace_all("#", r"\u0023", literal=True)
     # The result of a window is final when the watermark has passed its time. Other updates have no time.

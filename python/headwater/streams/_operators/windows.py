@@ -156,7 +156,7 @@ class TimeWindow(Window):
         return self._zoned(time).dt.replace_time_zone(None).dt.epoch("ms")
 
     def _instants(self, local: pl.Series) -> pl.Series:
-        """Returns when the clocks first show each of these times, or skip it."""
+        """Converts local times to UTC: a repeated time to its first occurrence, a skipped one to the clock change."""
         naive = local.cast(pl.Datetime("ms"))
         found = naive.dt.replace_time_zone(self.time_zone, ambiguous="earliest", non_existent="null").dt.epoch("ms")
         if len(skipped := local.filter(found.is_null())):

@@ -40,7 +40,8 @@ class DeadLetters:
     ) -> pl.DataFrame:
         """Returns a record for each row of `Output.rejected`.
 
-        Those numbered in `too_large` lose key and value, and those in `still_too_large` also their original headers.
+        `too_large` has the numbers of the rows whose key and value are left out. For those in `still_too_large`, the
+        original headers are left out too.
         """
         # The producer encodes other values as JSON, so their size is unknown here, and they cannot be cut.
         is_encoded = rows["value"].dtype == pl.Binary

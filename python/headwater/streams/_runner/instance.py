@@ -170,7 +170,7 @@ class Instance(Worker):
         return group
 
     def _work(self, group: Consumer, session: Session) -> None:
-        """Returns if the plan has changed."""
+        """Processes records until the instance stops or the plan changes."""
         pursuit, maintained_at = self._pursue_goals(session), time.monotonic()
         self._is_closing_windows = False
         while not self.stopping.is_set():
@@ -259,7 +259,7 @@ class Instance(Worker):
             )
 
     def _pursue_goals(self, session: Session) -> Iterator[Obstacle]:
-        """Follows the current records through the graph. Yields when it needs a step, and ends if the plan changes."""
+        """Completes each goal once its records are processed. Yields while it waits, and ends if the plan changes."""
         while True:
             for goal in self.open_goals():
                 if self._replan():
@@ -289,7 +289,7 @@ class Instance(Worker):
                 yield obstacle
 
     def _obstacle(self, session: Session, node: Source | Repartition, ends: dict[int, int]) -> Obstacle | None:
-        """Returns None if the ends are reached, and "" if this instance has records to process."""
+        """Returns what keeps the job from `ends`: None if nothing, or "" if this instance has records to process."""
         for partition, task in session.tasks.items():
             if task.checkpoint.offsets.get(node.name, 0) < ends.get(partition, 0):
                 return "" if session.lag_of(node, partition) else partial(describe_read, self._admin, node.topic, ends)

@@ -229,8 +229,8 @@ class Session:
     def _advance_idle(self) -> None:
         """Moves the clocks of idle partitions.
 
-        We do not mark a partition as idle. The mark would stay after a crash, and windows would close before the
-        waiting records are read.
+        The alternative, a stored flag for an idle partition, would still be set after a crash. Windows would then close
+        before the records that have arrived meanwhile are read.
         """
         now, idle_ms = time.monotonic(), self._settings.idle_ms
         if now < self._idle_checked_at + _IDLE_CHECK_SECONDS or self._has_warned:

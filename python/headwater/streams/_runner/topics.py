@@ -1,4 +1,4 @@
-"""The settings of a job, the clients that they give, and the topics that it creates and deletes."""
+"""The settings of a job, the clients that are created from them, and the topics that it creates and deletes."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Settings:
 
     @property
     def tasks(self) -> str:
-        """An empty topic whose partitions the group assigns. The changelog would count towards the group's lag."""
+        """An empty topic whose partitions the group assigns as tasks. Assigning the changelog would inflate the lag."""
         return f"{self.name}-task-assignment"
 
     @property
@@ -95,7 +95,7 @@ def _ignoring(code: str) -> Iterator[None]:
 
 
 def offsets(admin: Admin, topic: str, partitions: Sequence[int], at: Any = "latest") -> dict[int, int]:
-    """Returns an end of each partition. The latest offset lies after the records of open transactions."""
+    """Returns the offset of each partition at `at`. "latest" lies after the records of open transactions."""
     found = admin.list_offsets([(topic, partition) for partition in partitions], at=at)
     return {each.partition: offset or 0 for each, offset in found.items()}
 
