@@ -28,7 +28,7 @@
 //! | replication | see [`replication`](crate::replication) | | |
 //!
 //! A stop cancels all of them and waits until they have ended. The data directory and the controller
-//! run their own tasks. An idle single-node broker without TLS has no periodic tasks.
+//! run their own tasks.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
