@@ -32,17 +32,3 @@ impl fmt::Display for TopicPartition {
         write!(formatter, "{}-{}", self.topic, self.partition)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn folder_names() {
-        let flights = TopicPartition::new("my-flights", 12);
-        assert_eq!(TopicPartition::from_folder_name(&flights.to_string()), Some(flights));
-        for name in ["flights", "-1", "flights-", "flights-+1", "flights-99999999999", "flights-1-delete"] {
-            assert_eq!(TopicPartition::from_folder_name(name), None, "{name}");
-        }
-    }
-}

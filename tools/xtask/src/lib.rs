@@ -10,3 +10,4 @@ pub mod layers;
 mod module_cycles;
 pub mod schema;
 pub mod tidy;
+mod unrun_tests;

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use crate::codegen::MARK;
 use crate::emit::contains_word;
+use crate::unrun_tests;
 
 /// The maximum number of lines of a hand-written Rust file.
 const LINES_MAX: usize = 800;
@@ -77,8 +78,8 @@ fn banned() -> [(String, &'static str); 4] {
 
 /// Checks all text files that Git tracks or does not ignore.
 pub fn run(root: &Path) -> Result<(), String> {
-    let mut findings = Vec::new();
     let files = files(root)?;
+    let mut findings = unrun_tests::check(root, &files);
     for path in &files {
         let Ok(text) = std::fs::read_to_string(root.join(path)) else { continue };
         check(path, &text, &mut findings);

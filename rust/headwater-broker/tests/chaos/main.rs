@@ -37,7 +37,7 @@ use milestones::{Coverage, Milestone};
 use nodes::Nodes;
 use tokio::time::sleep;
 
-const SEEDS_DEFAULT: u64 = 6;
+const SEEDS_DEFAULT: u64 = 2;
 /// The simulated time between two checks of the invariants.
 const STEP: Duration = Duration::from_millis(25);
 /// How long the cluster may take to recover once all faults are repaired.

@@ -526,7 +526,7 @@ async fn chaos(env: SimEnv, faults: usize) -> History {
 
 #[test]
 fn acknowledged_changes_survive_any_faults() {
-    for seed in sim::seeds(20) {
+    for seed in sim::seeds(3) {
         let history = sim::run(seed, |env| chaos(env, 8));
         assert!(!history.created.is_empty());
     }

@@ -13,7 +13,7 @@ use std::ops::Range;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::world::{Change, NameChange, Node, NodeId, ROOT, World, overlay};
+use super::world::{Change, NameChange, Node, NodeId, ROOT, World, overlay, set_length};
 
 /// The unit that disks write atomically.
 const SECTOR_BYTES: usize = 512;
@@ -168,7 +168,7 @@ fn tear(durable: &mut Vec<u8>, position: usize, bytes: &[u8], random: &mut Small
     }
     let end = position + bytes.len();
     if durable.len() < end && random.random() {
-        durable.resize(end, 0);
+        set_length(durable, end);
     }
 }
 

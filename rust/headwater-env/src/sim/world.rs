@@ -468,16 +468,22 @@ impl Change {
     pub(super) fn apply(&self, content: &mut Vec<u8>) {
         match self {
             Self::Write { position, bytes } => overlay(content, *position, bytes),
-            Self::SetLength { after, .. } => content.resize(*after, 0),
+            Self::SetLength { after, .. } => set_length(content, *after),
         }
     }
+}
+
+/// Cuts `content`, or extends it with zeros. In a development build, `Vec::resize` would write each byte separately.
+pub(super) fn set_length(content: &mut Vec<u8>, length: usize) {
+    content.truncate(length);
+    content.extend_from_slice(&vec![0; length - content.len()]);
 }
 
 /// Writes `bytes` into `content`, and fills a gap before `position` with zeros.
 pub(super) fn overlay(content: &mut Vec<u8>, position: usize, bytes: &[u8]) {
     let end = position + bytes.len();
     if content.len() < end {
-        content.resize(end, 0);
+        set_length(content, end);
     }
     content[position..end].copy_from_slice(bytes);
 }

@@ -11,8 +11,13 @@ mod liveness_mark;
 mod local;
 mod lock;
 mod memory;
+#[allow(dead_code, reason = "compiled here for its tests, which use private items")]
+#[path = "../../src/real/memory.rs"]
+mod memory_limit;
 mod network;
 mod processes;
 mod sendfile;
 mod staggered;
+mod sync;
 mod tasks;
+mod time;

@@ -9,6 +9,7 @@
 mod allocations;
 mod definitions;
 mod entry;
+mod error_code;
 mod golden;
 mod hostile;
 mod oracle;
@@ -16,6 +17,7 @@ mod round_trip;
 mod sample_messages;
 mod semantics;
 mod table;
+mod text;
 
 use proptest::test_runner::Config;
 
