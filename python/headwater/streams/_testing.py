@@ -13,7 +13,7 @@ from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
 from headwater.streams._operators.node import REASON, Node, Output
 from headwater.streams._operators.rows import KEY, RESULT, TIME, record_key, require_columns
 from headwater.streams._operators.store import Store
-from headwater.streams._operators.task import Plan, Task
+from headwater.streams._operators.task import JobPlan, Task
 from headwater.streams._runner.topics import Settings
 
 
@@ -30,7 +30,7 @@ def run(
     frames = data if isinstance(data, Mapping) else {topics[0]: data}
     if missing := set(topics) - set(frames):
         raise MisuseError(f"no data for the topic `{min(missing)}`", hint="pass a dict with a DataFrame for each topic")
-    plan = Plan(node.lineage(), dict.fromkeys(topics, 1))
+    plan = JobPlan(node.lineage(), dict.fromkeys(topics, 1))
     task, results = Task(plan, 0), [node.empty]
     tables = {table.name: Store(table.store_schema) for table in plan.tables}
     for table in plan.tables:
@@ -62,7 +62,7 @@ def run(
     return pl.concat(results)[node.schema.names()]
 
 
-def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> pl.DataFrame:
+def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: JobPlan) -> pl.DataFrame:
     rows = pl.DataFrame(frames[source.topic])
     needs_timestamp = source in plan.peers and not source.time_name
     require_columns(rows.schema, [*source.key, *source.fields, *(["__timestamp"] if needs_timestamp else [])])

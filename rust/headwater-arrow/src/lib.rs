@@ -20,9 +20,9 @@
 //! Deliberately absent: Python bindings (the readers fit `FFI_ArrowArrayStream` as they are) and access control for
 //! topics.
 
+mod batch_decoder;
 mod bound;
 mod columns;
-mod decode;
 mod download;
 mod error;
 pub mod export;
@@ -32,10 +32,10 @@ mod interrupt;
 mod partition;
 mod plan;
 mod poll;
+mod projection;
 mod requested_types;
 mod retype;
 mod scan;
-mod schema;
 pub mod send;
 pub mod source;
 mod table;
@@ -43,8 +43,8 @@ mod times;
 mod topic_state;
 mod typed;
 
+pub use batch_decoder::{BatchLimits, Decoder, Filled};
 pub use bound::{BoundError, OffsetBound, ScanBound};
-pub use decode::{BatchLimits, Decoder, Filled};
 pub use download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use error::{DecodeError, FilePosition, ScanError, SourceError};
 pub use extent::{Extent, PartitionExtent, accept};
@@ -53,9 +53,9 @@ pub use import::{ImportedStream, import_array};
 pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted};
 pub use plan::{Needs, ScanPlan};
 pub use poll::{RawRange, Unread, decode_fetched};
+pub use projection::{BytesLayout, Column, Projection, ProjectionError};
 pub use requested_types::{as_requested, cast_batch};
 pub use scan::Scan;
-pub use schema::{BytesLayout, Column, Projection, ProjectionError};
 pub use table::{FieldSource, TableOptions};
 pub use times::{parse_duration, parse_time};
 pub use typed::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::schema::optional_column;
+use crate::projection::optional_column;
 use crate::typed::{ALL_FIELDS, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW};
 use crate::{BadRows, BytesLayout, Coverage, Inferred, Projection, ProjectionError, ValueSchema};
 

@@ -124,9 +124,9 @@ pub struct Partition {
     /// The size of its batches.
     pub size: u64,
     /// The offset below which the cluster had removed tombstones when this copy began.
-    pub forgotten: i64,
-    /// Its end when it was last copied again. Below it, an earlier copy may lack tombstones.
-    pub recopied: i64,
+    pub tombstones_removed_below: i64,
+    /// The end offset at the last full copy. Below it, an earlier copy may lack tombstones.
+    pub full_copy_end: i64,
     /// Why it is no longer copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Stopped>,

@@ -34,7 +34,7 @@ pub use copy::copy;
 pub use error::{Cause, Error, Result, Stop};
 pub use job::{Job, Progress};
 pub use options::{Beyond, Bound, Options};
-pub use promotion::{Plan, promote, unlock};
+pub use promotion::{PromotionPlan, promote, unlock};
 pub use restore::{RestoreReport, RestoredPoint, restore};
 pub use selection::Selection;
 pub use status::{Report, status};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_arrow::{LossKind, OnDataLoss};
 use headwater_cli::{copy_bound, parse_rate};
 use headwater_client::{Admin, AdminConfig};
-use headwater_copier::{Error, Job, Options, Plan, Selection};
+use headwater_copier::{Error, Job, Options, PromotionPlan, Selection};
 use headwater_env::TaskHandle;
 use headwater_error::{Explain, Explanation};
 use pyo3::exceptions::PyRuntimeError;
@@ -112,7 +112,7 @@ pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob
     let Options { topics, topic_config, beyond, .. } = options(arguments)?;
     let (target, job, mut plan) = (admin_in(arguments, "cluster", "config")?, Job::new(&env()?, false), None);
     if given(arguments, "source")?.is_some() {
-        plan = Some(Plan {
+        plan = Some(PromotionPlan {
             source: admin_in(arguments, "source", "source_config")?,
             registry: given(arguments, "schema_registry")?.as_ref().map(schema_registry::open).transpose()?,
             observe: Duration::from_secs_f64(duration_seconds(

@@ -29,7 +29,7 @@ def require_known_format(stored: Mapping[str, str]) -> None:
         )
 
 
-class Plan:
+class JobPlan:
     """A graph, with what follows from it and from the partition counts of its topics.
 
     Attributes:
@@ -124,7 +124,7 @@ class Checkpoint:
 class Task:
     """The state of one partition number, and the step that changes it."""
 
-    def __init__(self, plan: Plan, partition: int) -> None:
+    def __init__(self, plan: JobPlan, partition: int) -> None:
         self.plan, self.partition = plan, partition
         self.inputs = [node for node in plan.inputs if partition < plan.partitions[node]]
         self.stores = {name: Store(schema) for name, schema in plan.stores.items()}

@@ -19,7 +19,7 @@ from headwater._runtime.waits import Obstacle
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.rows import storable
 from headwater.streams._operators.store import BUCKET, ID
-from headwater.streams._operators.task import Checkpoint, Plan, Task
+from headwater.streams._operators.task import Checkpoint, JobPlan, Task
 from headwater.streams._runner.topics import Settings, describe_read
 
 
@@ -47,7 +47,7 @@ def changes(task: Task) -> Iterator[pl.DataFrame]:
 class Restoration:
     """Reads the state of tasks a batch at a time, so that the instance can take part in rebalances meanwhile."""
 
-    def __init__(self, admin: Admin, settings: Settings, plan: Plan, partitions: Sequence[int]) -> None:
+    def __init__(self, admin: Admin, settings: Settings, plan: JobPlan, partitions: Sequence[int]) -> None:
         self._admin, self._topic, self._plan = admin, settings.changelog, plan
         self.tasks = {partition: Task(plan, partition) for partition in partitions}
         stores = {name: storable(_value_type(schema)) for name, schema in plan.stores.items()}

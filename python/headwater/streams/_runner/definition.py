@@ -19,7 +19,7 @@ from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.tables import ChangeSource
-from headwater.streams._operators.task import Plan, require_known_format
+from headwater.streams._operators.task import JobPlan, require_known_format
 from headwater.streams._runner.topics import Settings, describe_read, has_expired_records
 
 
@@ -45,7 +45,7 @@ class _Definition:
         return f"reads {inputs} and writes {outputs or 'no topic'}"
 
 
-def claim_name(admin: Admin, settings: Settings, plan: Plan) -> dict[str, Start]:
+def claim_name(admin: Admin, settings: Settings, plan: JobPlan) -> dict[str, Start]:
     """Stores the definition in the first run, and checks it in later ones. Returns the start of each stream's topic."""
     inputs = sorted({node.topic for node in (*plan.sources, *plan.tables)})
     ours = _Definition(1, inputs, sorted({node.topic for node in plan.sinks}), plan.definition, {})
@@ -61,7 +61,7 @@ def claim_name(admin: Admin, settings: Settings, plan: Plan) -> dict[str, Start]
             producer.send(settings.definition, value, partition=0).result()
 
 
-def _check(settings: Settings, plan: Plan, stored: _Definition, ours: _Definition) -> None:
+def _check(settings: Settings, plan: JobPlan, stored: _Definition, ours: _Definition) -> None:
     difference = f"the name `{settings.name}` belongs to a job that {stored.route}, but this one {ours.route}"
     if stored.route != ours.route and settings.on_topic_change == "fail":
         raise StateError(

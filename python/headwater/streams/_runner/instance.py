@@ -19,7 +19,7 @@ from headwater._types import TopicPartition
 from headwater.streams._errors import log
 from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node, Output
-from headwater.streams._operators.task import Plan
+from headwater.streams._operators.task import JobPlan
 from headwater.streams._runner.definition import claim_name
 from headwater.streams._runner.progress import Progress, waiting_for_cluster
 from headwater.streams._runner.reader import explain_lateness
@@ -200,7 +200,7 @@ class Instance(Worker):
                     if self._replan():
                         return
 
-    def _adopt(self, plan: Plan) -> None:
+    def _adopt(self, plan: JobPlan) -> None:
         create_definition_topic(self._admin, self._settings, plan)
         self._starts = claim_name(self._admin, self._settings, plan)
         create_topics(self._admin, self._settings, plan)

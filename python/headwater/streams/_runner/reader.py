@@ -24,7 +24,7 @@ from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, KEY, TIME
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
-from headwater.streams._operators.task import Plan, Task
+from headwater.streams._operators.task import JobPlan, Task
 from headwater.streams._runner.definition import Start
 from headwater.streams._runner.envelope import EnvelopeCheck
 from headwater.streams._runner.topics import Settings, describe_read, has_expired_records
@@ -93,7 +93,7 @@ class Reader:
             return None, 0
         return start["topic_id"], start["offsets"].get(partition, 0)
 
-    def _split_transactions(self, admin: Admin, plan: Plan, topic_id: str) -> list[Loss]:
+    def _split_transactions(self, admin: Admin, plan: JobPlan, topic_id: str) -> list[Loss]:
         """Checks the job's topics if its input is a copy of the topic with this id.
 
         State and results only match the input after a planned promotion, or at one exact recovery point.
@@ -208,7 +208,7 @@ class TableReader(Reader):
         return topic.topic_id, len(topic.partitions)
 
 
-def explain_lateness(settings: Settings, plan: Plan, output: Output) -> str:
+def explain_lateness(settings: Settings, plan: JobPlan, output: Output) -> str:
     """Returns a warning that names the record that made the most rows of a step late."""
     causes = pl.concat(output.late_rows).group_by("@@topic", "@@partition", CLOCK_OFFSET)
     worst = causes.agg(pl.len(), (pl.col(CLOCK) - pl.col(TIME)).min()).top_k(1, by=["len", CLOCK])
@@ -225,7 +225,7 @@ def explain_lateness(settings: Settings, plan: Plan, output: Output) -> str:
     )
 
 
-def _keys_of(settings: Settings, plan: Plan, topic: str, partition: int, offset: int) -> str:
+def _keys_of(settings: Settings, plan: JobPlan, topic: str, partition: int, offset: int) -> str:
     """Describes a record by its key and by the fields that the job groups by. Returns "" if it cannot be read.
 
     This fetches the record again, because another instance or an earlier run may have read it.

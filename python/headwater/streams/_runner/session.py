@@ -22,7 +22,7 @@ from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.store import Store
-from headwater.streams._operators.task import Plan, Task
+from headwater.streams._operators.task import JobPlan, Task
 from headwater.streams._runner.changelog import Restoration, changes
 from headwater.streams._runner.definition import Start
 from headwater.streams._runner.progress import waiting_for_cluster
@@ -43,7 +43,7 @@ class Session:
     """The tasks of an instance and their clients."""
 
     def __init__(
-        self, settings: Settings, plan: Plan, admin: Admin, instance: str, starts: Mapping[str, Start]
+        self, settings: Settings, plan: JobPlan, admin: Admin, instance: str, starts: Mapping[str, Start]
     ) -> None:
         self._settings, self._plan, self._admin, self._starts = settings, plan, admin, starts
         self.tasks: dict[int, Task] = {}

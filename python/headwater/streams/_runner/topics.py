@@ -19,7 +19,7 @@ from headwater.errors import AuthorizationError, BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.node import Node
-from headwater.streams._operators.task import Plan
+from headwater.streams._operators.task import JobPlan
 from headwater.streams._operators.transforms import Sink
 
 RECORD_BYTES_MAX = 8 << 20
@@ -117,17 +117,17 @@ def describe_read(admin: Admin, topic: str, ends: Mapping[int, int]) -> str:
     return f"records of `{topic}`"
 
 
-def make_plan(admin: Admin, nodes: Sequence[Node]) -> Plan:
+def make_plan(admin: Admin, nodes: Sequence[Node]) -> JobPlan:
     """Looks up the partition counts of the inputs, and of the outputs that exist."""
     topics = {node.topic for node in nodes if isinstance(node, Source)}
     existing = set(admin.list_topics())
     if missing := topics - existing:
         raise MisuseError(f"the topic `{min(missing)}` does not exist", hint="create it before you start the job")
     topics |= existing & {node.topic for node in nodes if isinstance(node, Sink)}
-    return Plan(nodes, {topic: len(admin.describe_topic(topic).partitions) for topic in topics})
+    return JobPlan(nodes, {topic: len(admin.describe_topic(topic).partitions) for topic in topics})
 
 
-def _replicas(admin: Admin, plan: Plan) -> int:
+def _replicas(admin: Admin, plan: JobPlan) -> int:
     return max(len(admin.describe_topic(node.topic).partitions[0].replicas) for node in plan.sources)
 
 
@@ -135,7 +135,7 @@ def _has_run(admin: Admin, settings: Settings) -> bool:
     return any(admin.list_group_offsets(settings.name).values())
 
 
-def create_definition_topic(admin: Admin, settings: Settings, plan: Plan) -> None:
+def create_definition_topic(admin: Admin, settings: Settings, plan: JobPlan) -> None:
     """Creates the first topic of a job, unless another program uses the job's name for its group."""
     if _has_run(admin, settings) and settings.changelog not in admin.list_topics():
         raise StateError(
@@ -146,7 +146,7 @@ def create_definition_topic(admin: Admin, settings: Settings, plan: Plan) -> Non
     ensure_topic(admin, settings.definition, 1, _KEPT, replicas=_replicas(admin, plan))
 
 
-def create_topics(admin: Admin, settings: Settings, plan: Plan) -> None:
+def create_topics(admin: Admin, settings: Settings, plan: JobPlan) -> None:
     """Creates the other internal topics and the missing outputs. Other instances may do so at the same time."""
     has_run, existing = _has_run(admin, settings), set(admin.list_topics())
     outputs = [settings.tasks, *(topic for node in plan.nodes for topic in node.topics)]

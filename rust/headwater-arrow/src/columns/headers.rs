@@ -7,7 +7,7 @@ use arrow_buffer::{Buffer, NullBufferBuilder, OffsetBuffer, ScalarBuffer};
 use arrow_schema::ArrowError;
 use headwater_record::HeadersView;
 
-use crate::schema::{header_field, header_fields};
+use crate::projection::{header_field, header_fields};
 
 pub(super) struct HeadersColumn {
     /// The headers of record `i` end at `ends[i + 1]`.

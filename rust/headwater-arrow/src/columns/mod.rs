@@ -17,8 +17,8 @@ use constants::{Constants, Run};
 use headers::HeadersColumn;
 use headwater_record::{RecordView, TopicPartition};
 
+use crate::projection::Slot;
 use crate::requested_types::cast_column;
-use crate::schema::Slot;
 use crate::typed::{Decoded, Part, Undecodable, ValueDecoder};
 use crate::{BytesLayout, Column, DecodeError, Projection};
 

@@ -14,7 +14,7 @@ use arrow_select::interleave::interleave_record_batch;
 use super::ExportError;
 use super::convert::microseconds;
 use crate::parse_time;
-use crate::schema::KEY_BYTES;
+use crate::projection::KEY_BYTES;
 use crate::typed::{KEY_ERROR, VALUE_ERROR};
 
 /// The years 1 to 9999, in days since 1970. Readers cannot parse other days in the name of a folder.

@@ -1,8 +1,8 @@
 //! Sends Arrow data as records to topics.
 //!
 //! ```text
-//!  RecordBatchReader ──> Plan: which column is the key, the value, … ──> one set of column readers per batch
-//!                                                                            └─ row by row, borrowed ─> RecordSink
+//!  RecordBatchReader ──> SendPlan: which column is the key, the value, … ──> one set of column readers per batch
+//!                                                                                └─ row by row, borrowed ─> RecordSink
 //! ```
 //!
 //! Nothing is allocated per row: keys, values and headers are borrowed from the batch, and JSON is written into one
@@ -28,7 +28,7 @@ mod tests;
 use arrow_array::{RecordBatch, RecordBatchReader};
 pub use error::{PlanError, RowProblem, SendError, rows_before};
 use headwater_client::{ProduceRecord, RecordHeader};
-use plan::Plan;
+use plan::SendPlan;
 pub use plan::{SendColumns, ValueFormat};
 use topics::Topics;
 
@@ -71,7 +71,7 @@ pub fn send<S: RecordSink>(
     columns: &SendColumns,
     sink: &mut S,
 ) -> Result<u64, SendError<S::Error>> {
-    let plan = Plan::new(&data.schema(), columns)?;
+    let plan = SendPlan::new(&data.schema(), columns)?;
     let mut topics = match &columns.topic {
         Some(name) => Topics::One(sink.topic(name).map_err(|source| SendError::Sink { row: 0, source })?),
         None => Topics::named_by_rows(),
@@ -86,7 +86,7 @@ pub fn send<S: RecordSink>(
 }
 
 fn send_batch<S: RecordSink>(
-    plan: &Plan,
+    plan: &SendPlan,
     batch: &RecordBatch,
     topics: &mut Topics<S::Topic>,
     sink: &mut S,

@@ -86,7 +86,7 @@ enum ValuePlan {
 }
 
 /// The columns used for sending.
-pub(super) struct Plan {
+pub(super) struct SendPlan {
     topic: Option<SourceColumn>,
     key: Option<SourceColumn>,
     value: ValuePlan,
@@ -101,7 +101,7 @@ pub(super) struct Plan {
 
 const BYTES: &str = "a string or binary type";
 
-impl Plan {
+impl SendPlan {
     pub(super) fn new(schema: &Schema, columns: &SendColumns) -> Result<Self, PlanError> {
         let of = |role, name: &Option<String>, fits: fn(&DataType) -> bool, expected| {
             name.as_ref().map(|name| find_column(schema, role, name, fits, expected)).transpose()

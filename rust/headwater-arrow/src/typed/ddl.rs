@@ -19,7 +19,7 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, TimeUnit};
 use headwater_error::{Explain, Explanation};
 
 use super::encoding;
-use super::schema::DEPTH_MAX;
+use super::value_schema::DEPTH_MAX;
 
 /// A syntax error in the text of a schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

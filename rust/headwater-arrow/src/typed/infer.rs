@@ -15,11 +15,11 @@ use headwater_error::{Explain, Explanation};
 use serde::{Deserialize, Serialize};
 
 use super::ValueSchema;
-use super::decode::schema_header;
 use super::formats::{Content, Lineage, Lineages, Part, Reader, Resolver, Writer, framing_hint};
 use super::json::Json;
 use super::maps::find_maps;
 use super::shape::{Comparison, Guard, Objects, Shape, Survey};
+use super::value_decoder::schema_header;
 use crate::extent::listed;
 use crate::source::Sources;
 use crate::{

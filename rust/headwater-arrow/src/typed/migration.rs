@@ -29,7 +29,7 @@ use super::formats::{Constant, Datum, Family, Lineage, Part, Place};
 use super::row::RowState;
 use super::{Inferred, VALUE_ERROR, column_of_field, type_name};
 use crate::export::{ExportError, TableColumns};
-use crate::schema::{Column, TOMBSTONE, TYPE};
+use crate::projection::{Column, TOMBSTONE, TYPE};
 
 /// What new schema versions change in the rows that were decoded before them.
 pub struct Migration {

@@ -20,7 +20,6 @@
 
 mod columns;
 mod ddl;
-mod decode;
 pub(crate) mod encoding;
 mod filter;
 pub(crate) mod formats;
@@ -36,10 +35,11 @@ mod numbers;
 mod primitives;
 mod row;
 mod sample;
-mod schema;
 mod shape;
 mod time_zone;
 mod type_names;
+mod value_decoder;
+mod value_schema;
 mod warnings;
 
 use std::sync::Arc;
@@ -47,7 +47,6 @@ use std::sync::Arc;
 use arrow_schema::Fields;
 pub use ddl::DdlError;
 pub(crate) use ddl::map_of;
-pub(crate) use decode::{Decoded, Undecodable, ValueDecoder};
 pub use filter::FieldFilter;
 pub use formats::{
     Ambiguity, Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, ExistingColumns, Format, Part,
@@ -61,9 +60,10 @@ pub use migration::Migration;
 pub(crate) use names::{
     ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, column_of_field, distinct_fields, field_of_column,
 };
-pub use schema::{ValueSchema, ValueSchemaError};
 pub(crate) use shape::Guard;
 pub(crate) use type_names::data_type as type_name;
+pub(crate) use value_decoder::{Decoded, Undecodable, ValueDecoder};
+pub use value_schema::{ValueSchema, ValueSchemaError};
 pub use warnings::Warnings;
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.

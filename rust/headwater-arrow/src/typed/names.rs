@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields};
 
-use crate::schema::optional_column;
+use crate::projection::optional_column;
 
 /// The column with the errors of each value.
 pub(crate) const VALUE_ERROR: &str = "__value_error";

@@ -66,7 +66,7 @@ pub(crate) enum Found {
 }
 
 /// Steps by the node that runs them.
-type Plan = BTreeMap<i32, Vec<Step>>;
+type StepsByNode = BTreeMap<i32, Vec<Step>>;
 
 /// Takes recovery points for clients, and runs the steps that other nodes send.
 pub(crate) struct RecoveryPoints {
@@ -122,8 +122,8 @@ impl RecoveryPoints {
         Ok(assemble(image, topics, found, env.wall_ms()))
     }
 
-    fn plan_groups(&self, image: &MetadataImage, groups: &[&str]) -> Plan {
-        let mut plan = Plan::new();
+    fn plan_groups(&self, image: &MetadataImage, groups: &[&str]) -> StepsByNode {
+        let mut plan = StepsByNode::new();
         for &name in groups {
             if let Some(topic) = image.topics.by_name(OFFSETS.name)
                 && let Some(index) = self.groups.partition_of(image, name)
@@ -153,7 +153,7 @@ impl RecoveryPoints {
         Ok(())
     }
 
-    async fn run(&self, plan: Plan) -> Outcome<Vec<(Step, Found)>> {
+    async fn run(&self, plan: StepsByNode) -> Outcome<Vec<(Step, Found)>> {
         let answers = Vec::from_iter(plan.iter().map(|(node_id, steps)| self.send(*node_id, steps)));
         let (answers, mut all) = (join_all(answers).await, Vec::new());
         for (steps, found) in plan.into_values().zip(answers) {
@@ -245,8 +245,8 @@ async fn ask<S: Shard>(coordinator: &Coordinator<S>, step: &Step, request: S::Re
 }
 
 /// Returns one step for each partition of the topics.
-fn plan(topics: &[&TopicImage], action: &Action) -> Plan {
-    let mut plan = Plan::new();
+fn plan(topics: &[&TopicImage], action: &Action) -> StepsByNode {
+    let mut plan = StepsByNode::new();
     for topic in topics {
         (0..topic.partitions.len() as i32)
             .for_each(|index| add_step(&mut plan, topic, index, action.clone()));
@@ -254,7 +254,7 @@ fn plan(topics: &[&TopicImage], action: &Action) -> Plan {
     plan
 }
 
-fn add_step(plan: &mut Plan, topic: &TopicImage, partition: i32, action: Action) {
+fn add_step(plan: &mut StepsByNode, topic: &TopicImage, partition: i32, action: Action) {
     if let Some(found) = topic.partition(partition) {
         let step = Step { topic_id: topic.id, partition, leader_epoch: found.leader_epoch, action };
         plan.entry(found.leader).or_default().push(step);

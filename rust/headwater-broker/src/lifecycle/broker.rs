@@ -61,7 +61,7 @@ use crate::lifecycle::node::Node;
 use crate::lifecycle::recovery::{self, RecoveryWatch};
 use crate::lifecycle::{certificates, copies, initial_topics, last_run, slow_start};
 use crate::metrics::Metrics;
-use crate::network::{Entrance, accept_local, accept_memory, accept_tcp, disconnect_clients};
+use crate::network::{StartupGate, accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, Reconciler, open_partitions};
 use crate::repair::Repairs;
@@ -122,59 +122,59 @@ impl Broker {
         initial_topics::declared(&config)?;
         let security = Security::load(&env, &config).await?;
         certificates::check_at_start(&security, &config)?;
-        let entrance = Arc::new(Entrance::new(env.clone(), &config, security));
+        let gate = Arc::new(StartupGate::new(env.clone(), &config, security));
         // Closes the listeners if the caller gives up.
-        let stop_on_drop = entrance.tasks.stop.clone().drop_guard();
+        let stop_on_drop = gate.tasks.stop.clone().drop_guard();
         let started = tokio::select! { biased;
-            started = start_behind(&entrance, config, memory) => started,
-            never = entrance.startup.log_waits(&env) => match never {},
+            started = start_behind(&gate, config, memory) => started,
+            never = gate.startup.log_waits(&env) => match never {},
         };
         let stop = stop_on_drop.disarm();
         if started.is_err() {
             stop.cancel();
-            entrance.tasks.join().await;
+            gate.tasks.join().await;
         }
         started
     }
 }
 
 async fn start_behind(
-    entrance: &Arc<Entrance>,
+    gate: &Arc<StartupGate>,
     config: BrokerConfig,
     memory: Option<MemoryNetwork>,
 ) -> Result<BrokerHandle, StartError> {
-    let env = entrance.tasks.env();
+    let env = gate.tasks.env();
     let sockets = bind(env, config.listeners()).await?;
-    let audit = entrance.security.audit.clone();
-    entrance.tasks.spawn_until_stop("audit", async move { audit.run().await });
+    let audit = gate.security.audit.clone();
+    gate.tasks.spawn_until_stop("audit", async move { audit.run().await });
     // Simulated machines have no local sockets.
     let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));
     let local = if has_tcp { bind_local(env, &config) } else { None };
     let mut addresses = Vec::new();
-    for ((listener, socket, address), secured) in sockets.into_iter().zip(&entrance.security.listeners) {
+    for ((listener, socket, address), secured) in sockets.into_iter().zip(&gate.security.listeners) {
         tracing::info!(listener = listener.name, %address, "listening");
-        entrance.tasks.spawn("accept-tcp", accept_tcp(entrance.clone(), secured.clone(), socket));
+        gate.tasks.spawn("accept-tcp", accept_tcp(gate.clone(), secured.clone(), socket));
         if let Some(tls) = secured.tls.clone() {
             let watch = certificates::Watch {
-                entrance: entrance.clone(),
+                gate: gate.clone(),
                 config: config.clone(),
                 listener: secured.clone(),
                 tls,
             };
-            entrance.tasks.spawn_until_stop("watch-certificates", Arc::new(watch).run());
+            gate.tasks.spawn_until_stop("watch-certificates", Arc::new(watch).run());
         }
         addresses.push((listener, address));
     }
     let local_name = local.map(|(name, listener)| {
-        entrance.tasks.spawn("accept-local", accept_local(entrance.clone(), PLAINTEXT.into(), listener));
+        gate.tasks.spawn("accept-local", accept_local(gate.clone(), PLAINTEXT.into(), listener));
         name
     });
     let opening = format!("the data directory {} to open", config.data_dir().display());
-    entrance.startup.wait_for(&opening);
-    let identity = membership::find(entrance, config, &addresses).await?;
-    entrance.startup.wait_for(opening);
+    gate.startup.wait_for(&opening);
+    let identity = membership::find(gate, config, &addresses).await?;
+    gate.startup.wait_for(opening);
     let log_dir = open_log_dir(env, &identity).await?;
-    let started = start_in(entrance, identity, memory, log_dir.clone(), addresses, local_name).await;
+    let started = start_in(gate, identity, memory, log_dir.clone(), addresses, local_name).await;
     if started.is_err()
         && let Err(error) = log_dir.close().await
     {
@@ -184,13 +184,11 @@ async fn start_behind(
 }
 
 /// Creates the schema registry, with a private connection to this node.
-fn open_registry(entrance: &Arc<Entrance>, node_id: i32) -> Service {
+fn open_registry(gate: &Arc<StartupGate>, node_id: i32) -> Service {
     let (network, mut config) = (MemoryNetwork::default(), AdminConfig::default());
     config.client.client_id = "headwater-registry".into();
-    entrance
-        .tasks
-        .spawn("accept-memory", accept_memory(entrance.clone(), PLAINTEXT.into(), network.listen(node_id)));
-    let admin = Admin::new(entrance.tasks.env().clone(), Bootstrap::Memory(network), config);
+    gate.tasks.spawn("accept-memory", accept_memory(gate.clone(), PLAINTEXT.into(), network.listen(node_id)));
+    let admin = Admin::new(gate.tasks.env().clone(), Bootstrap::Memory(network), config);
     Service::new(admin.expect("the default settings are valid"))
 }
 
@@ -215,7 +213,7 @@ async fn open_log_dir(env: &Env, identity: &NodeIdentity) -> Result<LogDir, Open
 }
 
 async fn start_in(
-    entrance: &Arc<Entrance>,
+    gate: &Arc<StartupGate>,
     identity: NodeIdentity,
     memory: Option<MemoryNetwork>,
     log_dir: LogDir,
@@ -224,8 +222,8 @@ async fn start_in(
 ) -> Result<BrokerHandle, StartError> {
     let NodeIdentity { config, incarnation, is_new, .. } = identity;
     let node_id = config.node_id();
-    let node = Arc::new(Node::open(entrance, config, incarnation, log_dir).await?);
-    let registry = node.config.has_authorizer().then(|| open_registry(entrance, node_id));
+    let node = Arc::new(Node::open(gate, config, incarnation, log_dir).await?);
+    let registry = node.config.has_authorizer().then(|| open_registry(gate, node_id));
     let server = Arc::new(node.server(local_name, registry));
     let inner = Inner {
         node: node.clone(),
@@ -236,14 +234,14 @@ async fn start_in(
     };
     let handle = BrokerHandle { inner: Arc::new(inner) };
     // Before registering: other nodes must reach this one first.
-    entrance.open_to_nodes(server.clone());
+    gate.open_to_nodes(server.clone());
     node.startup.wait_for("other nodes to accept a connection, which reveals the address of this one");
     let endpoints =
         addresses::to_register(&node.env, &node.config, &node.cluster, &handle.inner.addresses).await;
     let brought_up = tokio::select! { biased;
         // The phases of a start are boxed, or its future is nested too deeply for the compiler.
-        outcome = Box::pin(bring_up(&node, &server, &entrance.security, endpoints, is_new)) => outcome,
-        never = slow_start::assist(&node.cluster, entrance, is_new) => match never {},
+        outcome = Box::pin(bring_up(&node, &server, &gate.security, endpoints, is_new)) => outcome,
+        never = slow_start::assist(&node.cluster, gate, is_new) => match never {},
     };
     if let Err(error) = brought_up {
         node.tasks.stop.cancel();
@@ -251,14 +249,14 @@ async fn start_in(
         node.cluster.controller.shutdown().await;
         return Err(error);
     }
-    Box::pin(create_initial_users(&node, &entrance.security)).await;
+    Box::pin(create_initial_users(&node, &gate.security)).await;
     Box::pin(initial_topics::create(&node, is_new)).await;
-    entrance.security.warn_of_mismatch(&node.config, &node.cluster.controller.image().access);
+    gate.security.warn_of_mismatch(&node.config, &node.cluster.controller.image().access);
     node.startup.finish();
-    entrance.open_to_clients();
+    gate.open_to_clients();
     if let Some(memory) = memory {
         let listener = memory.listen(node_id);
-        node.tasks.spawn("accept-memory", accept_memory(entrance.clone(), PLAINTEXT.into(), listener));
+        node.tasks.spawn("accept-memory", accept_memory(gate.clone(), PLAINTEXT.into(), listener));
     }
     Ok(handle)
 }

@@ -15,7 +15,7 @@ use headwater_security::{CertificateSet, Certificates, Expiry, NodeCheck};
 
 use crate::cluster::addresses;
 use crate::config::{BrokerConfig, ConfigError};
-use crate::network::Entrance;
+use crate::network::StartupGate;
 use crate::security::{SecuredListener, Security};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ fn configured_host(config: &BrokerConfig, name: &str) -> Option<String> {
 
 /// Watches the files of one listener.
 pub(super) struct Watch {
-    pub(super) entrance: Arc<Entrance>,
+    pub(super) gate: Arc<StartupGate>,
     pub(super) config: BrokerConfig,
     pub(super) listener: Arc<SecuredListener>,
     pub(super) tls: Arc<Certificates>,
@@ -54,7 +54,7 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) async fn run(self: Arc<Self>) {
-        let (env, name) = (self.entrance.tasks.env(), &*self.listener.name);
+        let (env, name) = (self.gate.tasks.env(), &*self.listener.name);
         let (mut warned_at_ms, mut checked, mut defect, mut reported) = (i64::MIN, None, None, None);
         loop {
             let (host, as_node) = (self.host(), self.serves_nodes());
@@ -78,7 +78,7 @@ impl Watch {
                 .rejection()
                 .map(|why| format!("the listener {name} keeps its previous certificates: {why}"));
             let problem = rejection.or(defect.clone()).or(is_urgent.then_some(warning));
-            match (self.entrance.server(), problem.clone(), format!("certificates of {name}")) {
+            match (self.gate.server(), problem.clone(), format!("certificates of {name}")) {
                 (Some(server), Some(message), subject) => server.cluster.problems.report(subject, message),
                 (Some(server), None, subject) => server.cluster.problems.clear(&subject),
                 (None, Some(message), _) if problem != reported => tracing::error!("{message}"),
@@ -94,7 +94,7 @@ impl Watch {
     }
 
     async fn reload(self: &Arc<Self>) -> bool {
-        let between_nodes = &self.entrance.security.between_nodes;
+        let between_nodes = &self.gate.security.between_nodes;
         if !self.listener.is_between_nodes {
             return self.tls.reload(between_nodes.tls.as_deref(), None).await;
         }
@@ -105,9 +105,9 @@ impl Watch {
         }
         let set = self.tls.current();
         let load = move || (set.load_client(), set.has_principal_of(&old), set);
-        let (credentials, is_same_principal, set) = self.entrance.tasks.env().blocking(load).await;
+        let (credentials, is_same_principal, set) = self.gate.tasks.env().blocking(load).await;
         between_nodes.set_credentials(credentials);
-        if let Some(server) = self.entrance.server() {
+        if let Some(server) = self.gate.server() {
             // Open connections keep the previous principal, whose permissions the operator may remove next.
             server.cluster.peers.retain(|chain| is_same_principal && set.check_trusts(chain).is_ok()).await;
         }
@@ -120,9 +120,9 @@ impl Watch {
         }
         let host = self.host();
         let load = move || set.check(host.as_deref(), true).map(|chain| (chain, set.load_client()));
-        let (chain, credentials) = self.entrance.tasks.env().blocking(load).await?;
-        let (Some(server), others) = (self.entrance.server(), self.others()) else { return Ok(()) };
-        let security = Arc::new(self.entrance.security.between_nodes.with_credentials(credentials));
+        let (chain, credentials) = self.gate.tasks.env().blocking(load).await?;
+        let (Some(server), others) = (self.gate.server(), self.others()) else { return Ok(()) };
+        let security = Arc::new(self.gate.security.between_nodes.with_credentials(credentials));
         let trials =
             others.iter().map(|peer| server.cluster.peers.try_certificates(peer, security.clone(), &chain));
         join_all(trials).await.into_iter().collect()
@@ -133,7 +133,7 @@ impl Watch {
     }
 
     fn others(&self) -> Vec<Peer> {
-        let Some(server) = self.entrance.server() else { return Vec::new() };
+        let Some(server) = self.gate.server() else { return Vec::new() };
         let (cluster, image) = (&server.cluster, server.cluster.controller.image());
         let ids = image.brokers.iter().map(|broker| broker.node_id);
         ids.filter(|id| *id != cluster.node_id).filter_map(|id| cluster.peer(id)).collect()
@@ -142,7 +142,7 @@ impl Watch {
     /// Returns the host that the listener advertises, once it is known.
     fn host(&self) -> Option<String> {
         configured_host(&self.config, &self.listener.name).or_else(|| {
-            let cluster = &self.entrance.server()?.cluster;
+            let cluster = &self.gate.server()?.cluster;
             let image = cluster.controller.image();
             let host = &image.brokers.get(cluster.node_id)?.endpoint(&self.listener.name)?.host;
             (!host.is_empty()).then(|| host.clone())

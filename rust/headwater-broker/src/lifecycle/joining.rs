@@ -21,7 +21,7 @@ use headwater_env::{Env, crashsafe};
 use headwater_record::Uuid;
 
 use crate::cluster::addresses::{Address, own_address};
-use crate::network::Entrance;
+use crate::network::StartupGate;
 use crate::peers::{Hello, Kind, Peers, decode, encode};
 use crate::start_error::{JoinFailure, StartError};
 
@@ -53,7 +53,7 @@ pub(crate) struct Search<'a> {
     /// The new metadata directory.
     pub(crate) metadata: PathBuf,
     pub(crate) peers: &'a Peers,
-    pub(crate) entrance: &'a Entrance,
+    pub(crate) gate: &'a StartupGate,
     /// A random id of this process.
     pub(crate) incarnation: Uuid,
     /// The configured node id, if any.
@@ -71,15 +71,15 @@ impl Search<'_> {
     pub(crate) async fn run(self) -> Result<SearchOutcome, StartError> {
         let addresses = self.addresses.iter().map(ToString::to_string).collect();
         let hello = Hello { incarnation: self.incarnation, cluster_id: None, node_id: None, addresses };
-        self.entrance.startup.wait_for(format!("other nodes to answer at {}", hello.addresses.join(", ")));
-        self.entrance.set_hello(Some(hello.clone()));
+        self.gate.startup.wait_for(format!("other nodes to answer at {}", hello.addresses.join(", ")));
+        self.gate.set_hello(Some(hello.clone()));
         let found = self.search(&hello).await;
-        self.entrance.set_hello(None);
+        self.gate.set_hello(None);
         found
     }
 
     async fn search(&self, hello: &Hello) -> Result<SearchOutcome, StartError> {
-        let startup = &self.entrance.startup;
+        let startup = &self.gate.startup;
         // Why the last attempt to join has failed.
         let mut obstacle = None;
         loop {

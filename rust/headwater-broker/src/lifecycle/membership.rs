@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::cluster::addresses;
 use crate::config::{BrokerConfig, ConfigError, Listener};
 use crate::lifecycle::joining::{Search, SearchOutcome, check_cluster};
-use crate::network::Entrance;
+use crate::network::StartupGate;
 use crate::partition::LocalPartitions;
 use crate::peers::{Kind, Peers, Sender, decode, encode};
 use crate::start_error::StartError;
@@ -55,11 +55,11 @@ pub(crate) struct NodeIdentity {
 /// Determines the node id and the cluster. An existing data directory decides both. A new node searches for a cluster
 /// at the configured addresses, or creates one if there are none.
 pub(crate) async fn find(
-    entrance: &Entrance,
+    gate: &StartupGate,
     mut config: BrokerConfig,
     bound: &[(Listener, SocketAddr)],
 ) -> Result<NodeIdentity, StartError> {
-    let env = entrance.tasks.env();
+    let env = gate.tasks.env();
     let incarnation = Uuid::random(|bytes| env.fill_random(bytes));
     let addresses = addresses::configured(&config)?;
     let (owner, node_id) = {
@@ -84,7 +84,7 @@ pub(crate) async fn find(
     let sender = Sender { cluster_id: Uuid::ZERO, node_id: -1, incarnation };
     let searching = CancellationToken::new();
     let _end_on_drop = searching.clone().drop_guard();
-    let security = entrance.security.between_nodes.clone();
+    let security = gate.security.between_nodes.clone();
     security.credentials().map_err(|error| ConfigError::Contradiction(error.explain()))?;
     let peers = Peers::new(env.clone(), sender, security, searching);
     if let Some(own) = cluster_id {
@@ -96,7 +96,7 @@ pub(crate) async fn find(
         env,
         metadata: metadata.clone(),
         peers: &peers,
-        entrance,
+        gate,
         incarnation,
         node_id: names_node(&config).then(|| config.node_id()),
         accepts_data_loss: config.flag("headwater.accept.data.loss"),

@@ -11,7 +11,7 @@
 //! * `Security` has TLS and SASL of each listener, the node's own credentials, and the super users.
 //! * `Budgets` shares memory and processor time between users.
 //! * `QuotaUsage` counts how much of their quotas the clients of this node have used.
-//! * `Entrance` counts and authenticates connections, and holds requests that arrive during the start.
+//! * `StartupGate` counts and authenticates connections, and holds requests that arrive during the start.
 //! * `Startup` records what the start is waiting for.
 //! * `ProducerIds` assigns producer ids.
 //!
@@ -44,7 +44,7 @@ use crate::coordinator::{
 use crate::fetch_sessions::FetchSessions;
 use crate::health::Health;
 use crate::metrics::Metrics;
-use crate::network::Entrance;
+use crate::network::StartupGate;
 use crate::partition::LocalPartitions;
 use crate::peers::{Peers, Sender};
 use crate::reconcile::{ReconcileContext, RoleChanges};
@@ -82,16 +82,15 @@ pub(crate) struct Node {
 impl Node {
     /// Opens the metadata and creates the parts. The broker is not registered yet, and has no partitions.
     pub(crate) async fn open(
-        entrance: &Entrance,
+        gate: &StartupGate,
         config: BrokerConfig,
         incarnation: Uuid,
         log_dir: LogDir,
     ) -> Result<Self, OpenError> {
         let node_id = config.node_id();
-        let (env, tasks) = (entrance.tasks.env().clone(), entrance.tasks.clone());
+        let (env, tasks) = (gate.tasks.env().clone(), gate.tasks.clone());
         let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
-        let peers =
-            Peers::new(env.clone(), sender, entrance.security.between_nodes.clone(), tasks.stop.clone());
+        let peers = Peers::new(env.clone(), sender, gate.security.between_nodes.clone(), tasks.stop.clone());
         let session_timeout = config.duration("broker.session.timeout.ms");
         let options = ControllerOptions {
             cluster_id: Some(log_dir.cluster_id()),
@@ -106,7 +105,7 @@ impl Node {
             ..ControllerOptions::new(node_id)
         };
         let directory = config.data_dir().join(METADATA_DIRECTORY);
-        entrance.startup.wait_for(format!("the metadata in {} to be replayed", directory.display()));
+        gate.startup.wait_for(format!("the metadata in {} to be replayed", directory.display()));
         let controller = Controller::open(env.clone(), directory, options).await?;
         let cluster = Arc::new(Cluster::new(sender, controller.clone(), peers));
         let partitions = Arc::new(LocalPartitions::new(log_dir, controller.clone(), tasks.stop.clone()));
@@ -116,23 +115,23 @@ impl Node {
             tasks: tasks.clone(),
             partitions: partitions.clone(),
             replication: replication.clone(),
-            metrics: entrance.metrics.clone(),
+            metrics: gate.metrics.clone(),
             controller,
         });
         let health =
-            Health::new(env.clone(), cluster.clone(), partitions.clone(), entrance.budgets.state.clone());
+            Health::new(env.clone(), cluster.clone(), partitions.clone(), gate.budgets.state.clone());
         Ok(Node {
             health: Arc::new(health),
             session_expiry: Arc::new(SessionExpiry::new(env.clone(), cluster.clone(), session_timeout)),
             failed_brokers: Arc::new(FailedBrokers::new(env.clone(), tasks.clone(), cluster.clone())),
             config: Arc::new(config),
-            metrics: entrance.metrics.clone(),
-            listeners: entrance.security.listeners.clone(),
-            audit: entrance.security.audit.clone(),
-            budgets: entrance.budgets.clone(),
-            limits: entrance.limits.clone(),
-            quotas: entrance.quotas.clone(),
-            startup: entrance.startup.clone(),
+            metrics: gate.metrics.clone(),
+            listeners: gate.security.listeners.clone(),
+            audit: gate.security.audit.clone(),
+            budgets: gate.budgets.clone(),
+            limits: gate.limits.clone(),
+            quotas: gate.quotas.clone(),
+            startup: gate.startup.clone(),
             env,
             tasks,
             cluster,

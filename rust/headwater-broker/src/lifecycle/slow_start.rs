@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::network::Entrance;
+use crate::network::StartupGate;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -13,16 +13,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The recovery of the logs can take minutes. A registered node has current metadata, in which it is fenced, so its
 /// answers send clients to the other brokers. A node that `is_new` keeps holding them: they would create topics before
 /// the cluster is complete.
-pub(super) async fn assist(cluster: &Cluster, entrance: &Entrance, is_new: bool) -> Infallible {
+pub(super) async fn assist(cluster: &Cluster, gate: &StartupGate, is_new: bool) -> Infallible {
     let mut was_registered = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let has_quorum = cluster.confirmed_leader().await.is_some();
-        entrance.startup.set_obstacle((!has_quorum).then(|| missing_quorum(cluster)));
+        gate.startup.set_obstacle((!has_quorum).then(|| missing_quorum(cluster)));
         let image = cluster.controller.image();
         let others_serve = image.brokers.unfenced().any(|broker| broker.node_id != cluster.node_id);
         if was_registered && has_quorum && others_serve && !is_new {
-            entrance.open_to_clients();
+            gate.open_to_clients();
         }
         was_registered = cluster.broker_epoch() >= 0;
     }

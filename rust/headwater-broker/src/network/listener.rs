@@ -10,11 +10,11 @@ use headwater_env::descriptors;
 use headwater_env::net::{self, LocalListener, MemoryConnection, MemoryListener, SendFileError};
 use headwater_protocol::FrameError;
 
-use super::arrival::Arrival;
 use super::counts::Newcomers;
-use super::entrance::Entrance;
 use super::local::LocalTransport;
 use super::memory::MemoryTransport;
+use super::new_connection::NewConnection;
+use super::startup_gate::StartupGate;
 use super::tcp::TcpTransport;
 use super::tls::TlsTransport;
 use super::{ConnectionError, Transport};
@@ -30,14 +30,14 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts TCP or simulated network connections until the broker stops.
 pub(crate) async fn accept_tcp(
-    entrance: Arc<Entrance>,
+    gate: Arc<StartupGate>,
     listener: Arc<SecuredListener>,
     socket: net::Listener,
 ) {
-    let newcomers = Newcomers::new(entrance.newcomers_max);
+    let newcomers = Newcomers::new(gate.newcomers_max);
     loop {
         let accepted = tokio::select! { biased;
-            () = entrance.tasks.stop.cancelled() => return,
+            () = gate.tasks.stop.cancelled() => return,
             accepted = socket.accept() => accepted,
         };
         let (connection, peer) = match accepted {
@@ -51,31 +51,26 @@ pub(crate) async fn accept_tcp(
         // A listener for both IP versions returns IPv4 addresses as IPv6 addresses.
         let peer = PeerAddress::Tcp(SocketAddr::new(peer.ip().to_canonical(), peer.port()));
         let context = ConnectionContext {
-            session: listener.session(&entrance.security.audit),
+            session: listener.session(&gate.security.audit),
             tls: listener.tls.clone(),
             is_between_nodes: listener.is_between_nodes,
             local: connection.local_addr().map(|address| address.ip().to_canonical()),
-            ..ConnectionContext::new(&entrance.security, listener.name.clone(), peer)
+            ..ConnectionContext::new(&gate.security, listener.name.clone(), peer)
         };
         let is_last =
             matches!(&connection, net::Connection::Tcp(stream) if descriptors::is_for_nodes(&**stream));
         let limits = (Some(&newcomers), is_last);
-        match (connection, listener.tls.as_ref().map(|tls| tls.server()), entrance.transport_parts()) {
+        match (connection, listener.tls.as_ref().map(|tls| tls.server()), gate.transport_parts()) {
             (net::Connection::Tcp(stream), Some(tls), (env, own, metrics)) => {
-                serve(&entrance, context, limits, async move {
+                serve(&gate, context, limits, async move {
                     TlsTransport::accept(env, (&tls, stream), own, metrics).await
                 });
             }
             (net::Connection::Tcp(stream), None, (env, own, metrics)) => {
-                serve(&entrance, context, limits, opened(TcpTransport::new(env, stream, own, metrics)));
+                serve(&gate, context, limits, opened(TcpTransport::new(env, stream, own, metrics)));
             }
             (net::Connection::Memory(connection), None, (env, own, metrics)) => {
-                serve(
-                    &entrance,
-                    context,
-                    limits,
-                    opened(MemoryTransport::new(env, connection, own, metrics)),
-                );
+                serve(&gate, context, limits, opened(MemoryTransport::new(env, connection, own, metrics)));
             }
             (net::Connection::Memory(_), Some(_), _) => tracing::error!("the simulated network has no TLS"),
         }
@@ -83,19 +78,19 @@ pub(crate) async fn accept_tcp(
 }
 
 /// Accepts connections of the same user's processes on this machine until the broker stops.
-pub(crate) async fn accept_local(entrance: Arc<Entrance>, name: Arc<str>, listener: LocalListener) {
+pub(crate) async fn accept_local(gate: Arc<StartupGate>, name: Arc<str>, listener: LocalListener) {
     loop {
         let accepted = tokio::select! { biased;
-            () = entrance.tasks.stop.cancelled() => return,
+            () = gate.tasks.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         match accepted {
             Ok(stream) => {
-                let context = ConnectionContext::new(&entrance.security, name.clone(), PeerAddress::Local);
-                let (env, limits, metrics) = entrance.transport_parts();
+                let context = ConnectionContext::new(&gate.security, name.clone(), PeerAddress::Local);
+                let (env, limits, metrics) = gate.transport_parts();
                 let is_last = descriptors::is_for_nodes(&*stream);
                 serve(
-                    &entrance,
+                    &gate,
                     context,
                     (None, is_last),
                     opened(LocalTransport::new(env, stream, limits, metrics)),
@@ -113,25 +108,20 @@ pub(crate) async fn accept_local(entrance: Arc<Entrance>, name: Arc<str>, listen
 }
 
 /// Accepts connections from within the process until the broker stops.
-pub(crate) async fn accept_memory(entrance: Arc<Entrance>, name: Arc<str>, mut listener: MemoryListener) {
+pub(crate) async fn accept_memory(gate: Arc<StartupGate>, name: Arc<str>, mut listener: MemoryListener) {
     loop {
         let accepted: Option<MemoryConnection> = tokio::select! { biased;
-            () = entrance.tasks.stop.cancelled() => return,
+            () = gate.tasks.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         // Another broker in this process has taken over the node id. TCP listeners are not affected.
         let Some(connection) = accepted else { return };
         let context = ConnectionContext {
             is_between_nodes: true,
-            ..ConnectionContext::new(&entrance.security, name.clone(), PeerAddress::Memory)
+            ..ConnectionContext::new(&gate.security, name.clone(), PeerAddress::Memory)
         };
-        let (env, limits, metrics) = entrance.transport_parts();
-        serve(
-            &entrance,
-            context,
-            (None, false),
-            opened(MemoryTransport::new(env, connection, limits, metrics)),
-        );
+        let (env, limits, metrics) = gate.transport_parts();
+        serve(&gate, context, (None, false), opened(MemoryTransport::new(env, connection, limits, metrics)));
     }
 }
 
@@ -140,21 +130,21 @@ fn opened<T>(transport: T) -> impl Future<Output = Result<(T, Option<String>), C
     ready(Ok((transport, None)))
 }
 
-/// Starts the task of a connection, or closes it if there is no room; see [`Arrival`].
+/// Starts the task of a connection, or closes it if there is no room; see [`NewConnection`].
 fn serve<T: Transport + 'static>(
-    entrance: &Arc<Entrance>,
+    gate: &Arc<StartupGate>,
     context: ConnectionContext,
     (newcomers, has_last_descriptor): (Option<&Arc<Newcomers>>, bool),
     open: impl Future<Output = Result<(T, Option<String>), ConnectionError>> + Send + 'static,
 ) {
-    let (peer, metrics) = (context.peer, entrance.metrics.clone());
-    let arrival = match Arrival::new(entrance, context, newcomers, has_last_descriptor) {
-        Ok(arrival) => arrival,
+    let (peer, metrics) = (context.peer, gate.metrics.clone());
+    let accepted = match NewConnection::new(gate, context, newcomers, has_last_descriptor) {
+        Ok(accepted) => accepted,
         Err(error) => return log_connection_error(&metrics, peer, &error),
     };
     metrics.connections.inc();
-    entrance.tasks.spawn("connection", async move {
-        if let Err(error) = arrival.serve(open).await {
+    gate.tasks.spawn("connection", async move {
+        if let Err(error) = accepted.serve(open).await {
             log_connection_error(&metrics, peer, &error);
         }
         metrics.connections.dec();

@@ -11,7 +11,7 @@ use headwater_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, 
 use headwater_protocol::{ApiKey, DecodeError, Message, Reader, RequestHeader};
 use headwater_security::{AUDIT, Actor};
 
-use super::entrance::Entrance;
+use super::startup_gate::StartupGate;
 use super::{ConnectionError, Transport};
 use crate::handlers;
 use crate::request::context::{ConnectionContext, PeerAddress};
@@ -24,27 +24,27 @@ const REQUESTS_MAX: usize = 8;
 /// Opens the transport and determines the identity of the client. Returns `None` if the client has disconnected or has
 /// received an error.
 pub(super) async fn authenticate<T: Transport>(
-    entrance: &Entrance,
+    gate: &StartupGate,
     context: &ConnectionContext,
     open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
 ) -> Result<Option<T>, ConnectionError> {
     let authenticating = async {
         let (mut transport, mut user) = open.await.inspect_err(|error| log_rejection(context, error))?;
         if let Some(session) = &context.session {
-            transport.set_limits(&entrance.login_limits(context));
-            user = log_in(entrance, context, session, &mut transport).await?;
+            transport.set_limits(&gate.login_limits(context));
+            user = log_in(gate, context, session, &mut transport).await?;
             if user.is_none() {
                 return Ok(None);
             }
         }
-        let authorizer = &entrance.security.authorizer;
+        let authorizer = &gate.security.authorizer;
         context.identity.get_or_init(|| match context.peer {
             PeerAddress::Memory => authorizer.owner(),
             PeerAddress::Tcp(_) | PeerAddress::Local => authorizer.identify(user.as_deref()),
         });
         Ok(Some(transport))
     };
-    let outcome = tokio::time::timeout(entrance.login_timeout, authenticating).await;
+    let outcome = tokio::time::timeout(gate.login_timeout, authenticating).await;
     outcome.unwrap_or_else(|_| {
         Err(HandlerError::Disconnect("no login within `headwater.login.timeout.ms`").into())
     })
@@ -64,7 +64,7 @@ fn log_rejection(
 
 /// Returns the user, or `None` if the client has disconnected or has received an error.
 async fn log_in(
-    entrance: &Entrance,
+    gate: &StartupGate,
     context: &ConnectionContext,
     session: &Session,
     transport: &mut impl Transport,
@@ -73,7 +73,7 @@ async fn log_in(
     let mut is_bare = false;
     for _ in 0..REQUESTS_MAX {
         let Some(frame) = transport.receive().await? else { return Ok(None) };
-        let reply = answer(entrance, context, session, frame.bytes, &mut is_bare).await?;
+        let reply = answer(gate, context, session, frame.bytes, &mut is_bare).await?;
         transport.send(reply.chunks.into_iter().collect()).await?;
         if session.has_failed() || session.user().is_some() {
             return Ok(session.user());
@@ -83,13 +83,13 @@ async fn log_in(
 }
 
 async fn answer(
-    entrance: &Entrance,
+    gate: &StartupGate,
     context: &ConnectionContext,
     session: &Session,
     frame: Bytes,
     is_bare: &mut bool,
 ) -> HandlerResult {
-    let (env, users) = (entrance.tasks.env(), |user| entrance.credentials(context, user));
+    let (env, users) = (gate.tasks.env(), |user| gate.credentials(context, user));
     if *is_bare {
         let response = session
             .authenticate(env, context.peer, context.peer.ip(), &frame, users)
@@ -109,8 +109,8 @@ async fn answer(
             if request.is_monitor {
                 context.set_monitor();
             }
-            let image = entrance.image();
-            let node_id = entrance.server().map(|server| server.cluster.node_id);
+            let image = gate.image();
+            let node_id = gate.server().map(|server| server.cluster.node_id);
             Reply::to(
                 &header,
                 &handlers::versions_response(

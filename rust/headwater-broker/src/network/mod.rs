@@ -9,21 +9,22 @@
 //! Each connection is one task. It reads a frame, decodes the header and polls the handler once before it reads the
 //! next frame. Requests therefore take effect in arrival order, and only their waits overlap. Requests that are not
 //! ready go into an ordered queue, and replies are sent in request order. TCP, TLS, local and memory connections
-//! differ only in their [`Transport`]. Before all this, a connection is counted and authenticated; see [`arrival`].
+//! differ only in their [`Transport`]. Before all this, a connection is counted and authenticated; see
+//! [`new_connection`].
 
-mod arrival;
 mod connection;
 mod counts;
 mod disconnect;
 mod dispatch;
-mod entrance;
 mod frame;
 mod listener;
 mod local;
 mod login;
 mod memory;
+mod new_connection;
 mod requests;
 mod revocation;
+mod startup_gate;
 mod stream;
 mod tcp;
 mod tls;
@@ -32,8 +33,8 @@ use std::io;
 
 use bytes::Bytes;
 pub(crate) use disconnect::disconnect_clients;
-pub(crate) use entrance::Entrance;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
+pub(crate) use startup_gate::StartupGate;
 
 use crate::budgets::limits::{Limits, Reservation};
 use crate::request::reply::Chunk;

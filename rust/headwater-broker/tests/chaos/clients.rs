@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 use super::invariants::Violation;
 use super::milestones::Milestone;
 use super::nodes::{Nodes, RACKS};
-use super::{Plan, millis_below, one_in, pick, runner};
+use super::{RunSettings, millis_below, one_in, pick, runner};
 
 /// Written by idempotent producers, and read by a consumer group.
 pub(super) const EVENTS: &str = "events";
@@ -173,7 +173,7 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Chooses the workloads, creates their topics and starts their clients.
-    pub(super) async fn start(env: &SimEnv, nodes: &Nodes, plan: Plan) -> Clients {
+    pub(super) async fn start(env: &SimEnv, nodes: &Nodes, plan: RunSettings) -> Clients {
         let chosen = WORKLOADS.iter().filter(|(_, percent)| env.random_below(100) < *percent);
         let workloads = runner::selected("HEADWATER_WORKLOADS", &WORKLOADS.map(|(workload, _)| workload))
             .unwrap_or_else(|| chosen.map(|(workload, _)| *workload).collect());
@@ -219,7 +219,7 @@ impl Clients {
 #[derive(Clone)]
 struct Client {
     env: SimEnv,
-    plan: Plan,
+    plan: RunSettings,
     workloads: Vec<Workload>,
     bootstrap: Bootstrap,
     login: &'static [(&'static str, &'static str)],

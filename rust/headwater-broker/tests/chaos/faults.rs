@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::clients::{Clients, EVENTS};
 use super::copies::Copies;
 use super::nodes::{DATA, DISK_DELAY_MS_MAX, Node, Nodes};
-use super::{Plan, damage, millis_below, one_in, pick, runner};
+use super::{RunSettings, damage, millis_below, one_in, pick, runner};
 
 /// Longer than the cluster waits before it replaces a voter.
 const LONG_OUTAGE: Duration = Duration::from_secs(320);
@@ -100,7 +100,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn new(env: &SimEnv, clients: &Clients, plan: Plan) -> Faults {
+    pub(super) fn new(env: &SimEnv, clients: &Clients, plan: RunSettings) -> Faults {
         Faults {
             env: env.clone(),
             clients: clients.ip(),

@@ -70,7 +70,7 @@ type History = Vec<(Duration, Event)>;
 
 /// What the faults and the clients of a run must agree on.
 #[derive(Debug, Clone, Copy)]
-struct Plan {
+struct RunSettings {
     /// Whether topics are flushed. Otherwise they have `headwater.flush=none`.
     flushes: bool,
     /// Whether one node may lose acknowledged records. All partitions then keep three replicas.
@@ -82,7 +82,7 @@ struct Plan {
 }
 
 async fn run(env: SimEnv) -> History {
-    let plan = Plan {
+    let plan = RunSettings {
         flushes: env.random_below(4) > 0,
         loses_data: env.random_below(3) > 0,
         partitions: pick(&env, &[1, 2, 2, 2, 2, 5]),

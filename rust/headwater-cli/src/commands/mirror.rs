@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use headwater_arrow::parse_duration;
 use headwater_client::mirror::{MirrorState, MirrorStatus};
-use headwater_copier::{Beyond, Job, Plan, Selection, copy, promote, status, unlock};
+use headwater_copier::{Beyond, Job, PromotionPlan, Selection, copy, promote, status, unlock};
 
 use crate::client_flags::{ClientFlags, SourceFlags};
 use crate::copying::{CopyFlags, JobFlags, states, suggest_subcommand, summary};
@@ -226,7 +226,8 @@ impl Promote {
             let source = session.unless_interrupted(self.source.admin(session)).await;
             let source =
                 source.map_err(|failure| failure.hint("if the source is lost, use `--force` instead"))?;
-            plan = Some(Plan { source, registry: self.registry.open(session)?, observe: self.observe });
+            plan =
+                Some(PromotionPlan { source, registry: self.registry.open(session)?, observe: self.observe });
         }
         let target = session.unless_interrupted(self.client.admin(session)).await?;
         let (topics, job) = (Selection::of(&self.topics), Job::new(&session.env, false));

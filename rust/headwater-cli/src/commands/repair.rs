@@ -45,7 +45,7 @@ pub(crate) struct Repair {
 }
 
 /// What a repair would change.
-struct Plan {
+struct RepairPlan {
     /// Keeps the directory locked.
     directory: ReadOnlyDir,
     segments: Vec<SegmentRebuild>,
@@ -75,7 +75,7 @@ struct Row {
 impl Repair {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let (env, path, names) = (session.env.clone(), self.directory.clone(), self.partitions.clone());
-        let Plan { directory, segments, rows } =
+        let RepairPlan { directory, segments, rows } =
             session.env.blocking(move || plan(env, &path, &names)).await?;
         if !self.json {
             session.print(rows.iter().map(Row::line).collect()).await?;
@@ -101,7 +101,7 @@ impl Repair {
     }
 }
 
-fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<Plan, Failure> {
+fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<RepairPlan, Failure> {
     let directory = ReadOnlyDir::open(env, path).map_err(|error| match error {
         OpenDirError::Lock(LockError::Held { holder, .. }) => {
             Failure::new(format!("`{}` is in use by {holder}", path.display())).hint("stop the server first")
@@ -134,7 +134,7 @@ fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<Plan, Fail
             segments.push(segment);
         }
     }
-    Ok(Plan { directory, segments, rows })
+    Ok(RepairPlan { directory, segments, rows })
 }
 
 /// Asks the user at the terminal. Returns `false` if there is none.

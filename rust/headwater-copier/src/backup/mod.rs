@@ -135,7 +135,7 @@ struct Run<'a> {
 }
 
 /// What a round copies.
-struct Plan {
+struct RoundPlan {
     /// The time by this machine's clock. That of the manifest is later if a clock has ever been ahead.
     time_ms: i64,
     /// By their ids in the backup.
@@ -291,7 +291,7 @@ impl<'a> Run<'a> {
     }
 
     /// Reads everything but the records and the schemas.
-    async fn plan(&mut self) -> Result<Option<Plan>> {
+    async fn plan(&mut self) -> Result<Option<RoundPlan>> {
         // The point comes first, so that the round covers all its topics and records.
         let point = self.source.recovery_point(&self.options.topics, &Selection::of(&["*"])).await;
         let point = self.unless_unavailable("recovery point", point)?.flatten();
@@ -312,7 +312,7 @@ impl<'a> Run<'a> {
         }
         // With the time of its point, the last manifest before any time has the last point before it.
         self.next.time_ms = self.next.time_ms.max(point.as_ref().and_then(point::time_of).unwrap_or(time_ms));
-        Ok(Some(Plan { time_ms, topics, point, ranges }))
+        Ok(Some(RoundPlan { time_ms, topics, point, ranges }))
     }
 
     /// Asks each leader separately, because one that does not answer fails the whole call.
@@ -398,7 +398,7 @@ impl<'a> Run<'a> {
 
     /// Reads the schemas, and creates a manifest. All records of `next` must be uploaded. `ended` is the plan of a
     /// round that ends with it.
-    async fn commit(&mut self, ended: Option<&Plan>) -> Result<()> {
+    async fn commit(&mut self, ended: Option<&RoundPlan>) -> Result<()> {
         let registry = self.source.registry();
         let refreshed = self.schemas.refresh(&registry, &Selection::of(&["*"]), self.job).await;
         if self.unless_unavailable("schemas", refreshed)?.is_some() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use headwater_bucket::{Point, TopicPoint};
 use headwater_client::mirror::{PointGroup, PointTopics};
 
-use super::{Plan, Run};
+use super::{RoundPlan, Run};
 
 /// Returns the time of a point; `None` if it has no topics.
 pub(super) fn time_of(point: &PointTopics) -> Option<i64> {
@@ -14,7 +14,7 @@ pub(super) fn time_of(point: &PointTopics) -> Option<i64> {
 
 impl Run<'_> {
     /// Adds the point of a round to the next manifest. Returns whether all topics have reached it.
-    pub(super) fn store_point(&mut self, plan: &Plan) -> bool {
+    pub(super) fn store_point(&mut self, plan: &RoundPlan) -> bool {
         let Some(taken) = &plan.point else {
             self.job.warn(
                 "the next recovery point waits for open transactions, so a restore returns to an earlier one",

@@ -16,7 +16,7 @@ use headwater_record::{
     Uuid, without_records,
 };
 
-use super::{Plan, Run, retention};
+use super::{RoundPlan, Run, retention};
 use crate::error::{Cause, Error, Result, Stop};
 use crate::reader::{Event, Read, Reader};
 use crate::source::{Position, SourceTopic};
@@ -57,7 +57,7 @@ impl Drop for Upload {
 }
 
 impl Run<'_> {
-    pub(super) async fn copy_records(&mut self, plan: &Plan) -> Result<()> {
+    pub(super) async fn copy_records(&mut self, plan: &RoundPlan) -> Result<()> {
         let Transfer { outdated, mut stopped, .. } = self.transfer(plan, None).await?;
         stopped.extend(self.damaged.keys().map(|log| log.topic).filter(|_| self.options.recopies));
         let now = self.job.env().now();
@@ -83,7 +83,7 @@ impl Run<'_> {
     }
 
     /// Replaces the copy of a topic with what the cluster has now. Returns whether that has succeeded.
-    async fn recopy(&mut self, plan: &Plan, id: Uuid) -> Result<bool> {
+    async fn recopy(&mut self, plan: &RoundPlan, id: Uuid) -> Result<bool> {
         if self.job.stopping().is_cancelled() {
             self.is_complete = false;
             return Ok(false);
@@ -99,7 +99,7 @@ impl Run<'_> {
         if is_whole {
             for partition in plan.topics[&id].partition_names() {
                 let stored = self.partition(id, &partition);
-                stored.recopied = stored.end;
+                stored.full_copy_end = stored.end;
             }
         } else {
             self.failed_recopies.extend(is_complete.then_some((id, self.job.env().now())));
@@ -112,7 +112,7 @@ impl Run<'_> {
     }
 
     /// Copies and uploads all topics of the plan, or only the one that is copied again.
-    async fn transfer(&mut self, plan: &Plan, recopied: Option<Uuid>) -> Result<Transfer> {
+    async fn transfer(&mut self, plan: &RoundPlan, recopied: Option<Uuid>) -> Result<Transfer> {
         let (job, mut transfer) = (self.job, self.assign(plan, recopied));
         let (mut interval, mut committed_bytes) = (CHECKPOINT_INTERVAL_MIN, 0);
         let mut checkpoint = job.env().now() + interval;
@@ -159,7 +159,7 @@ impl Run<'_> {
         Ok(transfer)
     }
 
-    fn assign(&mut self, plan: &Plan, recopied: Option<Uuid>) -> Transfer {
+    fn assign(&mut self, plan: &RoundPlan, recopied: Option<Uuid>) -> Transfer {
         let mut transfer = Transfer {
             reader: Reader::new(self.source.clone(), self.job, self.options.rate),
             is_recopy: recopied.is_some(),
@@ -210,12 +210,12 @@ impl Run<'_> {
             epoch: stored.epochs.last().map(|(epoch, _)| *epoch).filter(|epoch| *epoch != UNKNOWN_EPOCH),
             is_new: false,
             caught_up_ms: stored.caught_up_ms,
-            forgotten: stored.forgotten,
+            forgotten: stored.tombstones_removed_below,
             ..Position::new(topic, stored.end)
         })
     }
 
-    fn store(&mut self, plan: &Plan, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
+    fn store(&mut self, plan: &RoundPlan, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
         let Some((id, lag)) = transfer.partitions.get_mut(partition) else { return };
         let has_holes = read.has_holes();
         let (id, job, Read { from, next, batches, records, log, .. }) = (*id, self.job, read);
@@ -247,7 +247,8 @@ impl Run<'_> {
         if next.epoch.is_none() {
             forget_epoch(stored);
         }
-        (stored.caught_up_ms, stored.forgotten, stored.stopped) = (next.caught_up_ms, next.forgotten, None);
+        (stored.caught_up_ms, stored.tombstones_removed_below, stored.stopped) =
+            (next.caught_up_ms, next.forgotten, None);
         transfer.read_bytes += size;
         job.update(|progress| {
             progress.records += records;

@@ -10,7 +10,7 @@ use headwater_bucket::{LogId, READER_DELAY, Topic};
 use headwater_error::Explain;
 use headwater_record::Uuid;
 
-use super::{Plan, Run};
+use super::{RoundPlan, Run};
 
 /// Finding the old manifests needs a listing of all, so it is only done after this many new ones.
 const MANIFESTS_PER_DELETION: u64 = 100;
@@ -24,7 +24,7 @@ pub(crate) fn may_be_compacted(topic: &Topic) -> bool {
 
 impl Run<'_> {
     /// Returns whether a compacted topic should be copied again, which drops its overwritten values.
-    pub(super) fn has_old_copy(&self, plan: &Plan, id: Uuid) -> bool {
+    pub(super) fn has_old_copy(&self, plan: &RoundPlan, id: Uuid) -> bool {
         let (Some(retention), Some(topic)) = (self.options.retention, self.next.topics.get(&id)) else {
             return false;
         };
@@ -33,7 +33,7 @@ impl Run<'_> {
     }
 
     /// Takes the expired topics, copies and records out of the next manifest.
-    pub(super) fn expire(&mut self, plan: &Plan, retention: Duration) {
+    pub(super) fn expire(&mut self, plan: &RoundPlan, retention: Duration) {
         // The time of the round, so that a long round does not expire its own objects.
         let limit_ms = before(plan.time_ms, retention);
         self.next.topics.retain(|_, topic| {

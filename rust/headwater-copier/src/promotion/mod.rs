@@ -26,7 +26,7 @@ use crate::status::{Mirrors, Report, describe, select};
 const NAMED_TRANSACTIONS_MAX: usize = 5;
 
 /// The source of a planned promotion.
-pub struct Plan {
+pub struct PromotionPlan {
     /// Its cluster.
     pub source: Admin,
     /// Its registry, if that is not the topic `_schemas`.
@@ -44,7 +44,7 @@ pub struct Plan {
 pub async fn promote(
     target: &Admin,
     topics: &Selection,
-    plan: Option<Plan>,
+    plan: Option<PromotionPlan>,
     beyond: Option<Beyond>,
     topic_config: BTreeMap<String, String>,
     job: &Job,

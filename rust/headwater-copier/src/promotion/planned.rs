@@ -12,7 +12,7 @@ use headwater_client::{Admin, IsolationLevel};
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
 
-use super::Plan;
+use super::PromotionPlan;
 use crate::cluster::{ClusterSource, cluster_id};
 use crate::copy::{Role, copy_as};
 use crate::error::{Error, Result};
@@ -26,7 +26,7 @@ const COPIER_WAIT: Duration = Duration::from_secs(1);
 
 /// Returns when the mirrors have all that their source has. After a failure, the source is as writable as before.
 pub(super) async fn drain(
-    plan: &Plan,
+    plan: &PromotionPlan,
     target: &Admin,
     mirrors: &Mirrors,
     options: &Options,
@@ -92,7 +92,7 @@ pub(super) async fn warn_of_uncopied(
 }
 
 /// Returns the options with which the mirrors were last copied.
-fn options_of(plan: &Plan, mirrors: &Mirrors, given: &Options) -> Result<Options> {
+fn options_of(plan: &PromotionPlan, mirrors: &Mirrors, given: &Options) -> Result<Options> {
     let mut options = Options { read_only: true, skips_schemas: true, ..given.clone() };
     let mut groups = BTreeSet::new();
     for (name, description) in mirrors {

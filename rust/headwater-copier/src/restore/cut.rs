@@ -151,7 +151,7 @@ fn check_not_expired(part: Option<&TopicPoint>, log: &StoredLog) -> Result<()> {
 fn end_of(part: Option<&TopicPoint>, log: &StoredLog) -> i64 {
     let end = match part {
         // Cutting a later copy would lose the keys whose earlier values it no longer has.
-        Some(part) if part.copy != log.id.copy => log.state.recopied,
+        Some(part) if part.copy != log.id.copy => log.state.full_copy_end,
         _ => part.and_then(|part| part.ends.get(log.id.partition as usize).copied()).unwrap_or(0),
     };
     end.clamp(log.state.start, log.state.end)

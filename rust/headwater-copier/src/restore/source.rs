@@ -126,7 +126,7 @@ impl Source for BackupSource {
                     bytes,
                     log: log.state.start..log.state.end,
                     is_exhausted: false,
-                    forgotten: Some(log.state.recopied),
+                    forgotten: Some(log.state.full_copy_end),
                 });
                 results.insert(partition.clone(), fetched);
                 if room == 0 {

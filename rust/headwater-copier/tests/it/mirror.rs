@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use headwater_client::IsolationLevel::ReadCommitted;
 use headwater_client::mirror::{Change, PartitionChange, StopKind, Stopped};
-use headwater_copier::{Error, Job, Options, Plan, Report, Result, Selection, copy, promote, status};
+use headwater_copier::{
+    Error, Job, Options, PromotionPlan, Report, Result, Selection, copy, promote, status,
+};
 use headwater_env::TaskHandle;
 use headwater_env::sim::{self, SimEnv};
 use headwater_record::TopicPartition;
@@ -65,7 +67,7 @@ impl Sites {
     /// Also returns the warnings.
     async fn promote(&self, is_planned: bool) -> Result<(Report, String)> {
         let job = Job::new(&self.env.clone().into(), false);
-        let plan = is_planned.then(|| Plan {
+        let plan = is_planned.then(|| PromotionPlan {
             source: self.source.admin.clone(),
             registry: None,
             observe: Duration::ZERO,

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use headwater_bucket::{At, SimulatedBucket};
 use headwater_client::Origin;
-use headwater_copier::{BackupOptions, Job, Options, Plan, Selection, backup, copy, promote, restore};
+use headwater_copier::{
+    BackupOptions, Job, Options, PromotionPlan, Selection, backup, copy, promote, restore,
+};
 use headwater_env::sim::{self, SimEnv};
 use tokio::time::sleep;
 
@@ -29,8 +31,11 @@ async fn mirror(env: &SimEnv, source: &Cluster, target: &Cluster) {
 
 /// Without a source, the promotion is forced.
 async fn switch(env: &SimEnv, source: Option<&Cluster>, target: &Cluster) {
-    let plan =
-        source.map(|source| Plan { source: source.admin.clone(), registry: None, observe: Duration::ZERO });
+    let plan = source.map(|source| PromotionPlan {
+        source: source.admin.clone(),
+        registry: None,
+        observe: Duration::ZERO,
+    });
     promote(
         &target.admin,
         &options().topics,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_env::sim::SimEnv;
 
-use super::{Event, Invariant, Nodes, Plan, Violation};
+use super::{Event, Invariant, Nodes, RunSettings, Violation};
 use crate::clients::{MEMBER_TOPICS, Ownership};
 
 pub(super) struct GroupsConverge {
@@ -14,7 +14,7 @@ pub(super) struct GroupsConverge {
 }
 
 impl GroupsConverge {
-    pub(super) fn new(env: &SimEnv, plan: Plan) -> Self {
+    pub(super) fn new(env: &SimEnv, plan: RunSettings) -> Self {
         GroupsConverge {
             env: env.clone(),
             partitions: MEMBER_TOPICS.len() * plan.partitions as usize,

@@ -28,7 +28,7 @@ use headwater_log::{Isolation, Log};
 use headwater_record::{BatchView, DecompressBuffer, Uuid, batches};
 pub(super) use nothing_lags::check_nothing_lags;
 
-use super::Plan;
+use super::RunSettings;
 use super::clients::Event;
 use super::nodes::{NodeState, Nodes};
 
@@ -52,7 +52,7 @@ pub(super) trait Invariant {
     }
 }
 
-pub(super) fn all(env: &SimEnv, plan: Plan) -> Vec<Box<dyn Invariant>> {
+pub(super) fn all(env: &SimEnv, plan: RunSettings) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(no_task_panics::NoTaskPanics::new()),
         Box::new(no_task_syncs::NoTaskSyncs),

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Event, Invariant, Nodes, Violation};
-use crate::Plan;
+use crate::RunSettings;
 use crate::clients::PAYMENTS;
 
 pub(super) struct TransactionsAreAtomic {
@@ -16,7 +16,7 @@ pub(super) struct TransactionsAreAtomic {
 }
 
 impl TransactionsAreAtomic {
-    pub(super) fn new(plan: Plan) -> TransactionsAreAtomic {
+    pub(super) fn new(plan: RunSettings) -> TransactionsAreAtomic {
         let partitions = plan.partitions as usize;
         TransactionsAreAtomic { partitions, requested: BTreeMap::new(), committed: BTreeSet::new() }
     }

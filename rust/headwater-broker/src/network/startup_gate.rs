@@ -51,7 +51,7 @@ const HOLD_MIN: Duration = Duration::from_secs(5);
 const LOGIN_MEMORY_BYTES: usize = 16 << 20;
 
 /// What the listeners need from the moment that they are bound, when the other parts of the node do not exist yet.
-pub(crate) struct Entrance {
+pub(crate) struct StartupGate {
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) startup: Arc<Startup>,
     pub(crate) security: Security,
@@ -82,11 +82,11 @@ pub(super) struct Admission {
     pub(super) first: Option<Frame>,
 }
 
-impl Entrance {
-    /// Creates the entrance of a node that begins to start.
+impl StartupGate {
+    /// Creates the gate of a node that begins to start.
     pub(crate) fn new(env: Env, config: &BrokerConfig, security: Security) -> Self {
         let login_memory = Budget::new("requests", LOGIN_MEMORY_BYTES, "try again later");
-        Entrance {
+        StartupGate {
             began: env.now(),
             quotas: Arc::new(QuotaUsage::new(env.clone(), config)),
             tasks: Arc::new(Tasks::new(env)),

@@ -18,8 +18,8 @@ use headwater_protocol::ApiKey;
 use tokio_util::sync::CancellationToken;
 
 use super::counts::{Client, Newcomer, Newcomers};
-use super::entrance::{Admission, Entrance};
 use super::revocation::revoked;
+use super::startup_gate::{Admission, StartupGate};
 use super::{ConnectionError, Transport, connection, dispatch, login};
 use crate::budgets::{Lease, Usage};
 use crate::request::context::{ConnectionContext, PeerAddress};
@@ -31,8 +31,8 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// A connection that has just been accepted.
-pub(super) struct Arrival {
-    entrance: Arc<Entrance>,
+pub(super) struct NewConnection {
+    gate: Arc<StartupGate>,
     context: Arc<ConnectionContext>,
     /// Whether the connection uses one of the last file descriptors, which are kept for nodes.
     has_last_descriptor: bool,
@@ -46,19 +46,19 @@ pub(super) struct Arrival {
     newcomer: Option<Newcomer>,
 }
 
-impl Arrival {
+impl NewConnection {
     /// Counts a new connection. `newcomers` is `None` for connections that have no listener.
     ///
     /// # Errors
     /// If it must be closed at once.
     pub(super) fn new(
-        entrance: &Arc<Entrance>,
+        gate: &Arc<StartupGate>,
         context: ConnectionContext,
         newcomers: Option<&Arc<Newcomers>>,
         has_last_descriptor: bool,
     ) -> Result<Self, ConnectionError> {
-        let mut arrival = Arrival {
-            entrance: entrance.clone(),
+        let mut accepted = NewConnection {
+            gate: gate.clone(),
             context: Arc::new(context),
             has_last_descriptor,
             client: None,
@@ -67,28 +67,28 @@ impl Arrival {
             newcomers: newcomers.cloned(),
             newcomer: None,
         };
-        if arrival.context.is_between_nodes && newcomers.is_some() {
+        if accepted.context.is_between_nodes && newcomers.is_some() {
             // This may be another node, so neither delay nor reject it. If its first request shows that it is a client,
             // the limits are checked again.
-            drop(arrival.count_as_client(Duration::ZERO));
+            drop(accepted.count_as_client(Duration::ZERO));
         } else {
-            arrival.count_as_client(DELAY_MAX)?;
+            accepted.count_as_client(DELAY_MAX)?;
         }
-        Ok(arrival)
+        Ok(accepted)
     }
 
     fn count_as_client(&mut self, delay_max: Duration) -> Result<(), ConnectionError> {
-        let (entrance, address) = (&*self.entrance, self.context.peer.ip());
+        let (gate, address) = (&*self.gate, self.context.peer.ip());
         if self.has_last_descriptor {
             return Err(ConnectionError::NoRoom("the process has too many open files; raise `ulimit -n`"));
         }
-        let of_address_max = address.map_or(usize::MAX, |address| entrance.connections_max_from(address));
-        let client = entrance.clients.add(address, (entrance.limits.connections_max, of_address_max));
+        let of_address_max = address.map_or(usize::MAX, |address| gate.connections_max_from(address));
+        let client = gate.clients.add(address, (gate.limits.connections_max, of_address_max));
         let client = client.map_err(ConnectionError::NoRoom)?;
-        let quota = address.and_then(|address| entrance.access().quotas.of_address(address));
-        let delay = entrance.quotas.charge(quota, 1.0);
+        let quota = address.and_then(|address| gate.access().quotas.of_address(address));
+        let delay = gate.quotas.charge(quota, 1.0);
         if delay > delay_max {
-            entrance.quotas.charge(quota, -1.0);
+            gate.quotas.charge(quota, -1.0);
             return Err(ConnectionError::NoRoom("its address exceeds its `connection_creation_rate`"));
         }
         (self.client, self.delay) = (Some(client), delay);
@@ -100,7 +100,7 @@ impl Arrival {
         mut self,
         open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
     ) -> Result<(), ConnectionError> {
-        let (stop, evicted) = (self.entrance.tasks.stop.clone(), CancellationToken::new());
+        let (stop, evicted) = (self.gate.tasks.stop.clone(), CancellationToken::new());
         // Count the newcomer here and not when it is accepted. Otherwise, in a burst, connections that need no login
         // would evict each other before their tasks have run.
         self.newcomer = self.newcomers.as_ref().map(|all| all.add(self.context.peer.ip(), evicted.clone()));
@@ -126,28 +126,28 @@ impl Arrival {
         open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
     ) -> Result<Option<(Admission, T, CancellationToken)>, ConnectionError> {
         self.wait_for_rate().await;
-        let (entrance, context) = (self.entrance.clone(), self.context.clone());
-        let Some(mut transport) = login::authenticate(&entrance, &context, open).await? else {
+        let (gate, context) = (self.gate.clone(), self.context.clone());
+        let Some(mut transport) = login::authenticate(&gate, &context, open).await? else {
             return Ok(None);
         };
-        let mut user = entrance.budgets.user(&context.user_name());
-        transport.set_limits(&entrance.limits.of_client(user.requests.clone()));
+        let mut user = gate.budgets.user(&context.user_name());
+        transport.set_limits(&gate.limits.of_client(user.requests.clone()));
         self.lease = match context.peer {
             // The broker's own process needs no descriptor.
             PeerAddress::Memory => Some(user.connections.charge(0)),
             PeerAddress::Tcp(_) | PeerAddress::Local => user.connections.try_take(1),
         };
-        if self.lease.is_none() && !context.may_act_as_node(&entrance.access()) {
+        if self.lease.is_none() && !context.may_act_as_node(&gate.access()) {
             return Err(user.connections.reject().into());
         }
         let has_room = self.client.is_some() && self.lease.is_some();
         self.newcomer.take_if(|_| has_room);
-        let Some(Admission { server, mut first }) = entrance.admit(&context, &mut transport).await? else {
+        let Some(Admission { server, mut first }) = gate.admit(&context, &mut transport).await? else {
             return Ok(None);
         };
         let stop = stop_token(&server, context.peer);
         if first.is_none() {
-            let timeout = if has_room { entrance.limits.idle_max } else { Some(FIRST_REQUEST_TIMEOUT) };
+            let timeout = if has_room { gate.limits.idle_max } else { Some(FIRST_REQUEST_TIMEOUT) };
             first = tokio::select! { biased;
                 () = stop.cancelled() => None,
                 () = revoked(&server, &context, transport.client_chain()) => None,
@@ -156,9 +156,9 @@ impl Arrival {
             };
         }
         let is_peer = first.as_ref().is_some_and(|first| dispatch::has_key(&first.bytes, ApiKey::Peer));
-        if is_peer && context.may_act_as_node(&entrance.access()) {
-            (self.client, self.lease, user) = (None, None, entrance.node_budgets.user("nodes"));
-            transport.set_limits(&entrance.limits.of_node(user.requests.clone()));
+        if is_peer && context.may_act_as_node(&gate.access()) {
+            (self.client, self.lease, user) = (None, None, gate.node_budgets.user("nodes"));
+            transport.set_limits(&gate.limits.of_node(user.requests.clone()));
         } else if self.lease.is_none() {
             return Err(user.connections.reject().into());
         } else if self.client.is_none() {
