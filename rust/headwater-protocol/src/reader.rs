@@ -367,7 +367,6 @@ macro_rules! lists {
 
 lists! {
     int8s nullable_int8s i8;
-    int16s nullable_int16s i16;
     int32s nullable_int32s i32;
     int64s nullable_int64s i64;
 }

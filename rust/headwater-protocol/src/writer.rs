@@ -347,7 +347,6 @@ macro_rules! lists {
 
 lists! {
     put_int8s put_nullable_int8s i8, put_int8;
-    put_int16s put_nullable_int16s i16, put_int16;
     put_int32s put_nullable_int32s i32, put_int32;
     put_int64s put_nullable_int64s i64, put_int64;
 }

@@ -62,8 +62,7 @@ async fn handle(
     order: Order,
 ) -> Result<Reply, HandlerError> {
     let HeaderStart { key, version } = peek(&frame.bytes)?;
-    let api_key =
-        ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("the request has an unknown API key"))?;
+    let api_key = ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
     if let Some(session) = &connection.session {
         check_session(&server.env, session, api_key)?;
     }

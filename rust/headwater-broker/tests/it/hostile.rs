@@ -43,6 +43,8 @@ async fn unknown_apis_and_versions_close_the_connection_except_for_api_versions(
         header(3, -1),
         // An API between brokers.
         header(4, 0),
+        // An API for clients that Headwater does not offer: `PushTelemetry`.
+        header(72, 0),
         vec![0, 1],
         vec![],
     ] {

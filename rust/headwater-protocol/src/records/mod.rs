@@ -7,28 +7,16 @@
 pub mod consumer_group_current_member_assignment;
 pub mod consumer_group_member_metadata;
 pub mod consumer_group_metadata;
-pub mod consumer_group_partition_metadata;
 pub mod consumer_group_regular_expression;
 pub mod consumer_group_target_assignment_member;
 pub mod consumer_group_target_assignment_metadata;
 pub mod consumer_protocol;
-pub mod control;
 pub mod group_metadata;
 pub mod legacy_offset_commit;
 pub mod offset_commit;
-pub mod producer_snapshot;
 pub mod share_group_current_member_assignment;
 pub mod share_group_member_metadata;
 pub mod share_group_metadata;
-pub mod share_group_state_partition_metadata;
-pub mod share_group_target_assignment_member;
-pub mod share_group_target_assignment_metadata;
-pub mod streams_group_current_member_assignment;
-pub mod streams_group_member_metadata;
-pub mod streams_group_metadata;
-pub mod streams_group_target_assignment_member;
-pub mod streams_group_target_assignment_metadata;
-pub mod streams_group_topology;
 pub mod transaction_log;
 
 pub use consumer_group_current_member_assignment::{
@@ -36,9 +24,6 @@ pub use consumer_group_current_member_assignment::{
 };
 pub use consumer_group_member_metadata::{ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue};
 pub use consumer_group_metadata::{ConsumerGroupMetadataKey, ConsumerGroupMetadataValue};
-pub use consumer_group_partition_metadata::{
-    ConsumerGroupPartitionMetadataKey, ConsumerGroupPartitionMetadataValue,
-};
 pub use consumer_group_regular_expression::{
     ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue,
 };
@@ -49,35 +34,12 @@ pub use consumer_group_target_assignment_metadata::{
     ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
 };
 pub use consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-pub use control::{ControlRecordTypeSchema, EndTxnMarker, LeaderChangeMessage};
 pub use group_metadata::{GroupMetadataKey, GroupMetadataValue};
 pub use legacy_offset_commit::{LegacyOffsetCommitKey, LegacyOffsetCommitValue};
 pub use offset_commit::{OffsetCommitKey, OffsetCommitValue};
-pub use producer_snapshot::ProducerSnapshot;
 pub use share_group_current_member_assignment::{
     ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue,
 };
 pub use share_group_member_metadata::{ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue};
 pub use share_group_metadata::{ShareGroupMetadataKey, ShareGroupMetadataValue};
-pub use share_group_state_partition_metadata::{
-    ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue,
-};
-pub use share_group_target_assignment_member::{
-    ShareGroupTargetAssignmentMemberKey, ShareGroupTargetAssignmentMemberValue,
-};
-pub use share_group_target_assignment_metadata::{
-    ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue,
-};
-pub use streams_group_current_member_assignment::{
-    StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
-};
-pub use streams_group_member_metadata::{StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue};
-pub use streams_group_metadata::{StreamsGroupMetadataKey, StreamsGroupMetadataValue};
-pub use streams_group_target_assignment_member::{
-    StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMemberValue,
-};
-pub use streams_group_target_assignment_metadata::{
-    StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTargetAssignmentMetadataValue,
-};
-pub use streams_group_topology::{StreamsGroupTopologyKey, StreamsGroupTopologyValue};
 pub use transaction_log::{TransactionLogKey, TransactionLogValue};

@@ -1,7 +1,7 @@
 //! Compares our schema with the message definitions of Apache Kafka, field by field.
 //!
 //! The definitions are JSON files in the Maven artifact `org.apache.kafka:kafka-clients:4.4.0`. Set the environment
-//! variable `HEADWATER_KAFKA_CLIENTS_JAR` to its path. The definitions of internal topics and producer snapshots
+//! variable `HEADWATER_KAFKA_CLIENTS_JAR` to its path. The definitions of internal topics
 //! come from other artifacts in the same folder. The test compares names, types, versions, nullability, defaults and
 //! tags; our schema does not contain documentation, listeners, entity types and Java's map keys.
 
@@ -20,9 +20,11 @@ const REMOVED: &str = "removed in Kafka 4.0";
 const CONTROLLER: &str = "between brokers and controllers";
 const QUORUM: &str = "within the controller quorum";
 const SHARE: &str = "between a group coordinator and a share coordinator";
+const UNUSED: &str = "Headwater neither reads nor writes it";
+const CONTROL: &str = "part of a control record";
 
 /// APIs that our schema omits on purpose, with the reason.
-const APIS_LEFT_OUT: [(&str, &str); 21] = [
+const APIS_LEFT_OUT: [(&str, &str); 33] = [
     ("LeaderAndIsr", REMOVED),
     ("StopReplica", REMOVED),
     ("UpdateMetadata", REMOVED),
@@ -44,16 +46,41 @@ const APIS_LEFT_OUT: [(&str, &str); 21] = [
     ("WriteShareGroupState", SHARE),
     ("DeleteShareGroupState", SHARE),
     ("ReadShareGroupStateSummary", SHARE),
+    ("AlterReplicaLogDirs", UNUSED),
+    ("CreateDelegationToken", UNUSED),
+    ("RenewDelegationToken", UNUSED),
+    ("ExpireDelegationToken", UNUSED),
+    ("DescribeDelegationToken", UNUSED),
+    ("GetTelemetrySubscriptions", UNUSED),
+    ("PushTelemetry", UNUSED),
+    ("AddRaftVoter", UNUSED),
+    ("RemoveRaftVoter", UNUSED),
+    ("UnregisterController", UNUSED),
+    ("StreamsGroupHeartbeat", UNUSED),
+    ("StreamsGroupTopologyDescriptionUpdate", UNUSED),
 ];
 
-/// Other structures that our schema omits on purpose.
-const DATA_LEFT_OUT: [(&str, &str); 6] = [
+/// Other structures that our schema omits on purpose. The name of a record stands for its key and its value.
+const DATA_LEFT_OUT: [(&str, &str); 19] = [
     ("AbortedTxn", "an entry of an index file"),
     ("DefaultPrincipalData", CONTROLLER),
     ("KRaftVersionRecord", QUORUM),
     ("VotersRecord", QUORUM),
     ("SnapshotHeaderRecord", QUORUM),
     ("SnapshotFooterRecord", QUORUM),
+    ("ControlRecordTypeSchema", CONTROL),
+    ("EndTxnMarker", CONTROL),
+    ("LeaderChangeMessage", CONTROL),
+    ("ConsumerGroupPartitionMetadata", UNUSED),
+    ("ShareGroupStatePartitionMetadata", UNUSED),
+    ("ShareGroupTargetAssignmentMember", UNUSED),
+    ("ShareGroupTargetAssignmentMetadata", UNUSED),
+    ("StreamsGroupCurrentMemberAssignment", UNUSED),
+    ("StreamsGroupMemberMetadata", UNUSED),
+    ("StreamsGroupMetadata", UNUSED),
+    ("StreamsGroupTargetAssignmentMember", UNUSED),
+    ("StreamsGroupTargetAssignmentMetadata", UNUSED),
+    ("StreamsGroupTopology", UNUSED),
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
@@ -88,13 +115,11 @@ const OUR_MESSAGES: [&str; 14] = [
     "TakeRecoveryPointResponse",
 ];
 
-/// The definitions to use from `kafka-storage`; the others belong to tiered storage.
-const STORAGE_ONLY: [&str; 1] = ["ProducerSnapshot"];
-
 fn left_out(name: &str) -> Option<&'static str> {
     let api = name.strip_suffix("Request").or_else(|| name.strip_suffix("Response"));
     let api = APIS_LEFT_OUT.iter().find(|(left, _)| api == Some(left));
-    api.or_else(|| DATA_LEFT_OUT.iter().find(|(left, _)| *left == name)).map(|(_, reason)| *reason)
+    let data = name.strip_suffix("Key").or_else(|| name.strip_suffix("Value")).unwrap_or(name);
+    api.or_else(|| DATA_LEFT_OUT.iter().find(|(left, _)| *left == data)).map(|(_, reason)| *reason)
 }
 
 #[test]
@@ -114,12 +139,10 @@ fn the_schema_matches_kafka() {
     let mut theirs = definitions(&clients);
     let clients_count = theirs.len();
     assert!(clients_count > 190, "{clients_count} definitions in {}", clients.display());
-    for artifact in ["kafka-group-coordinator", "kafka-transaction-coordinator", "kafka-storage"] {
+    for artifact in ["kafka-group-coordinator", "kafka-transaction-coordinator"] {
         let name =
             clients.file_name().unwrap_or_default().to_string_lossy().replace("kafka-clients", artifact);
-        let jar = clients.with_file_name(name);
-        let keep = |name: &str| artifact != "kafka-storage" || STORAGE_ONLY.contains(&name);
-        theirs.extend(definitions(&jar).into_iter().filter(|(name, _)| keep(name)));
+        theirs.extend(definitions(&clients.with_file_name(name)));
     }
     let ours: BTreeMap<&str, &Declaration> =
         declarations().map(|declaration| (declaration.name.as_str(), declaration)).collect();

@@ -2,8 +2,11 @@
 
 use bytes::Bytes;
 use headwater_protocol::Message;
+use headwater_protocol::records::consumer_group_current_member_assignment::TopicPartitions;
 use headwater_protocol::records::consumer_group_member_metadata::ClassicMemberMetadata;
-use headwater_protocol::records::{ConsumerGroupMemberMetadataValue, StreamsGroupMetadataValue};
+use headwater_protocol::records::{
+    ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
+};
 
 fn bytes(hex: &str) -> Bytes {
     (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
@@ -39,10 +42,15 @@ fn a_tagged_structure_that_may_be_null() {
 
 #[test]
 fn a_tagged_list_that_may_be_null() {
-    let unset = StreamsGroupMetadataValue::default();
-    let null = StreamsGroupMetadataValue { last_assignment_configs: None, ..unset.clone() };
-    for (value, hex) in [(unset, "00000000000000000000000000"), (null, "00000000000000000000000001010100")] {
-        assert_eq!(value.to_bytes(0), Ok(bytes(hex)));
-        assert_eq!(StreamsGroupMetadataValue::from_bytes(bytes(hex), 0), Ok(value));
+    // Kafka omits the tag for an empty list, and writes it with the length 0 for null. The tagged sections follow
+    // those that it wrote for `StreamsGroupMetadataValue`, which has such a list too.
+    for (assignment_epochs, tagged) in [(Some(Vec::new()), "00"), (None, "01000100")] {
+        let value = ConsumerGroupCurrentMemberAssignmentValue {
+            assigned_partitions: vec![TopicPartitions { assignment_epochs, ..TopicPartitions::default() }],
+            ..ConsumerGroupCurrentMemberAssignmentValue::default()
+        };
+        let hex = format!("{}02{}01{tagged}0100", "00".repeat(9), "00".repeat(16));
+        assert_eq!(value.to_bytes(0), Ok(bytes(&hex)));
+        assert_eq!(ConsumerGroupCurrentMemberAssignmentValue::from_bytes(bytes(&hex), 0), Ok(value));
     }
 }

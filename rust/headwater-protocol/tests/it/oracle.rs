@@ -44,16 +44,12 @@ oracles! {
     AddOffsetsToTxnResponse,
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
-    AddRaftVoterRequest,
-    AddRaftVoterResponse,
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
     AlterConfigsRequest,
     AlterConfigsResponse,
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
-    AlterReplicaLogDirsRequest,
-    AlterReplicaLogDirsResponse,
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsResponse,
     AlterUserScramCredentialsRequest,
@@ -66,8 +62,6 @@ oracles! {
     ConsumerGroupHeartbeatResponse,
     CreateAclsRequest,
     CreateAclsResponse,
-    CreateDelegationTokenRequest,
-    CreateDelegationTokenResponse,
     CreatePartitionsRequest,
     CreatePartitionsResponse,
     CreateTopicsRequest,
@@ -90,8 +84,6 @@ oracles! {
     DescribeClusterResponse,
     DescribeConfigsRequest,
     DescribeConfigsResponse,
-    DescribeDelegationTokenRequest,
-    DescribeDelegationTokenResponse,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
     DescribeLogDirsRequest,
@@ -112,14 +104,10 @@ oracles! {
     ElectLeadersResponse,
     EndTxnRequest,
     EndTxnResponse,
-    ExpireDelegationTokenRequest,
-    ExpireDelegationTokenResponse,
     FetchRequest,
     FetchResponse,
     FindCoordinatorRequest,
     FindCoordinatorResponse,
-    GetTelemetrySubscriptionsRequest,
-    GetTelemetrySubscriptionsResponse,
     RequestHeader,
     ResponseHeader,
     HeartbeatRequest,
@@ -154,12 +142,6 @@ oracles! {
     OffsetForLeaderEpochResponse,
     ProduceRequest,
     ProduceResponse,
-    PushTelemetryRequest,
-    PushTelemetryResponse,
-    RemoveRaftVoterRequest,
-    RemoveRaftVoterResponse,
-    RenewDelegationTokenRequest,
-    RenewDelegationTokenResponse,
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
     SaslHandshakeRequest,
@@ -184,28 +166,18 @@ oracles! {
     WriteTxnMarkersResponse,
     ConsumerProtocolSubscription,
     ConsumerProtocolAssignment,
-    EndTxnMarker,
 }
 
-/// Returns whether `kafka-protocol` 0.18 lacks a message or decodes it incorrectly: in its LeaderChangeMessage,
-/// the field `version` replaces the message's version. The APIs from key 9092 on exist only in Headwater.
+/// Returns whether `kafka-protocol` 0.18 lacks a message. The APIs from key 9092 on exist only in Headwater.
 fn without_oracle(name: &str) -> bool {
     let record = name.ends_with("Key") || name.ends_with("Value");
     record
         || name.starts_with("StreamsGroup")
-        || name.starts_with("UnregisterController")
         || name.starts_with("SchemaRegistry")
         || name.contains("Mirror")
         || name.starts_with("RedriveShareGroup")
         || name.starts_with("TakeRecoveryPoint")
-        || [
-            "ControlRecordTypeSchema",
-            "LeaderChangeMessage",
-            "ProducerSnapshot",
-            "PeerRequest",
-            "PeerResponse",
-        ]
-        .contains(&name)
+        || name.starts_with("Peer")
 }
 
 #[test]
@@ -228,8 +200,6 @@ fn every_message_without_an_oracle_is_listed() {
     }
     // Versions that kafka-protocol 0.18 does not support; only the schema and the round trip test cover them.
     let known = [
-        ("AddRaftVoterRequest", 1),
-        ("AddRaftVoterResponse", 1),
         ("ApiVersionsRequest", 5),
         ("ApiVersionsResponse", 5),
         ("DeleteGroupsRequest", 3),

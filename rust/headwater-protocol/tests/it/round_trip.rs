@@ -14,7 +14,7 @@ fn the_table_lists_every_message() {
     listed.sort_unstable();
     declared.sort_unstable();
     assert_eq!(listed, declared);
-    assert!(listed.len() > 180, "{} messages", listed.len());
+    assert!(listed.len() > 160, "{} messages", listed.len());
 }
 
 proptest! {
