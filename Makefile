@@ -103,12 +103,13 @@ build-rust-tests: | $(PY)
 	@$(STEP) "build of the rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --no-run
 
 RUST_TESTS := --locked --workspace
-NEXTEST := cargo nextest run $(RUST_TESTS)
+# Some tests wait for a server or for the disk, so one more runs at a time than the machine has cores.
+NEXTEST := cargo nextest run $(RUST_TESTS) --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 # tools/scripts/suites reads the counts from this report; .config/nextest.toml names the same file.
 REPORT := --junitxml .cache/reports/default/junit.xml
 PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 # Most tests wait more than they compute, so more files run at a time than a small machine has cores.
-WORKERS ?= 4
+WORKERS ?= 7
 MOST_TESTS := tests --ignore tests/containers --ignore tests/network --ignore tests/spark --dist loadfile \
 --ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py
 SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
@@ -121,7 +122,7 @@ run-rust-docs:
 run-python:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses $(WORKERS) -m "not slow and not external" -k '$(ONLY)'
 run-stubs:
-	@$(PY) -m mypy.stubtest headwater --mypy-config-file pyproject.toml --allowlist python/stubtest-allow.txt
+	@$(PY) -m mypy.stubtest headwater --mypy-config-file python/stubtest.ini --allowlist python/stubtest-allow.txt
 
 run-kafka-messages:
 	@HEADWATER_KAFKA_CLIENTS_JAR=$$(ls "$$PWD"/.cache/apache-kafka/lib/kafka-clients-*.jar) $(NEXTEST) --run-ignored only the_schema_matches_kafka
@@ -139,9 +140,9 @@ run-notebooks:
 # The fuzz targets are a separate workspace, which no other check compiles.
 run-fuzz-targets:
 	@RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path tools/fuzz/Cargo.toml
-# The seeds after those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
+# More seeds than those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
-	@HEADWATER_SEEDS=6..24 $(NEXTEST) --filterset 'binary(chaos) | (package(headwater-copier) & test(recovery::))'
+	@HEADWATER_SEEDS=1..24 $(NEXTEST) --filterset 'binary(chaos) | test(survive_any_faults) | (package(headwater-copier) & test(recovery::))'
 run-year:
 	@$(NEXTEST) --run-ignored only nothing_grows_in_a_year
 run-slow:

@@ -15,6 +15,7 @@ import itertools
 import os
 import re
 import secrets
+import signal
 import sys
 import warnings
 from collections.abc import Callable, Generator, Iterator
@@ -47,6 +48,8 @@ def _note_program(event: str, arguments: tuple[Any, ...]) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     sys.addaudithook(_note_program)
+    # A shell starts background jobs with Ctrl-C ignored. The programs that tests interrupt would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     # Each process that imports numpy would start a spinning thread for each core.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     # For a source tree without an installed wheel. Does nothing if the entry point has loaded it.

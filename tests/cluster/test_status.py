@@ -95,11 +95,12 @@ def test_a_waiting_node_says_why_and_then_answers_a_held_request(tmp_path: Path)
         cluster.kill()
 
 
-def test_a_healthy_cluster_logs_no_warning(tmp_path: Path) -> None:
+@pytest.mark.parametrize("restarts", [1, pytest.param(3, marks=pytest.mark.slow)])
+def test_a_healthy_cluster_logs_no_warning(tmp_path: Path, restarts: int) -> None:
     with Cluster(tmp_path, *FEW_PARTITIONS) as cluster:
         cluster.create_topic("numbers", PARTITIONS)
         with under_load(cluster.bootstrap, "numbers") as loads:
-            for node in cluster.nodes:
+            for node in cluster.nodes[:restarts]:
                 node.stop()
                 node.start()
                 cluster.until_in_sync()

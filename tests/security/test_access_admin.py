@@ -399,6 +399,8 @@ def test_a_denied_consumer_recovers(server: Secured, admin: headwater.Admin, use
         until(lambda: consumer.poll(timeout=1))
 
 
+# The simulation checks the same rules quickly, in `limit_tests.rs` of the client.
+@pytest.mark.slow
 def test_throttled_clients_wait(server: Secured, admin: headwater.Admin, user: str, topic: str) -> None:
     allow(admin, Acl(user, "all", "topic", topic, "prefixed"))
     admin.alter_client_quotas({"user": user}, {"producer_byte_rate": 10_000, "controller_mutation_rate": 0.5})

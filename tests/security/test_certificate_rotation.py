@@ -6,7 +6,7 @@ import json
 import shutil
 import ssl
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -118,16 +118,18 @@ def running(folder: Path, files: Path, count: int, protocol: str = "SSL") -> Ite
         all_at_once(node.kill for node in nodes)
 
 
-def test_a_node_keeps_its_files_until_new_ones_work(tmp_path: Path, files: Path) -> None:
+# A node looks at its files every two seconds.
+@pytest.mark.parametrize("defects", [["expired"], pytest.param(DEFECTS, marks=pytest.mark.slow)], ids=["one", "all"])
+def test_a_node_keeps_its_files_until_new_ones_work(tmp_path: Path, files: Path, defects: Iterable[str]) -> None:
     with running(tmp_path, files, 1) as [node]:
         # Before the first HTTP login, which must not read the file either.
         node.install(trust="next")
         node.until_rejected("not signed by a CA")
         node.install(key="stranger")
         node.until_rejected("from another CA")
-        for name, reason in DEFECTS.items():
+        for name in defects:
             node.install(key=name, trust="ca")
-            node.until_rejected(reason)
+            node.until_rejected(DEFECTS[name])
             assert node.uses("node")
         assert "keeps its previous certificates" in json.dumps(node.rest.get("doctor", observe=0)["findings"])
         node.install(key="renewed")
@@ -188,10 +190,20 @@ def test_connections_between_nodes_continue_unless_the_principal_changes(tmp_pat
         until(lambda: first.rest.get("cluster")["verdict"] == "healthy", first.log_text)
 
 
-def test_a_console_keeps_its_certificate(tmp_path: Path, files: Path) -> None:
+@pytest.mark.parametrize(
+    "steps",
+    [
+        {"stranger": "node"},
+        pytest.param(
+            {"elsewhere": "node", "stranger": "node", "chained": "chained", "unchained": "chained"},
+            marks=pytest.mark.slow,
+        ),
+    ],
+    ids=["one", "all"],
+)
+def test_a_console_keeps_its_certificate(tmp_path: Path, files: Path, steps: dict[str, str]) -> None:
     file = shutil.copy(files / "node.pem", tmp_path)
     with console("--certificate", file) as (url, _):
-        steps = {"elsewhere": "node", "stranger": "node", "chained": "chained", "unchained": "chained"}
         for name, used in [*steps.items(), ("renewed", "renewed")]:
             shutil.copy(files / f"{name}.pem", file)
             # The first connection after this time waits for the reload.
