@@ -19,7 +19,9 @@ LOSSES = {
 
 
 @pytest.mark.external
-@pytest.mark.parametrize("loss", LOSSES)
+@pytest.mark.parametrize(
+    "loss", [pytest.param(loss, marks=[pytest.mark.slow] * (at > 0)) for at, loss in enumerate(LOSSES)]
+)
 def test_an_alert_outlives_its_metrics_and_ends_with_the_outage(loss: str, tmp_path: Path) -> None:
     tests = yaml.safe_load((MONITORING / "alerts.test.yml").read_text())["tests"]
     tests = [test for test in tests if not test["input_series"][0]["series"].startswith("up{")]

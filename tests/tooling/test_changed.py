@@ -1,6 +1,7 @@
 """`make test-changed` selects what a change can break."""
 
 import os
+import re
 import runpy
 import subprocess
 import sys
@@ -79,8 +80,8 @@ def test_pytest_collects_only_the_selected_files():
     def collect(*options):
         command = [sys.executable, "-m", "pytest", "--collect-only", "-p", "no:cacheprovider", *options]
         environment = os.environ | {"HEADWATER_TEST_FILES": "tests/tooling/test_layers.py"}
-        return subprocess.check_output(command, cwd=REPOSITORY, env=environment, text=True).split()
+        return subprocess.check_output(command, cwd=REPOSITORY, env=environment, text=True)
 
-    assert collect("tests/tooling") == ["tests/tooling/test_layers.py:", "1"]
+    assert set(re.findall(r"test_\w+\.py", collect("tests/tooling"))) == {"test_layers.py"}
     # A suite without selected tests succeeds.
-    assert collect("tests/tooling", "-m", "external") == []
+    assert "no tests collected" in collect("tests/tooling", "-m", "external")
