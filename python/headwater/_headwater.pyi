@@ -1216,7 +1216,7 @@ class Plan:
     def after(self, inference: Inference | None, *, nanoseconds: bool = False) -> Plan:
         """Returns a plan whose columns also fit the records of an earlier inference. It does not print them.
 
-        Without `nanoseconds`, which exported tables and Spark lack, timestamps of plain JSON that need them stay text.
+        Without `nanoseconds`, which exported tables and Spark lack, timestamps of plain JSON have microseconds.
         """
     def with_sample(self, inference: Inference) -> Plan:
         """Returns a plan with the columns of this inference. A value that does not fit them is bad."""

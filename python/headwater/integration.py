@@ -76,7 +76,7 @@ def common_schemas(
 ) -> tuple[InferredSchema | None, InferredSchema | None, pa.Schema]:
     """Infers the schemas of values and of keys that fit all plans, and returns them with the resulting columns.
 
-    Timestamps of plain JSON that need nanoseconds stay text.
+    Timestamps of plain JSON have microseconds. A read warns if that drops digits.
     """
     import pyarrow as pa
 

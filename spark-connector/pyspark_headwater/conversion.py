@@ -12,6 +12,7 @@ import decimal
 import inspect
 import json
 import math
+import warnings
 from typing import Any
 
 import pyarrow as pa
@@ -156,9 +157,12 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
         if array.null_count < len(array):
             raise SourceError(f"column `{path}` has the type void, but a record has a value", hint="give it a type")
         array = pa.nulls(len(array))
+    elif pa.types.is_timestamp(array.type) and array.type.unit == "ns":
+        exact, array = array, pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=True))
+        if array.cast(exact.type) != exact:
+            warnings.warn(f"Spark has microseconds, so `{path}` loses its nanoseconds", RuntimeWarning, stacklevel=1)
     else:
-        # Spark's timestamps have no nanoseconds.
-        array = pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=pa.types.is_timestamp(kind)))
+        array = array.cast(kind)
     return array
 
 

@@ -73,9 +73,9 @@ def test_times_in_plain_json_get_columns_that_widen(pipeline, pg):
     assert pg("select day - '2024-04-30' from t where at < '2024-05-01 08:00Z'") == [(1,)]
     pipeline.send((None, {"day": "2024-05-02 10:00", "at": "now", "fine": "2024-05-01T09:00:00.123456789Z"}))
     assert len(pipeline.run(sink).warnings) == 3
-    assert pg("select extract(hour from day), at, fine from t order by day") == [
-        (0, "2024-05-01T07:00:00+00:00", "2024-05-01T09:00:00+00:00"),
-        (10, "now", "2024-05-01T09:00:00.123456789Z"),
+    assert pg("select extract(hour from day), at, extract(microseconds from fine) from t order by day") == [
+        (0, "2024-05-01T07:00:00+00:00", 0),
+        (10, "now", 123456),
     ]
 
 

@@ -30,16 +30,29 @@ def test_a_struct_becomes_a_map(local: Lake) -> None:
 
 
 def test_times_widen_without_a_loss(local: Lake) -> None:
-    time, fine = "2024-05-01T09:00:00Z", "2024-05-01T09:00:00.123456789Z"
-    local.send([{"day": "2024-05-01", "at": time, "fine": time}])
+    time = "2024-05-01T09:00:00Z"
+    local.send([{"day": "2024-05-01", "at": time}])
     local.export(partition_by="at")
     assert local.column("day") == [date(2024, 5, 1)]
     assert local.column("at") == [datetime.fromisoformat("2024-05-01T09:00+00:00")]
-    local.send([{"day": "2024-05-02 10:00", "at": "2024-05-01T10:00", "fine": fine}])
+    local.send([{"day": "2024-05-02 10:00", "at": "2024-05-01T10:00"}])
     with pytest.warns(RuntimeWarning, match="as text"):
         local.export()
     assert list(map(str, local.column("day"))) == ["2024-05-01 00:00:00", "2024-05-02 10:00:00"]
-    assert (local.column("at"), local.column("fine")) == ([time, "2024-05-01T10:00"], [time, fine])
+    assert local.column("at") == [time, "2024-05-01T10:00"]
+
+
+def test_times_with_nanoseconds_are_times(local: Lake) -> None:
+    # Go writes nanoseconds, and the year 1 for a time that is not set.
+    texts = ["2024-05-01T09:00:00.123456789Z", "2024-05-01T15:00:00.999999999+02:00", "0001-01-01T00:00:00Z"]
+    expected = list(map(datetime.fromisoformat, texts))
+    local.send({"created": text} for text in texts)
+    with pytest.warns(RuntimeWarning, match="`created` lose digits") as caught:
+        local.export()
+    assert (local.column("created"), len(caught)) == (expected, 1)
+    local.send([{"created": texts[0]}])
+    with pytest.warns(RuntimeWarning, match="`created` lose digits"):
+        assert local.scan()["created"].to_pylist() == [*expected, expected[0]]
 
 
 def test_a_field_with_unrelated_types_becomes_text_as_in_a_scan(local: Lake) -> None:

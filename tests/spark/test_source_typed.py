@@ -8,11 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import headwater
+import pyarrow as pa
 import pytest
 from pyspark.errors import AnalysisException, PythonException, StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming.readwriter import DataStreamReader
 from pyspark.sql.types import StructType
+from pyspark_headwater.conversion import convert
 from support.spark.streams import Stream
 
 Read = Callable[..., DataFrame]
@@ -110,9 +112,18 @@ def test_times_and_maps_are_inferred(read: Read, bootstrap: str, topic: str) -> 
     times["fine"] = "2024-05-01T09:00:00.123456789Z"
     produce(bootstrap, topic, [json.dumps(times | {"cart": {f"sku{n}": n}}) for n in range(20)])
     frame = read().select(*times, "cart")
-    assert [kind for _, kind in frame.dtypes] == ["date", "timestamp", "timestamp_ntz", "string", "map<string,bigint>"]
-    found = frame.where("cart.sku7 = 7").selectExpr("string(day)", "unix_seconds(at)", "hour(local)", "fine")
-    assert found.collect() == [(times["day"], 1_714_554_000, 9, times["fine"])]
+    kinds = ["date", "timestamp", "timestamp_ntz", "timestamp", "map<string,bigint>"]
+    assert [kind for _, kind in frame.dtypes] == kinds
+    columns = ["string(day)", "unix_seconds(at)", "hour(local)", "unix_micros(fine)"]
+    found = frame.where("cart.sku7 = 7").selectExpr(*columns)
+    assert found.collect() == [(times["day"], 1_714_554_000, 9, 1_714_554_000_123_456)]
+
+
+def test_declared_nanoseconds_are_cut_with_a_warning() -> None:
+    column = pa.field("at", pa.timestamp("us", "UTC"))
+    with pytest.warns(RuntimeWarning, match="`at` loses its nanoseconds") as caught:
+        cut = [convert(pa.array([nanos, None], pa.timestamp("ns", "UTC")), column) for nanos in (5000, 5999)]
+    assert (cut, len(caught)) == ([pa.array([5, None], column.type)] * 2, 1)
 
 
 @pytest.fixture

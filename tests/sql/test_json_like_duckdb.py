@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from contextlib import nullcontext
 from datetime import datetime, timedelta
 from pathlib import Path
 from random import Random
@@ -103,11 +104,12 @@ def test_differences(broker: Any, topic: str, tmp_path: Path, *, texts: Any, our
     assert [str(result.types[0]) for result in results] == [our_type, their_type]
 
 
-@pytest.mark.parametrize("fraction", ["", ".123456789"])
+@pytest.mark.parametrize("fraction", ["", ".123456000", ".123456789"])
 def test_times_compare_as_times(broker: Any, topic: str, tmp_path: Path, fraction: str) -> None:
     lines = [json.dumps({"id": hour, "created": f"2024-05-01T{hour}:00:00{fraction}Z"}) for hour in (10, 13)]
     query = "SELECT a.id FROM TOPIC a JOIN TOPIC b USING (created) WHERE created > '2024-05-01 12:00:00'"
-    assert both(broker, topic, tmp_path / "lines.json", lines, query)[0].fetchall() == [(13,)]
+    with pytest.warns(RuntimeWarning, match="`created` loses its nano") if "789" in fraction else nullcontext():
+        assert both(broker, topic, tmp_path / "lines.json", lines, query)[0].fetchall() == [(13,)]
 
 
 def test_all_readers_have_times_and_maps(broker: Any, topic: str) -> None:
@@ -116,7 +118,8 @@ def test_all_readers_have_times_and_maps(broker: Any, topic: str) -> None:
             value = {"day": "2024-05-01", "fine": "2024-05-01T09:00:00.000000007Z", "cart": {f"sku{n}": n}}
             producer.produce(topic, json.dumps(value), key=str(n))
     query = f"SELECT month(day), hour(fine) FROM current_state('{topic}') WHERE cart['sku7'] = 7"
-    assert headwater.sql(query, broker).fetchall() == [(5, 9)]
+    with pytest.warns(RuntimeWarning, match="`fine` loses its nanoseconds"):
+        assert headwater.sql(query, broker).fetchall() == [(5, 9)]
     job = streams.Job(f"{topic}-job", broker)
     job.stream(topic, headwater.infer_schema(topic, broker)).select("day", "fine", "cart").to(f"{topic}-copy")
     job.catch_up()

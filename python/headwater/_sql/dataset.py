@@ -6,6 +6,7 @@ offsets or times, and whether the expression works without given columns.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -40,6 +41,8 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         self.failure: BaseException | None = None
         # The parts that were read to their end.
         self._finished: list[Source] = []
+        # The columns that have lost nanoseconds.
+        self._cut: set[str] = set()
 
     def confirms_schema(self, outline: Outline) -> bool:
         """Returns whether the schema is known to fit all records that the answer of a query depends on."""
@@ -107,10 +110,22 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         self._interruption.watch()
         schema = pa.schema(map(_as_in_duckdb, pa.schema(part)))
         for batch in map(pa.record_batch, part.batches()):
-            yield from [batch] if batch.schema == schema else pa.table(batch).cast(schema, safe=False).to_batches()
+            yield (
+                batch if batch.schema == schema else pa.record_batch([*map(self._cast, batch.columns, schema)], schema)
+            )
             # DuckDB may ask for the next batch from another thread.
             self._interruption.watch()
         self._finished.append(part)
+
+    def _cast(self, column: pa.Array, field: pa.Field) -> pa.Array:
+        """Returns the column with the type that it has in DuckDB, and warns if that drops digits."""
+        try:
+            return column.cast(field.type, safe=field.name not in self._cut)
+        except pa.ArrowInvalid:
+            self._cut.add(field.name)
+        message = f"in SQL, times with a zone have microseconds, so `{field.name}` loses its nanoseconds"
+        warnings.warn(message, RuntimeWarning, stacklevel=1)
+        return column.cast(field.type, safe=False)
 
 
 def _extent(source: Source) -> tuple[object, ...]:
@@ -121,6 +136,10 @@ def _as_in_duckdb(field: pa.Field) -> pa.Field:
     """DuckDB cuts times with a zone to microseconds, so the conditions that it passes on must see the same values."""
     if pa.types.is_struct(field.type):
         return field.with_type(pa.struct(map(_as_in_duckdb, field.type)))
+    if pa.types.is_map(field.type):
+        return field.with_type(pa.map_(field.type.key_field, _as_in_duckdb(field.type.item_field)))
+    if pa.types.is_list(field.type):
+        return field.with_type(pa.list_(_as_in_duckdb(field.type.value_field)))
     return field.with_type(MICROSECONDS) if field.type == pa.timestamp("ns", "UTC") else field
 
 

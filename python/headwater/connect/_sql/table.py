@@ -22,6 +22,8 @@ _NAME_BYTES_MAX = 63
 _INFERRED = {type(None): None, bool: "boolean", str: "text", bytes: "bytea", dict: "jsonb", list: "jsonb"}
 _TIMES = ("date", "timestamp without time zone", "timestamp with time zone")
 _NUMBER = re.compile(r"\s*[+-]?((\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?|0[xXoObB]\w+|\d+_[\d_.]+)\s*", re.ASCII)
+# The digits of a time that follow its microseconds.
+_NANOSECONDS = re.compile(r"(?<=:\d\d\.\d{6})\d+", re.ASCII)
 _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?", re.ASCII)
 # The text that PostgreSQL accepts for a type although it changes its meaning, and what happens to it.
 _DROPS_OFFSET = (re.compile(r":\d\d(\.\d+)? ?[+-][0:]*[1-9]"), "drops the offsets of time zones")
@@ -143,7 +145,17 @@ class Table:
             for value in [row.fields[name] for row in rows if type(row.fields.get(name)) in suspects]:
                 self._check_number(name, value)
 
+    def _cut_nanoseconds(self, name: str, rows: Collection[Row]) -> None:
+        """PostgreSQL would round them, so a time could differ from that in an export, or even move to the next day."""
+        for row in rows:
+            if type(text := row.fields.get(name)) is str and (digits := _NANOSECONDS.search(text)):
+                row.fields[name] = text[: digits.start()] + text[digits.end() :]
+                if int(digits[0][:3]):
+                    self._warn(f"PostgreSQL stores microseconds, so `{name}` loses its nanoseconds")
+
     def _check_postgres_column(self, name: str, kind: str, rows: Collection[Row]) -> None:
+        if kind.startswith("time"):
+            self._cut_nanoseconds(name, rows)
         if kind in _CHANGED_TEXT:
             pattern, effect = _CHANGED_TEXT[kind]
             if any(type(value := row.fields.get(name)) is str and pattern.search(value) for row in rows):

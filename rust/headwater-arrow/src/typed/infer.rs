@@ -383,7 +383,7 @@ impl Inferred {
         !self.lineages.is_empty()
     }
 
-    /// Keeps the timestamps of plain JSON as text if they have nanoseconds, for a target that would drop these.
+    /// Gives the timestamps of plain JSON microseconds, for a target that has no more. The decoder reports lost digits.
     pub fn avoid_nanoseconds(&mut self) {
         for part in [Part::Value, Part::Key] {
             self.of(part).visit(&|shape| {

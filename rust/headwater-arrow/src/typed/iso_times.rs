@@ -72,14 +72,15 @@ impl Times {
         }
     }
 
-    /// Returns a type that holds all times exactly. If there is no other, they stay text.
+    /// Returns the type of the times. It has microseconds if nanoseconds are not needed, or not possible.
     pub(super) fn data_type(self) -> DataType {
+        let nanos = self.needs_nanos && self.allows_nanos;
         match self.kind {
             Kind::Date => DataType::Date32,
-            Kind::Local | Kind::Zoned if self.allows_nanos || !self.needs_nanos => {
-                Scalar::Timestamp { nanos: self.needs_nanos, utc: self.kind == Kind::Zoned }.data_type()
+            Kind::Local | Kind::Zoned => {
+                Scalar::Timestamp { nanos, utc: self.kind == Kind::Zoned }.data_type()
             }
-            _ => DataType::Utf8,
+            Kind::PartlyZoned => DataType::Utf8,
         }
     }
 }
@@ -96,7 +97,7 @@ pub fn sql_type_of_texts(texts: &[String], column: Option<&str>) -> &'static str
         Some(Times { kind, needs_nanos: false, allows_nanos: false })
     });
     let each = texts.iter().map(|text| Times::of(text.as_bytes())).chain(stored);
-    let all = each.reduce(|one, other| Some(one?.and(other?))).flatten().filter(|all| !all.needs_nanos);
+    let all = each.reduce(|one, other| Some(one?.and(other?))).flatten();
     all.and_then(|all| TYPES.into_iter().find(|(kind, _)| *kind == all.kind)).map_or("text", |(_, name)| name)
 }
 

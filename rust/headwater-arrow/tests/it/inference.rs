@@ -94,7 +94,7 @@ fn type_of(cells: impl IntoIterator<Item = Value>) -> String {
 }
 
 #[test]
-fn times_get_a_type_that_holds_them_exactly() {
+fn times_get_the_most_exact_type_that_holds_them() {
     let (day, local, zoned) = ("2024-02-29", "2024-05-01 09:00", "2024-05-01T09:00:00.5+02:00");
     let (nanos, first) = ("2024-05-01T09:00:00.123456789Z", "0001-01-01T00:00:00Z");
     let cases: [(&[&str], &str); 9] = [
@@ -102,7 +102,7 @@ fn times_get_a_type_that_holds_them_exactly() {
         (&[day, local], "timestamp_ntz"),
         (&[zoned, first, "2024-05-01T09:00-08", "2024-05-01 09:00:00.123456000+2359"], "timestamp"),
         (&[zoned, nanos], "timestamp[ns, tz=UTC]"),
-        (&[nanos, first], "string"),
+        (&[nanos, first], "timestamp"),
         (&[zoned, local], "string"),
         (&[zoned, day], "string"),
         (&[day, ""], "string"),
