@@ -1136,6 +1136,9 @@ class Inference:
     def record_types(self) -> list[str]: ...
     @property
     def has_schemas(self) -> bool: ...
+    @property
+    def misfits(self) -> list[str]:
+        """Up to 8 fields with values that do not fit the columns of `Plan.for_table`."""
     def without_counts(self) -> Inference:
         """Returns a copy that only tells whether there were bad records, so it changes only when the columns do."""
     def to_text(self) -> str: ...
@@ -1217,6 +1220,11 @@ class Plan:
         """Returns a plan whose columns also fit the records of an earlier inference. It does not print them.
 
         Without `nanoseconds`, which exported tables and Spark lack, timestamps of plain JSON have microseconds.
+        """
+    def for_table(self, inference: Inference | None, columns: Sequence[str], fixed: Sequence[str]) -> Plan:
+        """Like `after`, but the `columns` of a table only get types that keep their values. Other values are bad.
+
+        The numbers in the `fixed` columns do not widen.
         """
     def with_sample(self, inference: Inference) -> Plan:
         """Returns a plan with the columns of this inference. A value that does not fit them is bad."""
@@ -1379,6 +1387,8 @@ class TableColumns:
     def distinct(self, earlier: TableColumns | None = None, taken: str | None = None) -> TableColumns:
         """Numbers the names that differ only in case, or equal `taken`. The names of an `earlier` result stay."""
     def with_metadata(self, metadata: dict[str, str]) -> TableColumns: ...
+    def without_json(self) -> TableColumns:
+        """Returns the columns with strings instead of JSON."""
     def without(self, names: Sequence[str]) -> TableColumns: ...
     def __arrow_c_schema__(self) -> object: ...
     def __eq__(self, other: object, /) -> bool: ...
@@ -1394,6 +1404,7 @@ class TableRows:
         """Returns the rows with these columns. `constant` fills the column that it names with a day or a text."""
     def renamed(self, columns: TableColumns) -> TableRows:
         """Returns the rows with the names of these columns, which match by position."""
+    def count_bad(self) -> int: ...
     def split_bad(self) -> tuple[TableRows, list[_BadRecord]]:
         """Returns the good rows, and the partition, offset, key, value, headers and error of each other one."""
     @staticmethod

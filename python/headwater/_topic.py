@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from headwater import _html
 from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
-from headwater._query.scan import Scan, check_topic_name, converted, recognized_scan, scan
+from headwater._query.scan import Scan, check_topic_name, converted, recognized_scan, scan, source_of
 from headwater._runtime.clients import Clients
 from headwater._types import ClusterLike, ClusterOrFiles, PartitionOffsets, Records, Settings, TopicDescription
 from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
@@ -136,8 +136,10 @@ class Topic:
             CorruptRecordError: a value is bad, see `bad_rows`.
             OffsetError: the topic does not hold an offset of `start` or `end`.
         """
-        pl = _library("to_polars", "polars")
-        frame: polars.DataFrame = converted(self.scan(**options), pl.DataFrame)
+        _library("to_polars", "polars")
+        from headwater._query.frames import data_frame
+
+        frame: polars.DataFrame = data_frame(source_of(self.scan(**options)))
         return frame
 
     def lazy(self, **options: Any) -> polars.LazyFrame:

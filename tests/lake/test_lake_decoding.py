@@ -73,25 +73,22 @@ def test_a_stored_pair_of_schemas(directory: Lake) -> None:
     assert directory.column() == [2]
 
 
-@pytest.mark.filterwarnings("ignore:no type holds")
-def test_a_database_turns_a_column_into_text(local: Lake, recwarn: pytest.WarningsRecorder) -> None:
+@pytest.mark.filterwarnings("ignore:.*do not fit")
+def test_a_database_turns_a_column_into_text(local: Lake) -> None:
     for n, code in enumerate([7, "7b"]):
         local.send([{"op": "c", "after": {"n": n, "code": code}, "source": {"ts_ms": 0}}])
-        local.export(envelope="debezium")
-    assert any("`code` changes from long to string" in str(warning.message) for warning in recwarn)
-    assert local.column("code") == ["7", "7b"]
+        assert local.export(envelope="debezium").bad_rows == n
+    assert local.column("code") == [7, None]
 
 
-@pytest.mark.filterwarnings("ignore:no type holds")
-def test_a_chosen_schema_makes_text_and_reports_what_it_leaves_out(directory: Lake) -> None:
-    rest = {"city": "Oslo", "user": {"id": 1, "name": "Ada"}}
-    directory.send([{"code": 7} | rest])
+def test_a_chosen_schema_reports_what_it_leaves_out(directory: Lake) -> None:
+    value = {"city": "Oslo", "user": {"id": 1, "name": "Ada"}}
+    directory.send([value])
     directory.export()
-    directory.send([{"code": "7b"} | rest])
-    assert directory.scan()["code"].to_pylist() == ["7", "7b"]
+    directory.send([value])
     with pytest.warns(RuntimeWarning, match=r"new rows lack city, user\.name$"):
-        directory.export(value_schema="n long, code string, user struct<id: long>")
-    assert directory.column("code") == ["7", "7b"]
+        directory.export(value_schema="n long, user struct<id: long>")
+    assert directory.column("city") == ["Oslo", None]
 
 
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")

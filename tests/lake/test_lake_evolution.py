@@ -1,4 +1,5 @@
-"""No compatible change blocks an export, and many commits give the same table as one commit and as a scan.
+"""No compatible change blocks an export or changes a stored value. Where a column can widen, many commits give the same
+table as one commit and as a scan.
 
 The cases follow the registry's rules in rust/headwater-schema/src/*/compare.rs. Each case is one field of a wide
 schema, so a table covers all of them. Reversed, they are the changes that forward compatibility allows.
@@ -8,8 +9,9 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from datetime import date
 from decimal import Decimal
 from typing import Any
 
@@ -109,7 +111,7 @@ PROTOBUF = {
     "repeated_empty_string": ("string a = 1;", "", "repeated string a = 1;", ""),
     "repeated_message": (f"{A} A a = 1;", "0a020801", f"{A.replace('32', '64')} repeated A a = 1;", "0a00 0a020802"),
     "repeated_absent_message": (f"{A} A a = 1;", "", f"{A} repeated A a = 1;", "0a00"),
-    "repeated_empty_message": ("message A {} A a = 1;", "0a00", f"{A} repeated A a = 1;", "0a020802"),
+    "repeated_empty_message": ("message A {} A a = 1;", "0a00", "message A {} repeated A a = 1;", "0a00 0a00"),
     "elements": ("repeated bool a = 1;", "0a020100", "repeated int32 a = 1;", "0a0105"),
     "values": ("map<int32, bool> a = 1;", "0a0408011001", "map<int64, int32> a = 1;", "0a0408011005"),
     "into_a_oneof": ("int32 a = 1;", "", "oneof o { int32 a = 1; string b = 2; }", "120178"),
@@ -133,6 +135,17 @@ JSON_SCHEMA = {
     "empty_to_map": (closed(), {}, {"type": "object", "additionalProperties": NUMBER}, {"b": 0.5}),
 }
 
+# The cases in which the type of a scan would change the stored values, in at least one direction.
+NOT_WIDER = {
+    *(name for name in AVRO if name.endswith("_to_union") and name != "record_to_union"),
+    *("long_to_double", "bytes_to_decimal", "int_to_date", "int_to_time", "long_to_timestamp", "date_to_timestamp"),
+    *("local_timestamp", "default_in_an_empty_record"),
+    *("bool_to_number", "number_to_enum", "elements", "values", "reused_name"),
+    *("second_type", "any_type", "no_date", "no_timestamp", "object_or_text", "one_or_many", "items"),
+    *("object_to_map", "empty_to_map"),
+}
+Choice = Callable[[str], bool]
+
 
 class Subject:
     """The topic of a table, and its schemas. The registry checks each version."""
@@ -155,21 +168,24 @@ class Subject:
         fastavro.schemaless_writer(out := io.BytesIO(), schema, {"n": self.table.sent} | values)
         return self.frame("AVRO", json.dumps(schema), subject) + out.getvalue()
 
-    def all_avro(self, at: int) -> bytes:
-        fields = (field(name, record(field("x", case[at]), name=f"{name}.Case")) for name, case in AVRO.items())
-        return self.avro(*fields, **{name: {"x": case[at + 1]} for name, case in AVRO.items()})
+    def all_avro(self, at: int, is_chosen: Choice) -> bytes:
+        cases = {name: AVRO[name] for name in filter(is_chosen, AVRO)}
+        fields = (field(name, record(field("x", case[at]), name=f"{name}.Case")) for name, case in cases.items())
+        return self.avro(*fields, **{name: {"x": case[at + 1]} for name, case in cases.items()})
 
-    def all_protobuf(self, at: int) -> bytes:
+    def all_protobuf(self, at: int, is_chosen: Choice) -> bytes:
         fields, value = "int32 n = 1;", bytes([0, 8, self.table.sent])
-        for number, (name, case) in enumerate(PROTOBUF.items(), 16):
+        for number, name in enumerate(filter(is_chosen, PROTOBUF), 16):
+            case = PROTOBUF[name]
             fields += f"message M{number} {{ {case[at]} }} M{number} {name} = {number};"
             inner = bytes.fromhex(case[at + 1])
             value += bytes([number << 3 & 127 | 130, number >> 4, len(inner)]) + inner
         return self.frame("PROTOBUF", f'syntax = "proto3"; message Row {{ {fields} }}') + value
 
-    def all_json(self, at: int) -> bytes:
-        schema = closed(n=INTEGER, **{name: case[at] for name, case in JSON_SCHEMA.items()})
-        value = {"n": self.table.sent} | {name: case[at + 1] for name, case in JSON_SCHEMA.items()}
+    def all_json(self, at: int, is_chosen: Choice) -> bytes:
+        cases = {name: JSON_SCHEMA[name] for name in filter(is_chosen, JSON_SCHEMA)}
+        schema = closed(n=INTEGER, **{name: case[at] for name, case in cases.items()})
+        value = {"n": self.table.sent} | {name: case[at + 1] for name, case in cases.items()}
         return self.frame("JSON", json.dumps(schema)) + json.dumps(value).encode()
 
     def add(self, value: bytes | None, key: bytes | None = None, **options: Any) -> None:
@@ -182,7 +198,7 @@ class Subject:
         if before is not None:
             assert before.to_pydict() == self.table.scan().to_pydict()
 
-    def check(self, *, like_a_scan: bool = True, **options: Any) -> dict[str, list[Any]]:
+    def check(self, **options: Any) -> dict[str, list[Any]]:
         """Compares the table with one from a single commit and with a scan, and returns its columns."""
         table, options = self.table, {"value_format": "auto", **options}
         at_once = replace(table, to=f"{table.to}-at-once")
@@ -190,9 +206,8 @@ class Subject:
         assert table.read().to_pydict() == at_once.read().to_pydict()
         rows = table.scan()
         assert set(rows.schema) == set(at_once.scan().schema)
-        if like_a_scan:
-            scanned = pa.table(headwater.scan(table.topic, table.target, **options))
-            assert rows.to_pydict() == scanned.sort_by("n").to_pydict()
+        scanned = pa.table(headwater.scan(table.topic, table.target, **options))
+        assert rows.to_pydict() == scanned.sort_by("n").to_pydict()
         return rows.to_pydict()
 
 
@@ -211,8 +226,36 @@ all_formats = pytest.mark.parametrize("subject", ["parquet", "iceberg", "delta"]
 def test_compatible_changes(subject: Subject, encode: Any, compatibility: str, order: tuple[int, int]) -> None:
     subject.allow(compatibility)
     for at in order:
-        subject.add(encode(subject, at))
+        subject.add(encode(subject, at, lambda name: name not in NOT_WIDER))
     subject.check()
+
+
+@pytest.mark.parametrize(("compatibility", "order"), [("BACKWARD", (0, 2)), ("FORWARD", (2, 0))])
+@pytest.mark.parametrize("encode", [Subject.all_avro, Subject.all_protobuf, Subject.all_json])
+def test_other_changes_keep_the_columns(subject: Subject, encode: Any, compatibility: str, order: Any) -> None:
+    subject.allow(compatibility)
+    subject.add(encode(subject, order[0], NOT_WIDER.__contains__))
+    (before,) = subject.table.scan().to_pylist()
+    subject.add(value := encode(subject, order[1], NOT_WIDER.__contains__))
+    first, second = subject.table.scan().to_pylist()
+    if encode is Subject.all_json and compatibility == "BACKWARD":
+        before["object_to_map"]["b"] = None
+    assert first == before | {"__value_error": None, "__value_raw": None}
+    assert (second["n"], second["__value_raw"]) == (1, value)
+
+
+@all_formats
+def test_only_the_values_of_a_new_version_that_do_not_fit_are_bad(subject: Subject) -> None:
+    large, money = 2**53 + 1, PRICE | {"precision": 50}
+    for kinds, values in [
+        (("int", "long", PRICE), (1, large, Decimal(1))),
+        ((["int", "string"], "double", money), (2, 3.0, Decimal(10**20))),
+        ((["int", "string"], "double", money), ("3", 0.5, Decimal(10**45))),
+    ]:
+        subject.add(subject.avro(*map(field, "xyz", kinds), **dict(zip("xyz", values, strict=True))))
+    rows = subject.table.read().to_pydict()
+    assert (rows["x"], rows["y"], rows["z"]) == ([1, 2, None], [large, 3, None], [1, 10**20, None])
+    assert [raw is not None for raw in rows["__value_raw"]] == [False, False, True]
 
 
 @all_formats
@@ -250,8 +293,8 @@ def test_rows_of_an_unknown_type_get_no_default(subject: Subject) -> None:
 
 def test_keys_and_selected_fields(subject: Subject) -> None:
     options = {"key_format": "avro", "columns": ["__key", "n", "x.a"]}
-    for kind, more in [("bytes", []), (["bytes", "int"], [field("tenant", default=1)])]:
-        value = subject.avro(field("x", record(field("a", kind))), x={"a": b"\xff"})
+    for kind, more in [("int", []), ("long", [field("tenant", default=1)])]:
+        value = subject.avro(field("x", record(field("a", kind))), x={"a": 1})
         subject.add(value, subject.avro(*more, subject="key"), **options)
     subject.check(**options)
 
@@ -262,16 +305,11 @@ def test_names_that_differ_only_in_case(subject: Subject) -> None:
     assert subject.check()["Id"] == [7, 7]
 
 
-def test_a_decimal_outgrows_the_table_formats(subject: Subject) -> None:
-    for digits, price in [(5, "1.50"), (50, f"{10**45}.00")]:
-        subject.add(subject.avro(field("x", PRICE | {"precision": digits}), x=Decimal(price)))
-    assert subject.check(like_a_scan=False)["x"] == ["1.50", price]
-
-
 def test_a_later_date_is_out_of_range(subject: Subject) -> None:
     for days in (1, 2**31 - 1):
         subject.add(subject.avro(field("x", {"type": "int", "connect.name": "io.debezium.time.Date"}), x=days))
-    assert subject.check()["x"] == ["1970-01-02", "infinity"]
+    assert subject.table.column("x") == [date(1970, 1, 2), None]
+    assert "got infinity" in subject.table.column("__value_error")[1]
 
 
 def test_the_column_of_the_days_changes_its_type(subject: Subject) -> None:

@@ -1,45 +1,203 @@
-"""The dates, timestamps and maps of plain JSON in tables that grow."""
+"""Plain JSON in tables that grow: stored values stay, and a value that does not fit makes a bad row."""
 
 from __future__ import annotations
 
+import json
 from datetime import date, datetime
+from decimal import Decimal
+from pathlib import Path
+from random import Random
+from typing import Any
 
+import duckdb
+import headwater
+import polars as pl
+import pyarrow as pa
 import pytest
 from support.lakes import Lake
 
 pytestmark = pytest.mark.strict_warnings
 
+TIME = "2024-05-01T23:30:00-05:00"
+# A stored value, and a later one that does not fit its column.
+MISFITS = {
+    "text": (7, "n/a"),
+    "digits": (7, "8"),
+    "boolean": (True, "true"),
+    "object": ("a", {"b": 1}),
+    "scalar": ({"b": 1}, 5),
+    "single": ([1], 1),
+    "element": ([1], [2, "x"]),
+    "empty": (TIME, ""),
+    "local": (TIME, "2024-05-01T10:00"),
+    "seconds": (TIME, 1714550400),
+    "days": ("2024-05-01", 19844),
+    "huge": (0.5, 10**40 + 1),
+}
 
-def test_a_struct_becomes_a_map(local: Lake) -> None:
-    values = [{"cart": {"a": 1, "b": 2}, "empty": {}, "any": {"x": [1], "y": True}}, {"cart": {}}, {}]
-    local.send(values)
+
+def test_a_value_that_does_not_fit_leaves_its_column_alone(local: Lake) -> None:
+    old, new = ({name: pair[at] for name, pair in MISFITS.items()} for at in (0, 1))
+    local.send([old | {"nested": old, "price": 7}])
     local.export()
-    local.send({"cart": {f"k{n}": 0.5}, "empty": {f"k{n}": n}, "any": {f"k{n}": "z"}} for n in range(300))
-    with pytest.warns(RuntimeWarning, match="`any`, so they are read as text"):
-        before = local.scan()
-    with pytest.warns(RuntimeWarning, match="`any`, so they are read as text"):
-        local.export()
-    for table in (before, local.scan()):
-        assert table["cart"].to_pylist()[:4] == [[("a", 1), ("b", 2)], [], None, [("k0", 0.5)]]
-        assert table["empty"].to_pylist()[:4] == [[], None, None, [("k0", 0)]]
-        assert table["any"].to_pylist()[0] == [("x", "[1]"), ("y", "true")]
-    local.send([{"cart": {"gift": "yes"}}])
-    with pytest.warns(RuntimeWarning, match="as text"):
-        local.export()
-    assert [len(cart) for cart in local.column("cart") if cart] == [2, *[1] * 301]
+    before, kept = local.scan(), list(map(Path.read_bytes, Path(local.to).rglob("part-*.parquet")))
+    local.send([new | {"nested": new | {"added": 1}, "price": 8}, {"price": 9}])
+    with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
+        with_tail = local.scan()
+    with pytest.warns(RuntimeWarning, match="(?s)do not fit the table's columns: 1; .*`boolean`.*new table"):
+        assert local.export().bad_rows == 1
+    with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
+        assert local.scan() == with_tail
+    assert with_tail.select(list(old))[:1] == before.select(list(old))
+    first, second, third = local.read().to_pylist()
+    assert [second[name] for name in new] == [None] * len(new)
+    assert (second["nested"], second["price"]) == (dict.fromkeys(new) | {"added": 1}, 8)
+    assert json.loads(second["__value_raw"]).items() >= new.items()
+    assert 'field `text`: expected long, got "n/a"' in second["__value_error"]
+    assert (first["__value_raw"], third["__value_raw"]) == (None, None)
+    if local.format != "parquet":
+        files = list(map(Path.read_bytes, Path(local.to).rglob("part-*.parquet")))
+        assert (len(files), {*kept} < {*files}) == (2, True)
 
 
-def test_times_widen_without_a_loss(local: Lake) -> None:
-    time = "2024-05-01T09:00:00Z"
-    local.send([{"day": "2024-05-01", "at": time}])
-    local.export(partition_by="at")
-    assert local.column("day") == [date(2024, 5, 1)]
-    assert local.column("at") == [datetime.fromisoformat("2024-05-01T09:00+00:00")]
-    local.send([{"day": "2024-05-02 10:00", "at": "2024-05-01T10:00"}])
-    with pytest.warns(RuntimeWarning, match="as text"):
-        local.export()
-    assert list(map(str, local.column("day"))) == ["2024-05-01 00:00:00", "2024-05-02 10:00:00"]
-    assert local.column("at") == [time, "2024-05-01T10:00"]
+@pytest.mark.filterwarnings("ignore:.*do not fit")
+@pytest.mark.parametrize("commit_records", [1, 10])
+def test_a_stray_value_does_not_keep_a_column_from_widening(directory: Lake, commit_records: int) -> None:
+    directory.send([{"x": 7}])
+    directory.export()
+    directory.send({"x": x} for x in ("n/a", 7.5, [], 8))
+    assert directory.export(commit_records=commit_records).bad_rows == 2
+    assert directory.column("x") == [7, None, 7.5, None, 8]
+
+
+@pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds")
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ([2**63, 0.5], [2.0**63, 0.5]),
+        ([2**53 + 1, 0.5], [2**53 + 1, Decimal("0.5")]),
+        # A double prints these digits, but is another number.
+        ([1152921504606847000, 0.5, 3], [1152921504606847000, None, 3]),
+        (["a", 7, True], ["a", "7", "true"]),
+        (["NaN", 7], ["NaN", "7"]),
+        ([None, [], [None], [1.5]], [None, [], [None], [1.5]]),
+        ([{}, {"a": 1}, "x"], ["{}", '{"a":1}', '"x"']),
+        (["2024-05-01", "2024-05-02 10:00"], [datetime(2024, 5, 1), datetime(2024, 5, 2, 10)]),
+    ],
+    ids=range(8),
+)
+def test_a_column_widens_without_a_loss(directory: Lake, values: list[Any], expected: list[Any]) -> None:
+    for value in values:
+        directory.send([{"x": value}])
+        before = directory.scan() if directory.sent > 1 else None
+        directory.export()
+        assert before in (None, directory.scan())
+    assert directory.column("x") == expected
+
+
+def test_bad_rows_and_dead_letters_apply_to_values_that_do_not_fit(directory: Lake) -> None:
+    directory.send([{"day": "2024-05-01"}])
+    directory.export()
+    directory.send([{"day": 7}, {"day": "2024-05-02"}])
+    with pytest.raises(headwater.CorruptRecordError, match="expected date, got 7"):
+        directory.export(bad_rows="fail")
+    done = directory.export(dead_letters=f"{directory.topic}-dead")
+    assert (done.dead_letters, done.bad_rows) == (1, 0)
+    assert directory.scan()["day"].to_pylist() == [date(2024, 5, 1), date(2024, 5, 2)]
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_only_the_columns_of_a_table_keep_their_types(directory: Lake) -> None:
+    for other in (1, "x"):
+        directory.send([{"other": other, "p": {"a": 1, "other": other}}])
+        assert directory.export(columns=["n", "p.a"]).bad_rows == 0
+    assert "__value_raw" not in directory.scan().column_names
+    directory.send([{"other": "y"}])
+    directory.export(columns=["n", "p.a", "other"])
+    assert directory.column("other") == [None, None, "y"]
+
+
+def test_a_struct_stays_a_struct(local: Lake) -> None:
+    local.send([{"cart": {"a": 1}}])
+    local.export()
+    local.send({"cart": {f"k{n}": n}, "new": {f"k{n}": n}} for n in range(20))
+    local.export()
+    rows = local.scan()
+    assert (rows["cart"][0]["a"].as_py(), rows["cart"][20]["k19"].as_py()) == (1, 19)
+    assert pa.types.is_map(rows["new"].type)
+
+
+def test_fields_beyond_the_limit_do_not_stop_an_export(directory: Lake) -> None:
+    directory.send([{"cart": {"a": 1}}])
+    directory.export()
+    directory.send([{"cart": {"a": 2} | {f"k{n}": n for n in range(5000)}}, {"cart": {"a": 3}}])
+    with pytest.warns(RuntimeWarning, match="do not fit the table's columns: 1;"):
+        directory.export()
+    assert directory.column("cart") == [{"a": 1}, {"a": 2}, {"a": 3}]
+
+
+@pytest.mark.filterwarnings("ignore:no type holds", "ignore:Iceberg scan planning")
+def test_json_stays_json(local: Lake) -> None:
+    values, texts = [{"b": 1}, 5, "x", [True]], ['{"b":1}', "5", '"x"', "[true]"]
+    for part in (values[:2], values[2:]):
+        local.send({"v": value, "p": {"a": value}, "list": [value]} for value in part)
+        local.export(merge=True)
+    for rows in (local.read().to_pydict(), local.scan().to_pydict(), local.polars().sort("n").collect().to_dict()):
+        assert list(rows["v"]) == [p["a"] for p in rows["p"]] == [items[0] for items in rows["list"]] == texts
+    assert local.polars().collect_schema()["v"] == pl.String
+    query = "SELECT count(p->>'$.a.b'), count(v.b), count(list[1].b) FROM {}"
+    assert headwater.sql(query.format(f'"{local.topic}"'), local.target, lake=local.to).fetchall() == [(1, 1, 1)]
+    if local.format == "parquet":
+        assert duckdb.sql(query.format(f"'{local.to}/*/*.parquet'")).fetchall() == [(1, 1, 1)]
+
+
+def test_chosen_types_do_not_respell_stored_values(directory: Lake) -> None:
+    directory.send([{"number": 7, "text": "a", "json": "a", "object": {"a": 1}}])
+    types = {"n": "long", "number": "long", "text": "string", "json": "variant", "object": "struct<a: long>"}
+    directory.export(value_schema=types)
+    directory.send(1)
+    changes = [("number", "string"), ("text", "variant"), ("json", "string"), ("object", "map<string, long>")]
+    for name, kind in changes:
+        with pytest.raises(headwater.MisuseError, match=f"(?s)`{name}` cannot change.*new table"):
+            directory.export(value_schema=types | {name: kind})
+
+
+def random_value(draw: Random, depth: int) -> Any:
+    if depth and draw.random() < 0.4:
+        fields = {draw.choice("abc"): random_value(draw, depth - 1) for _ in range(draw.randrange(3))}
+        return fields if draw.random() < 0.7 else list(fields.values())
+    return draw.choice([None, None, 1, -7, 0.5, 2**63, True, "x", "true"])
+
+
+def holds(cell: Any, kind: pa.DataType, value: Any, is_bad: bool) -> bool:
+    """Returns whether a cell has this value. In a bad row, any part of it may be null."""
+    if cell is None or value is None:
+        return cell is None and (is_bad or value is None)
+    if pa.types.is_struct(kind):
+        has_fields = isinstance(value, dict) and value.keys() <= cell.keys()
+        return has_fields and all(holds(cell[one.name], one.type, value.get(one.name), is_bad) for one in kind)
+    if pa.types.is_list(kind):
+        pairs = zip(cell, value, strict=True)
+        return isinstance(value, list) and all(holds(one, kind.value_type, other, is_bad) for one, other in pairs)
+    if kind == pa.json_() or (kind == pa.string() and not isinstance(value, str)):
+        return json.loads(cell) == value
+    return cell == value and isinstance(cell, bool) == isinstance(value, bool)
+
+
+@pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds")
+@pytest.mark.parametrize("seed", range(5))
+def test_random_values_in_runs_of_random_sizes(directory: Lake, seed: int) -> None:
+    draw, values, bad_rows = Random(seed), [], 0
+    for _ in range(8):
+        values += (new := [{name: random_value(draw, 3) for name in "uvwxyz"} for _ in range(draw.randint(1, 3))])
+        directory.send(new)
+        bad_rows += directory.export().bad_rows
+        table = directory.scan()
+        for row, value in zip(table.to_pylist(), values, strict=True):
+            raw = row.get("__value_raw")
+            assert raw is None or json.loads(raw) == {"n": row["n"]} | value
+            assert all(holds(row[name], table[name].type, value[name], bool(raw)) for name in value), (row, value)
+    assert bad_rows == sum(raw is not None for raw in directory.column("__value_raw"))
 
 
 def test_times_with_nanoseconds_are_times(local: Lake) -> None:
@@ -53,37 +211,3 @@ def test_times_with_nanoseconds_are_times(local: Lake) -> None:
     local.send([{"created": texts[0]}])
     with pytest.warns(RuntimeWarning, match="`created` lose digits"):
         assert local.scan()["created"].to_pylist() == [*expected, expected[0]]
-
-
-def test_a_field_with_unrelated_types_becomes_text_as_in_a_scan(local: Lake) -> None:
-    local.send([{"amount": 1, "repo": {"url": "x", "URL": "y"}, "extra": [], "deep": [{"id": {"a": 1}}]}])
-    with pytest.warns(RuntimeWarning, match="confuse"):
-        local.export()
-    local.send([{"amount": "n/a", "repo": "z", "extra": 7, "deep": [{"id": 2}]}])
-    expected = {
-        "amount": ["1", "n/a"],
-        "repo": ['{"url":"x","URL":"y"}', "z"],
-        "extra": ["[]", "7"],
-        "deep": [[{"id": '{"a":1}'}], [{"id": "2"}]],
-    }
-    with pytest.warns(RuntimeWarning, match="as text"):
-        assert local.scan().select(list(expected)).to_pydict() == expected
-    with pytest.warns(RuntimeWarning, match="as text"):
-        local.export()
-    assert local.read().select(list(expected)).to_pydict() == expected
-
-
-@pytest.mark.filterwarnings("ignore:readers would confuse")
-@pytest.mark.parametrize(
-    ("old", "new", "expected"),
-    [
-        ({"a": 1, "A": 2}, 3, {"a": 1, "A": 2}),
-        ({"a": {"x": 1}, "b": {"X": 2}}, {"x": 3}, {"a": {"x_1": 1, "X_2": None}, "b": {"x_1": None, "X_2": 2}}),
-    ],
-)
-def test_a_map_gets_the_names_that_differ_in_case(local: Lake, old: object, new: object, expected: object) -> None:
-    local.send([{"cart": old}])
-    local.export()
-    local.send({"cart": {f"k{n}": new}} for n in range(300))
-    local.export()
-    assert dict(local.column("cart")[0]) == expected

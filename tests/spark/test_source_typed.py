@@ -126,6 +126,18 @@ def test_declared_nanoseconds_are_cut_with_a_warning() -> None:
     assert (cut, len(caught)) == ([pa.array([5, None], column.type)] * 2, 1)
 
 
+def test_objects_among_other_values_are_variants(read: Read, bootstrap: str, topic: str) -> None:
+    values = [{"v": x, "p": {"a": x}, "list": [x], "cart": {}} for x in ({"b": 1}, 5, "x", None)]
+    values += [{"cart": {f"sku{n}": [n] if n % 2 else "x"}} for n in range(300)]
+    produce(bootstrap, topic, [json.dumps(value) for value in values])
+    frame = read().select("v", "p", "list", "cart")
+    kinds = ["variant", "struct<a:variant>", "array<variant>", "map<string,variant>"]
+    assert [kind for _, kind in frame.dtypes] == kinds
+    paths = [("v", "$.b"), ("p.a", "$.b"), ("list[0]", "$.b"), ("try_element_at(cart, 'sku7')", "$[0]")]
+    sums = [f"sum(variant_get({column}, '{path}', 'int'))" for column, path in paths]
+    assert frame.selectExpr(*sums, "count(v)").collect() == [(1, 1, 1, 7, 3)]
+
+
 @pytest.fixture
 def zoned(spark: SparkSession) -> Iterator[Callable[[str], None]]:
     """Sets the session's time zone for one test."""

@@ -81,6 +81,73 @@ def test_generated_lines(broker: Any, topic: str, tmp_path: Path, monkeypatch: A
     assert ours.select(texts).fetchall() == theirs.select(texts).fetchall()
 
 
+def tree(draw: Random, depth: int) -> Any:
+    """Returns a value in which objects, arrays and single values meet at any level."""
+    if depth and draw.random() < 0.9:
+        fields = {name: tree(draw, depth - 1) for name in draw.sample("abc", draw.randint(1, 3))}
+        return fields if draw.random() < 0.97 else list(fields.values())
+    return draw.choice([None, 5, "x", '"quoted"', "{", True])
+
+
+def paths(value: Any, prefix: str = "$") -> set[str]:
+    """Returns the paths of the single values inside, without nulls."""
+    if isinstance(value, dict):
+        return {path for name, item in value.items() for path in paths(item, f"{prefix}.{name}")}
+    if isinstance(value, list):
+        return {path for at, item in enumerate(value) for path in paths(item, f"{prefix}[{at}]")}
+    return set() if value is None else {prefix}
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.parametrize("seed", range(20))
+def test_generated_paths(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, seed: int) -> None:
+    if seed % 2:
+        monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
+        monkeypatch.setattr(sampling, "SAMPLE_BYTES", 1)
+    draw = Random(seed)
+    values = [{"a": tree(draw, 3), "b": tree(draw, 2)} for _ in range(draw.randint(2, 12))]
+    # One map has JSON as its values.
+    carts = [{f"sku{n}": draw.choice([{"a": n}, [n], "x"]) for n in range(at * 30, at * 30 + 30)} for at in range(11)]
+    lines = [json.dumps({"p": value}) for value in values] + [json.dumps({"cart": cart}) for cart in carts]
+    columns = [f"p->>'{path}'" for path in sorted({path for value in values for path in paths(value)})]
+    columns += [f"cart->>'$.sku{n}{step}'" for n in range(0, 330, 50) for step in (".a", "[0]")]
+    ours, theirs = both(broker, topic, tmp_path / "lines.json", lines, f"SELECT {', '.join(columns)} FROM TOPIC")
+    assert ours.fetchall() == theirs.fetchall()
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_all_readers_have_json(broker: Any, topic: str) -> None:
+    values, texts = [{"b": 1}, 5, "x"], ['{"b":1}', "5", '"x"']
+    with headwater.Producer(broker) as producer:
+        for value in values:
+            producer.produce(topic, json.dumps({"v": value, "p": {"a": value}}), key=json.dumps(value), partition=0)
+    for table in (f'"{topic}"', f"current_state('{topic}')"):
+        query = f"SELECT typeof(v), p.a.b::int FROM {table} WHERE v = '{texts[0]}' AND p.a IS NOT NULL"
+        assert headwater.sql(query, broker).fetchall() == [("JSON", 1)]
+    assert headwater.scan(topic, broker, value_format="json", key_format="json", current_state=True).count() == 3
+    job = streams.Job(f"{topic}-job", broker)
+    job.stream(topic, headwater.infer_schema(topic, broker)).select("v", "p").to(f"{topic}-copy")
+    job.catch_up()
+    for each in (headwater.Topic(name, broker) for name in (topic, f"{topic}-copy")):
+        for frame in (each.lazy().collect(), each.to_polars(value_format="json"), each.to_pandas(value_format="json")):
+            assert sorted(frame["v"]) == sorted(p["a"] for p in frame["p"]) == sorted(texts)
+        assert each.lazy().collect()["v"].str.json_path_match("$.b").count() == 1
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_a_job_stores_json(broker: Any, topic: str) -> None:
+    for values in (["5", {"b": 1}], [5, "5"]):
+        with headwater.Producer(broker) as producer:
+            producer.produce_many(topic, [json.dumps({"v": each, "p": [{"a": each}]}) for each in values], partition=0)
+        job = streams.Job(f"{topic}-job", broker)
+        rows = job.stream(topic, headwater.infer_schema(topic, broker))
+        rows.key_by("v").agg(n=streams.count(), p=streams.first("p")).to(f"{topic}-counts")
+        job.catch_up()
+    counts = headwater.Topic(f"{topic}-counts", broker).to_arrow(value_format=None, current_state=True)
+    expected = [{"v": each, "n": n, "p": [{"a": each}]} for each, n in (("5", 2), ({"b": 1}, 1), (5, 1))]
+    assert sorted(map(json.loads, counts["value"].to_pylist()), key=str) == sorted(expected, key=str)
+
+
 @pytest.mark.usefixtures("recwarn")
 @pytest.mark.parametrize(
     ("texts", "our_type", "their_type"),

@@ -127,7 +127,7 @@ def amounts(folder: Path) -> list[Any]:
 def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     days: list[list[Any]] = [
         [],
-        [{"amount": 20, "score": None, "legs": [{"to": "A"}], "extra": {}, "key": 1}],
+        [{"amount": 20, "score": None, "legs": [{"to": "A"}], "extra": {"x": None}, "key": 1}],
         [{"amount": 0.4, "score": 2, "legs": [{"miles": 1}], "extra": {"x": 1}}, {"amount": 19.99, "value_key": 2}],
         [],
         [{"score": 10, "coupon": "A"}],

@@ -288,12 +288,12 @@ def test_an_export_without_columns_says_where_to_continue(subject, tmp_path, cap
     assert "start the next export at 0:1" in caplog.text
 
 
-def test_records_in_a_union_that_is_text_keep_their_names(subject):
+def test_records_in_a_union_that_is_json_keep_their_names(subject):
     subject.avro(record(field("x", "string")), {"x": "a"})
     for name in ("shop.Created", "shop.Updated"):
         subject.avro(record(field("x", ["string", CREATED, UPDATED])), {"x": (name, {"n": 1})})
-    with pytest.warns(RuntimeWarning, match="read as text"):
-        assert [row["x"] for row in subject.rows()] == ["a", '{"Created":{"n":1}}', '{"Updated":{"n":1}}']
+    with pytest.warns(RuntimeWarning, match="read as JSON"):
+        assert [row["x"] for row in subject.rows()] == ['"a"', '{"Created":{"n":1}}', '{"Updated":{"n":1}}']
 
 
 @pytest.mark.parametrize(

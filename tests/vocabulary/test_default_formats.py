@@ -112,12 +112,11 @@ def test_a_table_keeps_its_format_and_later_bad_records(broker: Any, topic: str,
     assert set(pl.read_parquet(tmp_path).select("n", "__value_raw").rows()) == {(1, None), (None, b"text")}
 
 
-@pytest.mark.filterwarnings("ignore:no type holds")
-def test_recognized_avro_can_turn_a_column_into_text(broker: Any, topic: str, tmp_path: Path) -> None:
+def test_recognized_avro_keeps_the_type_of_a_column(broker: Any, topic: str, tmp_path: Path) -> None:
     send(broker, topic, pl.DataFrame({"n": [1]}))
     headwater.export(topic, broker, tmp_path)
     requests.put(f"{broker.console().url}/config/{topic}-value", json={"compatibility": "NONE"}).raise_for_status()
     send(broker, topic, pl.DataFrame({"n": ["a"]}))
-    with pytest.warns(RuntimeWarning, match="changes from long to string"):
+    with pytest.warns(RuntimeWarning, match="do not fit the table's columns"):
         headwater.export(topic, broker, tmp_path)
-    assert sorted(pl.read_parquet(tmp_path)["n"]) == ["1", "a"]
+    assert set(pl.read_parquet(tmp_path)["n"]) == {1, None}

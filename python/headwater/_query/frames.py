@@ -1,4 +1,4 @@
-"""A scan as a Polars `LazyFrame`.
+"""A scan as a Polars `DataFrame` or `LazyFrame`.
 
 We identify an expression by rebuilding it from its inputs, and let Polars evaluate each comparison for single offsets
 and times. So units, time zones and rounding are always those of Polars.
@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from headwater._extras import require
+from headwater._headwater import TableColumns
 from headwater._scan.names import RecordColumns
 from headwater._scan.pushdown import ALL, Condition, where_of
 from headwater._scan.source import Source
@@ -27,9 +28,32 @@ BETWEEN = {
 }
 
 
-def lazy_frame(source: Source) -> Any:
+class _WithoutJson:
+    """A batch whose JSON is text. Polars would make it an extension type, which it cannot even compare."""
+
+    def __init__(self, batch: Any, columns: TableColumns) -> None:
+        self._batch, self._columns = batch, columns
+
+    def __arrow_c_array__(self, requested_schema: object = None) -> tuple[object, object]:
+        return self._columns.__arrow_c_schema__(), self._batch.__arrow_c_array__()[1]
+
+
+def _frames(source: Source, expected_rows: int | None = None) -> Iterator[Any]:
+    columns = TableColumns(source).without_json()
+    return (pl.DataFrame(_WithoutJson(batch, columns)) for batch in source.batches(expected_rows))
+
+
+def _schema(source: Source) -> Any:
     source.pin()
-    schema, plugins = pl.Schema(source), require("polars.io.plugins", "streams")
+    return pl.Schema(TableColumns(source).without_json())
+
+
+def data_frame(source: Source) -> Any:
+    return pl.concat([pl.DataFrame(schema=_schema(source)), *_frames(source)])
+
+
+def lazy_frame(source: Source) -> Any:
+    schema, plugins = _schema(source), require("polars.io.plugins", "streams")
     return plugins.register_io_source(partial(_read, source, schema), schema=schema, explain_name=source.plan.topic)
 
 
@@ -45,10 +69,9 @@ def _read(
             where = where_of(_condition(predicate, schema, source.record), source.record, source.columns, source.pin())
     if limit == 0:
         return
-    for batch in source.narrow(needed, where).batches(limit):
-        rows = pl.DataFrame(batch)
+    for frame in _frames(source.narrow(needed, where), limit):
+        rows = frame if limit is None else frame.head(limit)
         if limit is not None:
-            rows = rows.head(limit)
             limit -= rows.height
         yield (rows if predicate is None else rows.filter(predicate))[columns]
         if limit == 0:

@@ -131,7 +131,7 @@ def scan(
     The scan ends at the last committed record that exists when you first use it. Records that are deleted while it runs
     are data loss, which only causes a warning if there is no `start`. It raises an error if the cluster returns nothing
     for `default_api_timeout_ms`. It issues a `RuntimeWarning` if an open transaction holds back records, and if
-    inference finds bad values or has to keep a field as text.
+    inference finds bad values or has to keep a field as text or JSON.
 
     Columns: `key` binary, `value` binary, `topic` string, `partition` int32, `offset` int64, `timestamp`
     timestamp(ms, UTC), `timestamp_type` int32, `headers` list<struct<key: string, value: binary>>. With a format or

@@ -237,7 +237,7 @@ def _keys(key: pa.ChunkedArray, name: str = "key") -> dict[str, pa.ChunkedArray]
         return reduce(dict.__or__, inner, {name: key.is_valid()})
     if pa.types.is_nested(key.type):
         raise MisuseError("the current state cannot compare keys with lists or maps", hint="omit `key_format`")
-    return {name: key}
+    return {name: key.cast(pa.string()) if key.type == pa.json_() else key}
 
 
 def _last(rows: pa.Table, record: RecordColumns, *, by_key: bool = True) -> pa.Table:

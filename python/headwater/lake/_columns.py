@@ -1,8 +1,8 @@
-"""Checks the columns of a table before a commit. `export/columns.rs` in `headwater-arrow` chooses their types."""
+"""Checks the columns of a table before a commit. `typed/widening.rs` in `headwater-arrow` chooses their types."""
 
 from __future__ import annotations
 
-from headwater._headwater import TableColumns
+from headwater._headwater import Plan, TableColumns
 from headwater._scan.names import renamings
 from headwater.errors import MisuseError
 from headwater.lake._table import State, listed, warn
@@ -15,14 +15,36 @@ def _changes(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...]
 
 
 def retyped(old: TableColumns, new: TableColumns) -> list[str]:
-    """Returns the columns of `old` in which a type has changed. New nested fields do not count."""
-    return sorted({path[0] for path, _, _ in _changes(old, new)})
+    """Returns the columns of `old` whose values are now stored in another type. New nested fields do not count."""
+    return sorted({path[0] for path, _, _ in _changes(old.without_json(), new.without_json())})
 
 
-def warn_about_new_text(before: State, after: State) -> None:
-    for path, old, new in _changes(before.columns, after.columns):
-        if new == "string":
-            warn(f"column `{'.'.join(path)}` changes from {old} to string, so its values now compare as text")
+def with_wider_numbers(old: TableColumns, new: TableColumns) -> list[str]:
+    """Returns the columns in which numbers get a type that may not hold all of them."""
+    return sorted({path[0] for path, type, _ in _changes(old, new) if type.startswith(("long", "double", "decimal"))})
+
+
+def check_chosen_json(old: TableColumns, new: TableColumns) -> None:
+    """Rejects a chosen `variant` for a column of text, whose stored strings have no quotes."""
+    for path, _, type in _changes(old, new):
+        if type == "variant":
+            raise MisuseError(
+                f"column `{'.'.join(path)}` cannot change from string to variant without changing values",
+                hint="keep it a `string`, or export to a new table",
+            )
+
+
+def warn_about_misfits(records: Plan, rows: int) -> None:
+    """Reports the bad rows of a commit, unless inference or the user's `bad_rows` has already explained them."""
+    if rows and records.inference and (fields := records.inference.misfits):
+        names = ", ".join(f"`{name}`" for name in fields)
+        warn(
+            f"rows with values that do not fit the table's columns: {rows:,}; these values of {names} are null, and "
+            "`__value_raw` or `__key_raw` has each record",
+            hint="for types that hold all values, export to a new table or replace this one with `overwrite`; "
+            "`value_schema` chooses them",
+            arguments={"overwrite": None, "value_schema": None},
+        )
 
 
 def check_partitioning(state: State, *, is_new: bool) -> None:

@@ -163,7 +163,7 @@ class DeltaTable(Table):
         return self._store.open(unquote(file.path))
 
     def begin(self, state: State) -> TableColumns:
-        return state.columns
+        return state.columns.without_json()
 
     def own_store(self) -> Store:
         return self._store

@@ -47,6 +47,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     The format of the values is recognized as in `headwater.sql`, unless you give `value_format` or `envelope`.
     `value_format=None` keeps the bytes.
 
+    A stored value never changes. If a new one fits no wider type of its column, its field is null, `__value_raw` has
+    the record, and `Progress.bad_rows` counts it.
+
     The table stores `format`, `partition_by` and the options that choose records and columns, so later exporters need
     not repeat them. It does not store `config`, `schema_registry` and `dead_letters`, so pass them each time.
 
@@ -63,8 +66,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             the period of the table, so later runs must repeat an end time. `end` works only with `catch_up`.
         overwrite: the first run replaces a local Parquet export instead of continuing it.
         on_data_loss: the losses since the last run that only cause a warning, as in `scan`.
-        dead_letters: a topic for the records that cannot be decoded, which then stay out of the table. It gets each of
-            them at least once, and is created if needed. Replaces `bad_rows`.
+        dead_letters: a topic for the records that cannot be decoded or do not fit the table's columns, which then stay
+            out of the table. It gets each of them at least once, and is created if needed. Replaces `bad_rows`.
         commit_interval: the time between two commits of `run` and `start`.
         commit_records: the maximum number of records in one commit; a larger lag is committed without waiting. Default:
             2,000,000, but `catch_up` creates a local table with a single commit.
@@ -76,8 +79,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         options: the other arguments of `scan`, such as `value_format`, `value_schema`, `columns` and `partitions`.
 
     Raises:
-        MisuseError: an argument is invalid, the format is ambiguous, `to` holds something else, or the records do not
-            fit the table's types.
+        MisuseError: an argument is invalid, the format is ambiguous, `to` holds something else, or `value_schema`
+            would change stored values.
         MissingLibraryError: the extra for the format or for S3 is not installed.
         DataLossError: the topic lacks records, and `on_data_loss` does not accept that.
         CorruptRecordError: a value does not match and `bad_rows` is "fail".

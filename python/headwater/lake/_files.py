@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import time
 import uuid
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import date, timedelta
 from pathlib import Path
 
 from headwater._headwater import Migration, TableColumns, TableFile, TableReader, TableRows
-from headwater.errors import StorageError
-from headwater.lake._columns import retyped
+from headwater.errors import MisuseError, StorageError
+from headwater.lake._columns import with_wider_numbers
 from headwater.lake._store import scratch_directory
 from headwater.lake._table import EPOCH, ConflictError, DataFile, MissingFileError, NewFile, State, Table
 
@@ -38,9 +39,7 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
         return _named_for_table(migration.rows(named), after)
 
     migration = Migration(before.inference, after.inference)
-    # When a struct becomes a map or text, its names become data, so they must be those of the records.
-    needs_names = (before.original_columns or after.original_columns) and retyped(before.fields, after.fields)
-    is_outdated = needs_names or migration.affects(after.fields)
+    is_outdated = migration.affects(after.fields)
     stored = before.columns if is_outdated else columns
     rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * max(len(columns.types()), len(stored.types()), 1)))
     with table.open(file) as source:
@@ -50,6 +49,21 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
                 yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
             raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
+
+
+def inexact_columns(table: Table, before: State, after: State) -> list[str]:
+    """Returns the fields with a stored number that their new type would change. Reads only their columns."""
+    in_table, inexact = dict(zip(after.fields.names, after.columns.names, strict=True)), []
+    for name in with_wider_numbers(before.fields, after.fields):
+        column = after.columns.without([other for other in after.columns.names if other != in_table[name]])
+        try:
+            for file in table.files():
+                # The caller deals with a missing file when it reads the rows.
+                with suppress(FileNotFoundError):
+                    deque(read(table, file, column, before, after), maxlen=0)
+        except MisuseError:
+            inexact.append(name)
+    return inexact
 
 
 def _named_for_table(rows: TableRows, state: State) -> TableRows:
@@ -70,6 +84,8 @@ class Commit:
         self.files: list[NewFile] = []
         # The number of new rows that were left out, because their day is before `first_day`.
         self.expired_rows = 0
+        # The number of new rows with a bad key or value.
+        self.bad_rows = 0
         self._first_day = first_day
         self._table, self._state, self._directory, self._zstd_level = table, state, directory, zstd_level
         self._columns = table.begin(state)
@@ -96,7 +112,9 @@ class Commit:
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
             if day and day < self._first_day:
                 self.expired_rows += len(rows)
-            elif self._write(day, _named_for_table(rows, self._state)) >= FILE_BYTES_MAX:
+                continue
+            self.bad_rows += rows.count_bad()
+            if self._write(day, _named_for_table(rows, self._state)) >= FILE_BYTES_MAX:
                 self._finish(day)
             elif column:
                 self._open[day].writer.end_row_group()
@@ -133,7 +151,8 @@ def committing(table: Table, state: State, zstd_level: int, first_day: date = da
         commit = Commit(table, state, directory, zstd_level, first_day)
         try:
             yield commit
-            table.commit(replace(state, has_deleted_rows=True) if commit.expired_rows else state, commit.files)
+            state = replace(state, has_deleted_rows=True) if commit.expired_rows else state
+            table.commit(replace(state, has_bad_rows=True) if commit.bad_rows else state, commit.files)
         except (OSError, StorageError):
             if directory.exists():
                 raise

@@ -21,6 +21,7 @@ class Progress(NamedTuple):
             selects the remaining records; see `Scan.end_offsets`.
         uncommitted: the records that it has read for the next commit.
         dead_letters: the records that it has sent to the topic `dead_letters` instead of the table.
+        bad_rows: the committed records that have nulls for bad values, and their bytes in `__value_raw` or `__key_raw`.
         state: "starting", "running", "retrying", "stopped" or "failed".
         blocked_by: what it has been waiting for unusually long, or None.
     """
@@ -33,6 +34,7 @@ class Progress(NamedTuple):
     end_offsets: Offsets = Offsets({}, None)
     uncommitted: int = 0
     dead_letters: int = 0
+    bad_rows: int = 0
     state: str = "stopped"
     blocked_by: str | None = None
 
@@ -40,6 +42,7 @@ class Progress(NamedTuple):
         lag = "unknown" if self.lag is None else f"{self.lag:,}"
         rest = f", writing {self.uncommitted:,}" if self.uncommitted else ""
         rest += f", dead letters {self.dead_letters:,}" if self.dead_letters else ""
+        rest += f", bad rows {self.bad_rows:,}" if self.bad_rows else ""
         plural = "" if self.records == 1 else "s"
         return f"exported {self.records:,} record{plural}, {self.bytes_written / 1e6:.1f} MB, lag {lag}{rest}"
 
@@ -53,4 +56,5 @@ class Progress(NamedTuple):
         title = _html.heading("Exported", _html.counted(self.records, "record"))
         note = f"wrote {_html.size(self.bytes_written)} in {_html.counted(self.files, 'file')}"
         note += f", and {_html.counted(self.dead_letters, 'dead letter')}" if self.dead_letters else ""
+        note += f", with {_html.counted(self.bad_rows, 'bad row')}" if self.bad_rows else ""
         return _html.table(title, ["partition", "end offset"], sorted(self.end_offsets.items()), note)

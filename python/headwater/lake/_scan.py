@@ -22,7 +22,7 @@ from headwater.lake._formats import Location, open_existing
 from headwater.lake._retention import report_missing
 from headwater.lake._selection import Bound, Selection
 from headwater.lake._source import Feed
-from headwater.lake._table import DataFile, State, Table
+from headwater.lake._table import DataFile, State, Table, warn
 
 
 class _Rows(NamedTuple):
@@ -91,7 +91,13 @@ class TableSource(ProjectedSource):
         # The tail has the records that are both in the period of the table and in that of the scan.
         since, until = intersect(state.times, self._bounds.times)
         times = since if since is None or until is None else min(since, until), until
-        tail, whole = self._feed.read(replace(state, offsets=firsts, times=times), ends)
+        tail, whole = self._feed.read(table, replace(state, offsets=firsts, times=times), ends)
+        if state.has_bad_rows or (tail.inference and tail.inference.misfits):
+            warn(
+                f"values that do not fit the columns of `{table.name}` are null; `__value_error` has the reason, and "
+                "`__value_raw` the record",
+                hint="for types that hold all values, export to a new table",
+            )
         return _Rows(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:

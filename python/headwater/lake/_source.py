@@ -15,7 +15,9 @@ from headwater._scan.formats import FORMAT_OPTIONS, needs_recognition, recognize
 from headwater._scan.names import KEY_ERRORS, VALUE_ERRORS
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._table import SLOW_SECONDS, State, log, warn
+from headwater.lake._columns import check_chosen_json
+from headwater.lake._files import inexact_columns
+from headwater.lake._table import SLOW_SECONDS, State, Table, log, warn
 
 SCHEMAS = ("value_schema", "key_schema")
 # Options that a later export may change. Any other change would mix two meanings in one table.
@@ -164,8 +166,17 @@ class Feed:
             options, _ = self._recognize(options, offsets, None)
         return replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), options=options), ends
 
-    def read(self, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False) -> tuple[Plan, State]:
+    def read(
+        self, table: Table, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False
+    ) -> tuple[Plan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
+        records, after = self._read(state, ends, sets_bad_aside)
+        # Types alone do not tell whether a `double` holds the stored integers, and Avro's are not seen by inference.
+        if records.inference and (inexact := inexact_columns(table, state, after)):
+            return self._read(replace(state, fixed_columns=[*state.fixed_columns, *inexact]), ends, sets_bad_aside)
+        return records, after
+
+    def _read(self, state: State, ends: dict[int, int], sets_bad_aside: bool) -> tuple[Plan, State]:
         options = state.options
         if sets_bad_aside and not state.is_decoded:
             warn(
@@ -181,7 +192,8 @@ class Feed:
         since, until = map(_time, state.times)
         bounds = {"start": (state.checkpoint, since), "end": (Offsets(ends, state.topic_id), until)}
         state = replace(state, inference=None) if state.is_provisional else state
-        records = self._plan(options, **bounds, on_data_loss=self._accepted(state)).after(state.inference)
+        records = self._plan(options, **bounds, on_data_loss=self._accepted(state))
+        records = records.for_table(state.inference, state.fields.names, state.fixed_columns)
         if self._look_up(records).topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
@@ -193,6 +205,8 @@ class Feed:
             state = replace(blank, is_provisional=offsets == state.offsets)
         migrated = Migration(state.inference, inference).columns(state.fields)
         columns = migrated.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
+        if "value_schema" in options:
+            check_chosen_json(state.fields, columns)
         # If inference has found a second type, the migration fills the column.
         is_chosen = "__type" in columns.names and not (inference and len(inference.record_types) > 1)
         if is_chosen and "__type" not in state.columns.names and len(known := state.record_types) == 1:

@@ -14,7 +14,7 @@ import re
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import date
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal
@@ -90,6 +90,10 @@ class State:
     record_type: str | None = None
     # Whether rows have expired, or their files were deleted.
     has_deleted_rows: bool = False
+    # Whether a row has null for a value that does not fit its column.
+    has_bad_rows: bool = False
+    # The columns with numbers that a wider type would round.
+    fixed_columns: list[str] = field(default_factory=list)
     # Whether the table has never had a record to recognize. The first ones then replace its formats and columns.
     is_provisional: bool = False
     # The column that readers make of the names of folders. It has the day, or else the topic.

@@ -19,8 +19,8 @@ from headwater.lake._columns import (
     check_partitioning,
     retyped,
     warn_about_hidden_columns,
+    warn_about_misfits,
     warn_about_new_names,
-    warn_about_new_text,
 )
 from headwater.lake._directory import ParquetDirectory, replacing
 from headwater.lake._files import committing
@@ -185,9 +185,8 @@ class Transfer:
         return ends
 
     def _commit(self, table: Table, before: State, ends: dict[int, int]) -> None:
-        records, state = self._feed.read(before, ends, sets_bad_aside=self._set_aside is not None)
+        records, state = self._feed.read(table, before, ends, sets_bad_aside=self._set_aside is not None)
         check_partitioning(state, is_new=not table.state)
-        warn_about_new_text(before, state)
         warn_about_new_names(before, state)
         old = before.columns.types()
         changed = [f"{'.'.join(path)} {type}" for path, type in state.columns.types().items() if old.get(path) != type]
@@ -206,6 +205,7 @@ class Transfer:
         added, done = commit.files[len(outdated) :], self.progress
         self.progress = done._replace(
             records=done.records + done.uncommitted - commit.expired_rows,
+            bad_rows=done.bad_rows + commit.bad_rows,
             commits=done.commits + 1,
             files=done.files + len(added),
             bytes_written=done.bytes_written + sum(file.size for file in added),
@@ -214,6 +214,7 @@ class Transfer:
             uncommitted=0,
         )
         self._on_commit()
+        warn_about_misfits(records, commit.bad_rows)
         if changed and isinstance(self._table, ParquetDirectory):
             warn_about_hidden_columns(self._table.name, state)
         if commit.expired_rows:

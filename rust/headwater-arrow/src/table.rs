@@ -132,7 +132,7 @@ impl TableOptions {
         let wrapped = (is_plain && inferred.fields.0.keys().eq(["schema", "payload"])).then(|| {
             "the values look like those of Kafka Connect; the envelope `connect` or `debezium` reads their rows".to_owned()
         });
-        bad.into_iter().chain(wrapped).chain(inferred.mixed_warning()).collect()
+        bad.into_iter().chain(wrapped).chain(inferred.mixed_warnings()).collect()
     }
 
     /// Returns the number of records to infer the fields from; `None` for all.

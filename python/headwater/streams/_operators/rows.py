@@ -71,6 +71,8 @@ def _type_name(dtype: Any) -> str:
             name = f"decimal({dtype.precision}, {dtype.scale})"
         case pl.Enum():
             name = f"enum{json.dumps(dtype.categories.to_list())}"
+        case pl.Extension() if dtype.ext_name() == "arrow.json":
+            name = "variant"
         case _ if dtype.base_type() in _TYPE_NAMES:
             name = _TYPE_NAMES[dtype.base_type()]
         case _:
@@ -155,6 +157,8 @@ def identity(schema: pl.Schema, columns: Sequence[str], *more: pl.Expr) -> pl.Ex
 
 
 def _key_part(name: str, dtype: Any) -> pl.Expr:
+    if isinstance(dtype, pl.Extension):
+        return pl.col(name).ext.storage()
     if not isinstance(dtype, pl.Datetime):
         return unsigned_zero(pl.col(name)) if dtype.is_float() else pl.col(name)
     return pl.col(name).cast(pl.Datetime(dtype.time_unit)).dt.to_string("%FT%T%.fZ" if dtype.time_zone else "%FT%T%.f")

@@ -1,18 +1,15 @@
-//! The types of a table's columns, and how they widen.
-//!
-//! A table only uses types that Iceberg, Delta, Spark, DuckDB, Polars and pandas all have. Widening only compares
-//! types. Whether the values fit the wider type is checked when they are converted.
+//! The columns of a table. [`crate::typed::widening`] has the rules for their types.
 
 use std::sync::Arc;
 
-use arrow_schema::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit};
+use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use indexmap::IndexMap;
 
 use super::ExportError;
+use crate::typed::encoding::{is_json, json_field};
+use crate::typed::widening::{stored, wider};
 use crate::typed::{distinct_fields, map_of, type_name};
-
-const DIGITS_MAX: i8 = 38;
 
 /// The columns of a table or of one of its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +34,12 @@ impl TableColumns {
     /// `earlier` is the result before the columns were widened, whose names stay. No new name is in `taken`.
     pub fn distinct(&self, earlier: &Fields, taken: &[String]) -> TableColumns {
         TableColumns::new(distinct_fields(self.0.fields(), earlier, taken))
+    }
+
+    /// Returns these columns with strings instead of JSON, for a format or a reader that lacks that type.
+    pub fn without_json(&self) -> TableColumns {
+        let fields: Fields = self.0.fields().iter().map(without_json).collect();
+        TableColumns(Arc::new(Schema::new_with_metadata(fields, self.0.metadata().clone())))
     }
 
     /// Returns the path and the type name of the fields of all levels. Nested types are `struct`, `array` and `map`.
@@ -64,103 +67,67 @@ fn add_types(field: &Field, parent: &[String], found: &mut Vec<(Vec<String>, Str
         DataType::Struct(fields) => ("struct".to_owned(), &fields[..]),
         DataType::List(item) => ("array".to_owned(), std::slice::from_ref(item)),
         DataType::Map(entries, _) => ("map".to_owned(), std::slice::from_ref(entries)),
-        other => (type_name(other), &[][..]),
+        _ => (name_of(field), &[][..]),
     };
     found.push((path.clone(), name));
     children.iter().for_each(|child| add_types(child, &path, found));
 }
 
+fn name_of(field: &Field) -> String {
+    if is_json(field) { "variant".to_owned() } else { type_name(field.data_type()) }
+}
+
+fn without_json(field: &FieldRef) -> FieldRef {
+    let data_type = match field.data_type() {
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(without_json).collect()),
+        DataType::List(item) => DataType::List(without_json(item)),
+        DataType::Map(entries, is_sorted) => DataType::Map(without_json(entries), *is_sorted),
+        other if is_json(field) => return Arc::new(Field::new(field.name(), other.clone(), true)),
+        other => other.clone(),
+    };
+    Arc::new(Field::clone(field).with_data_type(data_type))
+}
+
 fn wider_fields(old: &Fields, new: &Fields, parent: &str) -> Result<Fields, ExportError> {
-    let mut types: IndexMap<_, _> =
-        old.iter().map(|field| (field.name(), field.data_type().clone())).collect();
+    let mut fields: IndexMap<_, _> = old.iter().map(|field| (field.name(), Field::clone(field))).collect();
     for field in new {
-        let known = types.entry(field.name()).or_insert(DataType::Utf8);
-        *known = wider(known, field.data_type(), &format!("{parent}{}", field.name()))?;
+        let name = field.name();
+        let known = fields.entry(name).or_insert_with(|| Field::new(name, DataType::Utf8, true));
+        *known = wider_field(known, field, &format!("{parent}{name}"))?;
     }
-    Ok(types.into_iter().map(|(name, data_type)| Field::new(name, data_type, true)).collect())
+    Ok(fields.into_values().collect())
 }
 
-/// An `old` string accepts any type, because it is also the type of a new column and of one that was always null.
-fn wider(old: &DataType, new: &DataType, name: &str) -> Result<DataType, ExportError> {
+/// An `old` string accepts any type, because it is also the type of a new column and of one that was always null. The
+/// conversion of its values checks that.
+fn wider_field(old: &Field, new: &Field, path: &str) -> Result<Field, ExportError> {
     use DataType::{LargeList, List, Map, Struct, Utf8};
-    Ok(match (old, new) {
-        (Struct(old), Struct(new)) => Struct(wider_fields(old, new, &format!("{name}."))?),
-        (Utf8, Struct(_)) => wider(&Struct(Fields::empty()), new, name)?,
+    let refused =
+        || ExportError::Incompatible { column: path.to_owned(), from: name_of(old), to: name_of(new) };
+    let data_type = match (old.data_type(), new.data_type()) {
+        (Utf8, _) if is_json(new) => return Ok(json_field(old.name())),
+        _ if is_json(old) || is_json(new) => return Err(refused()),
+        (Struct(old), Struct(new)) => Struct(wider_fields(old, new, &format!("{path}."))?),
+        (Utf8, Struct(new)) => Struct(wider_fields(&Fields::empty(), new, &format!("{path}."))?),
         (Utf8 | List(_), List(new) | LargeList(new)) => {
-            let old = if let List(item) = old { item.data_type() } else { old };
-            List(Arc::new(Field::new("element", wider(old, new.data_type(), name)?, true)))
+            let old = if let List(item) = old.data_type() { item } else { old };
+            List(Arc::new(wider_field(old, new, path)?.with_name("element")))
         }
-        // Inference has chosen a type for the values that also holds the old fields.
-        (Struct(_), Map(..)) => wider(&Utf8, new, name)?,
         (Utf8 | Map(..), Map(..)) => {
-            let [key, value] = [0, 1].map(|at| wider(entry_type(old, at), entry_type(new, at), name));
-            map_of(key?, Field::new("value", value?, true))
+            map_of(Utf8, wider_field(map_value(old), map_value(new), path)?.with_name("value"))
         }
-        (_, Utf8) if old.is_nested() => Utf8,
-        _ => wider_scalar(old, new).ok_or_else(|| incompatible(name, old, new))?,
-    })
+        (Utf8, new) => stored(new),
+        (old, new) => wider(old, new).ok_or_else(refused)?,
+    };
+    Ok(Field::new(old.name(), data_type, true))
 }
 
-/// Returns the type of a map's keys (0) or values (1), and any other type unchanged.
-pub(super) fn entry_type(map: &DataType, index: usize) -> &DataType {
-    match map {
-        DataType::Map(entries, _) if let DataType::Struct(pair) = entries.data_type() => {
-            pair[index].data_type()
-        }
-        other => other,
+/// Returns the field of a map's values, and any other field unchanged.
+fn map_value(map: &Field) -> &Field {
+    match map.data_type() {
+        DataType::Map(entries, _) if let DataType::Struct(pair) = entries.data_type() => &pair[1],
+        _ => map,
     }
-}
-
-fn wider_scalar(old: &DataType, new: &DataType) -> Option<DataType> {
-    use DataType::{Binary, Decimal128, Float32, Float64, Int32, Int64, Utf8};
-    Some(match (old, stored(new)) {
-        _ if old.is_nested() || new.is_nested() => return None,
-        (_, stored) if *old == stored || *old == Utf8 => stored,
-        (Int32 | Int64, Int32 | Int64) => Int64,
-        _ if let (Some(old), Some(new)) = (digits(old), digits(new)) => {
-            decimal(old.0.max(new.0), old.1.max(new.1))
-        }
-        (_, Float32 | Float64) if old.is_numeric() => Float64,
-        (Float32 | Float64, Int32 | Int64) => Float64,
-        (Float32 | Float64, decimal @ Decimal128(..)) => decimal,
-        (DataType::Date32, local @ DataType::Timestamp(_, None)) => local,
-        (Binary, Utf8) => Binary,
-        (_, Utf8) => Utf8,
-        _ => return None,
-    })
-}
-
-/// Returns the type that stores values without nested fields.
-fn stored(data_type: &DataType) -> DataType {
-    use DataType::*;
-    match data_type {
-        Boolean | Float32 | Float64 | Date32 => data_type.clone(),
-        Int8 | Int16 | Int32 | UInt8 | UInt16 => Int32,
-        Int64 | UInt32 | Duration(_) => Int64,
-        Binary | LargeBinary | BinaryView | FixedSizeBinary(_) => Binary,
-        Timestamp(_, zone) => Timestamp(TimeUnit::Microsecond, zone.as_ref().map(|_| "UTC".into())),
-        _ => match digits(data_type) {
-            Some((whole, scale)) if whole + scale <= DIGITS_MAX => decimal(whole, scale),
-            _ => Utf8,
-        },
-    }
-}
-
-/// Returns the digits of an exact number before and after the point.
-fn digits(data_type: &DataType) -> Option<(i8, i8)> {
-    use DataType::*;
-    match *data_type {
-        Decimal32(all, scale) | Decimal64(all, scale) | Decimal128(all, scale) | Decimal256(all, scale) => {
-            Some(((all as i8).saturating_sub(scale), scale))
-        }
-        UInt64 => Some((20, 0)),
-        Int64 => Some((19, 0)),
-        _ => data_type.is_integer().then_some((10, 0)),
-    }
-}
-
-fn decimal(whole: i8, scale: i8) -> DataType {
-    DataType::Decimal128(whole.saturating_add(scale).min(DIGITS_MAX) as u8, scale.min(DIGITS_MAX))
 }
 
 pub(super) fn incompatible(column: &str, from: &DataType, to: &DataType) -> ExportError {

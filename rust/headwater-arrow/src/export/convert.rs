@@ -7,14 +7,12 @@ use arrow_array::types::{Float64Type, Int64Type};
 use arrow_array::{
     Array, ArrayRef, Int64Array, ListArray, MapArray, RecordBatch, StringArray, StructArray, new_null_array,
 };
-use arrow_buffer::OffsetBuffer;
 use arrow_cast::cast;
-use arrow_schema::{DataType, Field, Fields, TimeUnit};
-use arrow_select::interleave::interleave;
+use arrow_schema::{DataType, Fields, TimeUnit};
 
-use super::columns::{entry_type, incompatible};
+use super::columns::incompatible;
 use super::{ExportError, TableColumns};
-use crate::send::json::Json;
+use crate::typed::Numbers;
 
 impl TableColumns {
     /// Returns the rows with these columns, and adds to `warnings`. Missing columns are null.
@@ -32,14 +30,14 @@ impl TableColumns {
 }
 
 fn convert_struct(
-    array: &dyn Array,
+    array: &StructArray,
     fields: &Fields,
     parent: &str,
     warnings: &mut Vec<String>,
 ) -> Result<StructArray, ExportError> {
     let mut children = Vec::with_capacity(fields.len());
     for field in fields {
-        children.push(match array.as_struct_opt().and_then(|array| array.column_by_name(field.name())) {
+        children.push(match array.column_by_name(field.name()) {
             Some(child) => convert(child, field.data_type(), &format!("{parent}{}", field.name()), warnings)?,
             None => new_null_array(field.data_type(), array.len()),
         });
@@ -57,9 +55,8 @@ fn convert(
     Ok(match (from, to) {
         _ if from == to => array.clone(),
         _ if array.logical_null_count() == array.len() => new_null_array(to, array.len()),
-        // Inference keeps an empty object as text until it has seen a field.
-        (_, DataType::Struct(fields)) if matches!(from, DataType::Struct(_)) || has_only(array, &["{}"]) => {
-            Arc::new(convert_struct(array, fields, &format!("{name}."), warnings)?)
+        (DataType::Struct(_), DataType::Struct(fields)) => {
+            Arc::new(convert_struct(array.as_struct(), fields, &format!("{name}."), warnings)?)
         }
         (DataType::List(own) | DataType::LargeList(own), DataType::List(item)) => {
             let lists = cast(array, &DataType::List(own.clone()))?;
@@ -70,19 +67,9 @@ fn convert(
         (DataType::Map(..), DataType::Map(field, _)) if let DataType::Struct(pair) = field.data_type() => {
             let maps = array.as_map();
             let [keys, values] =
-                [0, 1].map(|at| convert(maps.entries().column(at), entry_type(to, at), name, warnings));
+                [0, 1].map(|at| convert(maps.entries().column(at), pair[at].data_type(), name, warnings));
             let entries = StructArray::try_new(pair.clone(), vec![keys?, values?], None)?;
             Arc::new(MapArray::try_new(field.clone(), maps.offsets().clone(), entries, nulls, false)?)
-        }
-        (_, DataType::Map(field, _))
-            if let DataType::Struct(pair) = field.data_type()
-                && (matches!(from, DataType::Struct(_)) || has_only(array, &["{}"])) =>
-        {
-            let (offsets, entries) = map_entries(array, pair, name, warnings)?;
-            Arc::new(MapArray::try_new(field.clone(), offsets, entries, nulls, false)?)
-        }
-        (_, DataType::Utf8) if from.is_nested() => {
-            Arc::new(json_texts(array).ok_or_else(|| incompatible(name, from, to))?)
         }
         (DataType::Timestamp(unit, _), DataType::Timestamp(..)) => {
             let (micros, loss) = microseconds(cast(array, &DataType::Int64)?.as_primitive(), *unit);
@@ -100,60 +87,22 @@ fn convert(
     })
 }
 
-/// Returns the fields of structs as the entries of maps. A null field has no entry, because it may have been absent.
-fn map_entries(
-    array: &dyn Array,
-    pair: &Fields,
-    name: &str,
-    warnings: &mut Vec<String>,
-) -> Result<(OffsetBuffer<i32>, StructArray), ExportError> {
-    let Some(structs) = array.as_struct_opt() else {
-        return Ok((OffsetBuffer::new_zeroed(array.len()), StructArray::new_null(pair.clone(), 0)));
-    };
-    let columns = structs.columns().iter().map(|column| convert(column, pair[1].data_type(), name, warnings));
-    let columns = columns.collect::<Result<Vec<_>, _>>()?;
-    let (mut cells, mut lengths) = (Vec::new(), Vec::new());
-    for row in 0..structs.len() {
-        let present = (0..columns.len()).filter(|at| structs.is_valid(row) && columns[*at].is_valid(row));
-        let before = cells.len();
-        cells.extend(present.map(|at| (at, row)));
-        lengths.push(cells.len() - before);
-    }
-    let names = structs.column_names();
-    let keys = StringArray::from_iter_values(cells.iter().map(|(at, _)| names[*at]));
-    let values = interleave(&Vec::from_iter(columns.iter().map(AsRef::as_ref)), &cells)?;
-    let entries = StructArray::try_new(pair.clone(), vec![Arc::new(keys), values], None)?;
-    Ok((OffsetBuffer::from_lengths(lengths), entries))
-}
-
-fn json_texts(array: &ArrayRef) -> Option<StringArray> {
-    let (json, field) = (Json::default(), Arc::new(Field::new("", array.data_type().clone(), true)));
-    let column = json.column(&field, array.clone());
-    let mut rows = column.rows().ok()?;
-    (0..array.len())
-        .map(|row| Some(rows.of(row).ok()?.map(|text| String::from_utf8_lossy(text).into_owned())))
-        .collect()
-}
-
 /// Returns `None`, or additional nulls, if a value does not fit.
 fn convert_scalars(array: &ArrayRef, to: &DataType) -> Option<ArrayRef> {
     match (array.data_type(), to) {
         (from, _) if from.is_nested() || to.is_nested() => None,
-        // Inference keeps "NaN" as text until it has seen a number.
-        (DataType::Utf8, _)
-            if *to != DataType::Binary && !has_only(array, &["NaN", "Infinity", "-Infinity"]) =>
-        {
-            None
-        }
-        // Arrow only formats times whose zone is an offset.
-        (DataType::Timestamp(unit, Some(_)), _) => {
-            cast(&cast(array, &DataType::Timestamp(*unit, Some("+00:00".into()))).ok()?, to).ok()
-        }
+        (DataType::Utf8, _) if *to != DataType::Binary => None,
         // Arrow rejects `24:00:00`, which PostgreSQL allows.
         (DataType::Time64(TimeUnit::Microsecond), DataType::Utf8) => {
             let micros = cast(array, &DataType::Int64).ok()?;
             let texts = micros.as_primitive::<Int64Type>().iter().map(|micros| micros.map(time_of_day));
             Some(Arc::new(texts.collect::<StringArray>()))
+        }
+        (DataType::Decimal128(..), DataType::Float64) => {
+            let texts = cast(array, &DataType::Utf8).ok()?;
+            let is_exact =
+                |text: &str| Numbers::of(text.as_bytes()).is_some_and(|one| one.keep_digits_in(to));
+            texts.as_string::<i32>().iter().flatten().all(is_exact).then(|| cast(&texts, to).ok())?
         }
         (from, _) if from.is_numeric() && to.is_numeric() && !(from.is_floating() && to.is_floating()) => {
             let converted = cast_number(array, to)?;
@@ -206,8 +155,4 @@ fn time_of_day(micros: i64) -> String {
         seconds % 60,
         micros % 1_000_000
     )
-}
-
-fn has_only(array: &dyn Array, texts: &[&str]) -> bool {
-    array.as_string_opt::<i32>().is_some_and(|array| array.iter().flatten().all(|text| texts.contains(&text)))
 }

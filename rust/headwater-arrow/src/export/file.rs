@@ -2,20 +2,23 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use arrow_schema::{DataType, Schema};
+use arrow_schema::{DataType, Field, Schema};
 use headwater_env::{Disk, DiskFile, OpenMode};
-use parquet::arrow::ArrowWriter;
-use parquet::basic::{Compression, Encoding, ZstdLevel};
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
+use parquet::arrow::{ArrowSchemaConverter, ArrowWriter, add_encoded_arrow_schema_to_metadata};
+use parquet::basic::{Compression, Encoding, LogicalType, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
-use parquet::schema::types::ColumnPath;
+use parquet::schema::types::{ColumnPath, SchemaDescriptor, Type, TypePtr};
 
 use super::{ExportError, TableColumns};
 use crate::Column;
 use crate::typed::VALUE_RAW;
+use crate::typed::encoding::is_json;
 
 pub(super) const MANIFEST_KEY: &str = "headwater.table";
 const ROW_GROUP_ROWS_MAX: usize = 1 << 20;
@@ -43,11 +46,7 @@ impl TableFile {
             .set_max_row_group_row_count(Some(ROW_GROUP_ROWS_MAX))
             .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX));
         let file = disk.open(path, OpenMode::CreateNew).map_err(|error| failed(path, error.into()))?;
-        let writer = ArrowWriter::try_new(
-            AppendFile { file, position: 0 },
-            columns.0.clone(),
-            Some(properties.build()),
-        )?;
+        let writer = writer(AppendFile { file, position: 0 }, columns, properties)?;
         Ok(TableFile { path: path.to_owned(), writer, arrow_bytes: 0 })
     }
 
@@ -83,9 +82,51 @@ impl TableFile {
 /// # Errors
 /// [`ExportError::Parquet`].
 pub fn manifest_file(columns: &TableColumns, text: String) -> Result<Vec<u8>, ExportError> {
-    let mut writer = ArrowWriter::try_new(Vec::new(), columns.0.clone(), None)?;
+    let mut writer = writer(Vec::new(), columns, WriterProperties::builder())?;
     writer.append_key_value_metadata(KeyValue::new(MANIFEST_KEY.to_owned(), text));
     Ok(writer.into_inner()?)
+}
+
+fn writer<W: Write + Send>(
+    out: W,
+    columns: &TableColumns,
+    properties: WriterPropertiesBuilder,
+) -> Result<ArrowWriter<W>, ParquetError> {
+    let mut leaves = Vec::new();
+    columns.0.fields().iter().for_each(|field| find_json(field, &mut leaves));
+    let root = ArrowSchemaConverter::new().convert(&columns.0)?.root_schema_ptr();
+    let schema = SchemaDescriptor::new(with_json(&root, &mut leaves.into_iter())?);
+    // Polars follows the Arrow schema in the footer, and has no operations for Arrow's JSON type.
+    let mut properties = properties.build();
+    add_encoded_arrow_schema_to_metadata(&columns.without_json().0, &mut properties);
+    let options = ArrowWriterOptions::new()
+        .with_properties(properties)
+        .with_parquet_schema(schema)
+        .with_skip_arrow_metadata(true);
+    ArrowWriter::try_new_with_options(out, columns.0.clone(), options)
+}
+
+/// Appends for each Parquet column of a field whether it holds JSON.
+fn find_json(field: &Field, leaves: &mut Vec<bool>) {
+    match field.data_type() {
+        DataType::Struct(fields) => fields.iter().for_each(|field| find_json(field, leaves)),
+        DataType::List(item) | DataType::Map(item, _) => find_json(item, leaves),
+        _ => leaves.push(is_json(field)),
+    }
+}
+
+/// Gives these columns Parquet's JSON type. The library does so only with a feature that compiles all extension types.
+fn with_json(node: &TypePtr, leaves: &mut dyn Iterator<Item = bool>) -> Result<TypePtr, ParquetError> {
+    let info = node.get_basic_info();
+    Ok(Arc::new(if node.is_group() {
+        let fields = node.get_fields().iter().map(|field| with_json(field, leaves));
+        Type::GroupType { basic_info: info.clone(), fields: fields.collect::<Result<_, _>>()? }
+    } else if leaves.next() == Some(true) {
+        let column = Type::primitive_type_builder(info.name(), node.get_physical_type());
+        column.with_repetition(info.repetition()).with_logical_type(Some(LogicalType::Json)).build()?
+    } else {
+        Type::clone(node)
+    }))
 }
 
 /// Returns how the columns are stored.

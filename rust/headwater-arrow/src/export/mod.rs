@@ -22,7 +22,7 @@ pub(crate) use file::encodings;
 pub use file::{TableFile, manifest_file};
 use headwater_error::{Explain, Explanation};
 pub use read::{FileRows, manifest_text};
-pub use split::{BadRecord, split_bad, split_by_day};
+pub use split::{BadRecord, count_bad, split_bad, split_by_day};
 
 pub use crate::typed::Migration;
 
@@ -61,15 +61,15 @@ pub enum ExportError {
 impl Explain for ExportError {
     fn explain(&self) -> Explanation {
         match self {
-            Self::Incompatible { column, from, to } => format!(
-                "column `{column}` cannot change from {from} to {to} without changing values"
-            )
-            .with_hint(
-                "name all fields with the table's types in `value_schema`, and keep values that do not \
-                         fit with `bad_rows=\"column\"`",
-            )
-            .mentions("value_schema", None)
-            .mentions("bad_rows", Some("column")),
+            Self::Incompatible { column, from, to } => {
+                format!("column `{column}` cannot change from {from} to {to} without changing values")
+                    .with_hint(
+                        "name the table's type in `value_schema`, and keep values that do not fit with \
+                 `bad_rows=\"column\"`; for other types, export to a new table",
+                    )
+                    .mentions("value_schema", None)
+                    .mentions("bad_rows", Some("column"))
+            }
             _ => self.to_string().into(),
         }
     }

@@ -70,6 +70,13 @@ type Bytes<'a> = Option<&'a [u8]>;
 /// A record that cannot be decoded: its partition, offset, key, value and headers, and the reason.
 pub type BadRecord<'a> = (i32, i64, Bytes<'a>, Bytes<'a>, Vec<(&'a str, Bytes<'a>)>, &'a str);
 
+/// Returns the number of rows whose key or value has an error.
+pub fn count_bad(rows: &RecordBatch) -> usize {
+    let errors =
+        Vec::from_iter([VALUE_ERROR, KEY_ERROR].into_iter().filter_map(|name| rows.column_by_name(name)));
+    (0..rows.num_rows()).filter(|row| errors.iter().any(|errors| errors.is_valid(*row))).count()
+}
+
 /// Returns the rows without errors, and the records of the others.
 ///
 /// # Errors

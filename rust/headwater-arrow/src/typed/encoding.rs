@@ -77,7 +77,7 @@ pub(crate) fn is_json(field: &Field) -> bool {
 }
 
 /// Returns a field that holds JSON text.
-pub(super) fn json_field(name: &str) -> Field {
+pub(crate) fn json_field(name: &str) -> Field {
     let metadata = [("ARROW:extension:name", JSON_EXTENSION), ("ARROW:extension:metadata", "")];
     let metadata = metadata.map(|(key, value)| (key.to_owned(), value.to_owned()));
     Field::new(name, DataType::Utf8, true).with_metadata(HashMap::from(metadata))

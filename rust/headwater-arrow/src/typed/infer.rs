@@ -14,12 +14,13 @@ use arrow_schema::DataType;
 use headwater_error::{Explain, Explanation};
 use serde::{Deserialize, Serialize};
 
-use super::ValueSchema;
 use super::formats::{Content, Lineage, Lineages, Part, Reader, Resolver, Writer, framing_hint};
 use super::json::Json;
 use super::maps::find_maps;
 use super::shape::{Comparison, Guard, Objects, Shape, Survey};
 use super::value_decoder::schema_header;
+use super::widening::Published;
+use super::{ValueSchema, column_of_field};
 use crate::extent::listed;
 use crate::source::Sources;
 use crate::{
@@ -31,6 +32,8 @@ use crate::{
 pub(super) const FIELDS_MAX: usize = 4096;
 /// The maximum number of names in [`Inferred::record_types`].
 const RECORD_TYPES_MAX: usize = 64;
+/// The maximum number of paths in [`Inferred::misfits`].
+const MISFITS_MAX: usize = 8;
 /// How many values [`first_record_type`] examines. Plain JSON has no type, and must not be read twice.
 const TYPE_SEARCH_VALUES: usize = 100;
 /// Maximum size of the values that are examined between two checks of the interrupt.
@@ -62,6 +65,12 @@ pub struct Inferred {
     /// Whether a valid value had no record type, as in plain JSON.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) has_untyped: bool,
+    /// The paths of the first fields with values that the columns of a table cannot take, see [`Inferred::publish`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub misfits: BTreeSet<String>,
+    /// The fields of the values and of the keys that a table has.
+    #[serde(skip)]
+    published: Option<[Published; 2]>,
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -97,7 +106,9 @@ impl Inference {
     #[must_use]
     pub fn without_counts(&self) -> Inference {
         let (records, bad) = (1, self.inferred.bad.min(1));
-        let inferred = Inferred { records, bad, first_bad: String::new(), ..Inferred::clone(&self.inferred) };
+        let (first_bad, misfits, published) = Default::default();
+        let inferred =
+            Inferred { records, bad, first_bad, misfits, published, ..Inferred::clone(&self.inferred) };
         Inference { inferred: Arc::new(inferred), coverage: self.coverage }
     }
 
@@ -150,6 +161,15 @@ struct Examiner {
 }
 
 impl Inferred {
+    /// Marks the fields that a table has stored in these `columns`. From now on, they only get types that keep the
+    /// stored values, and the numbers in the `fixed` columns keep theirs. Other values are [`Inferred::misfits`].
+    pub fn publish(&mut self, columns: &[String], fixed: &[String]) {
+        self.published = Some([
+            Published::new(&self.fields, &column_of_field, columns, fixed),
+            Published::new(&self.key, &|_| Column::Key.prefixed_name().to_owned(), columns, fixed),
+        ]);
+    }
+
     /// Adds the records that `plan` reads from `sources`, or only the first `sample` of them. Records that retention
     /// deletes meanwhile are passed over. Blocking.
     ///
@@ -164,7 +184,9 @@ impl Inferred {
     ) -> Result<(), InferError> {
         let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
         let (projection, mut parts) = self.begin(table, &topic)?;
-        parts.iter_mut().for_each(|examiner| examiner.widens = table.bad_rows.is_none());
+        parts
+            .iter_mut()
+            .for_each(|examiner| examiner.widens |= table.bad_rows.is_none() && self.published.is_none());
         let mut left = sample.unwrap_or(usize::MAX);
         let limits =
             BatchLimits { rows: left.min(BatchLimits::default().rows), bytes: BATCH_BYTES, ..plan.limits };
@@ -251,7 +273,10 @@ impl Inferred {
     }
 
     fn end(&mut self, parts: Vec<Examiner>) {
-        parts.iter().for_each(|examiner| find_maps(self.of(examiner.part)));
+        for examiner in &parts {
+            let (known, published) = self.with_published(examiner.part);
+            find_maps(known, published.map_or(&Objects::default(), |published| &published.fields));
+        }
         let lineages = parts.into_iter().map(|part| (part.resolver.subject, part.resolver.lineage));
         self.lineages.extend(lineages.filter(|(_, lineage)| !is_default(lineage)));
     }
@@ -329,7 +354,7 @@ impl Inferred {
         let (mut json, mut survey) = (Json::new(text), Survey::new(limit));
         match Objects::read(&mut json, 0, &mut survey).and_then(|fields| json.end().map(|()| fields)) {
             _ if survey.is_full() => Err(InferError::TooMany),
-            Ok(fields) => self.merge(part, fields).map(|()| !survey.is_bad),
+            Ok(fields) => self.merge_record(part, fields).map(|()| !survey.is_bad),
             Err(_) => Ok(false),
         }
     }
@@ -348,7 +373,7 @@ impl Inferred {
         if part == Part::Value && self.record_types.len() < RECORD_TYPES_MAX {
             self.record_types.extend(only_type(writer));
         }
-        resolver.get(index).fields.as_ref().ok_or(InferError::TooMany)?;
+        let own = resolver.get(index).fields.clone().ok_or(InferError::TooMany)?;
         // A list cannot hold the single values of plain JSON, or those of another topic.
         let has_other_topics = self
             .lineages
@@ -357,20 +382,41 @@ impl Inferred {
         if !has_other_topics && (part == Part::Key || !self.has_untyped) {
             resolver.lineage.root().repeat_fields(self.of(part));
         }
-        self.merge(part, std::mem::take(&mut resolver.declared)).map(|()| index)
+        self.merge(part, std::mem::take(&mut resolver.declared))?;
+        // Only a version that has records can have misfits.
+        self.merge_record(part, own).map(|()| index)
     }
 
-    fn merge(&mut self, part: Part, fields: Objects) -> Result<(), InferError> {
-        self.of(part).merge(fields);
-        if self.of(part).count() <= FIELDS_MAX {
-            return Ok(());
+    /// Adds the fields of a record, and notes its misfits.
+    fn merge_record(&mut self, part: Part, fields: Objects) -> Result<(), InferError> {
+        for path in self.merge(part, fields)? {
+            if self.misfits.len() < MISFITS_MAX {
+                self.misfits.insert(if part == Part::Key { format!("__{path}") } else { path });
+            }
         }
-        find_maps(self.of(part));
-        if self.of(part).count() > FIELDS_MAX { Err(InferError::TooMany) } else { Ok(()) }
+        Ok(())
+    }
+
+    /// Adds fields, and returns the paths of those that a table cannot take.
+    fn merge(&mut self, part: Part, fields: Objects) -> Result<Vec<String>, InferError> {
+        let (known, published) = self.with_published(part);
+        if let Some(published) = published {
+            return Ok(published.merge(known, fields));
+        }
+        known.merge(fields);
+        if known.count() > FIELDS_MAX {
+            find_maps(known, &Objects::default());
+        }
+        if known.count() > FIELDS_MAX { Err(InferError::TooMany) } else { Ok(Vec::new()) }
     }
 
     fn of(&mut self, part: Part) -> &mut Objects {
-        if part == Part::Key { &mut self.key } else { &mut self.fields }
+        self.with_published(part).0
+    }
+
+    fn with_published(&mut self, part: Part) -> (&mut Objects, Option<&mut Published>) {
+        let published = self.published.as_mut().map(|both| &mut both[usize::from(part == Part::Key)]);
+        (if part == Part::Key { &mut self.key } else { &mut self.fields }, published)
     }
 
     /// Returns the lineage of the keys or values of a single topic; `None` if they had no schemas.
@@ -404,13 +450,19 @@ impl Inferred {
     /// Returns the schema, which has no fields if no value had any.
     pub fn schema(&self, coverage: Coverage) -> ValueSchema {
         let null = if coverage == Coverage::SoFar { DataType::Null } else { DataType::Utf8 };
-        // Only the guard reports a field whose name is invalid.
-        let is_guarded = matches!(coverage, Coverage::Sample | Coverage::StrictSample) || self.bad > 0;
+        let has_seen_bad = self.bad > 0 || !self.misfits.is_empty();
+        // Only the guard reports a misfit, or a field whose name is invalid.
+        let is_guarded = matches!(coverage, Coverage::Sample | Coverage::StrictSample) || has_seen_bad;
+        let guard = is_guarded.then(|| {
+            let mut guard = Guard::new(self.fields.clone(), coverage == Coverage::StrictSample);
+            guard.is_table = !self.misfits.is_empty();
+            guard
+        });
         ValueSchema {
             fields: self.fields.fields(&null),
-            guard: is_guarded.then(|| Guard::new(self.fields.clone(), coverage == Coverage::StrictSample)),
+            guard,
             lineages: Some(Arc::new(self.lineages.clone())),
-            has_seen_bad: self.bad > 0,
+            has_seen_bad,
         }
     }
 
@@ -421,13 +473,16 @@ impl Inferred {
         format!("from {} record{plural}: {}", self.records, schema.as_deref().unwrap_or("no fields"))
     }
 
-    /// Returns the sentence for the user about the fields whose values become text, if there are any.
-    pub(crate) fn mixed_warning(&self) -> Option<String> {
-        let mut paths = Vec::new();
-        self.fields.find_mixed("", &mut paths);
-        self.key.find_mixed("", &mut paths);
-        let fields = listed(&paths, ", ");
-        (!paths.is_empty()).then(|| format!("no type holds all values of {fields}, so they are read as text"))
+    /// Returns the sentences for the user about the fields whose values become text or JSON.
+    pub(crate) fn mixed_warnings(&self) -> impl Iterator<Item = String> {
+        [(false, "text"), (true, "JSON")].into_iter().filter_map(|(is_json, form)| {
+            let mut paths = Vec::new();
+            self.fields.find_mixed("", is_json, &mut paths);
+            self.key.find_mixed("", is_json, &mut paths);
+            let fields = listed(&paths, ", ");
+            (!paths.is_empty())
+                .then(|| format!("no type holds all values of {fields}, so they are read as {form}"))
+        })
     }
 
     /// Returns the text form, which [`Inferred::from_json`] reads.

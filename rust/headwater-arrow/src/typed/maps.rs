@@ -2,7 +2,8 @@
 //!
 //! There are three signs, of which an object needs two: it has many different keys, each record has only a small part
 //! of them, and one type holds all their values. The decision waits for the end of an inference, so that the order of
-//! the records does not matter, unless the fields exceed their limit before. A map stays a map.
+//! the records does not matter, unless the fields exceed their limit before. A map stays a map, and
+//! a struct of an exported table stays a struct.
 
 use serde::{Deserialize, Serialize};
 
@@ -58,22 +59,28 @@ fn has_mixed(shape: &Shape) -> bool {
     shape.is_mixed() || shape.inner().is_some_and(|fields| fields.0.values().any(has_mixed))
 }
 
-/// Turns the objects whose keys are data into maps. While there are too many fields, those with the most keys follow.
-pub(super) fn find_maps(fields: &mut Objects) {
-    convert(fields, &Undeclared::is_map);
+/// Turns the objects whose keys are data into maps, except for the `published` ones. While there are too many fields,
+/// those with the most keys follow.
+pub(super) fn find_maps(fields: &mut Objects, published: &Objects) {
+    convert(fields, published, &Undeclared::is_map);
     let mut keys_max = FIELDS_MAX;
     while keys_max > SPARSE_FACTOR && fields.count() > FIELDS_MAX {
-        convert(fields, &|objects| objects.fields.0.len() > keys_max);
+        convert(fields, published, &|objects| objects.fields.0.len() > keys_max);
         keys_max /= 2;
     }
 }
 
-fn convert(fields: &mut Objects, is_map: &dyn Fn(&Undeclared) -> bool) {
-    fields.visit(&|shape| {
-        if let Shape::Undeclared(objects) = shape
-            && is_map(objects)
-        {
-            *shape = Shape::Map(Box::new(objects.values()));
+fn convert(fields: &mut Objects, published: &Objects, is_map: &dyn Fn(&Undeclared) -> bool) {
+    for (name, shape) in &mut fields.0 {
+        match (published.0.get(name).and_then(Shape::inner), shape.inner_mut()) {
+            (Some(published), Some(inner)) => convert(inner, published, is_map),
+            _ => shape.visit(&|shape| {
+                if let Shape::Undeclared(objects) = shape
+                    && is_map(objects)
+                {
+                    *shape = Shape::Map(Box::new(objects.values()));
+                }
+            }),
         }
-    });
+    }
 }

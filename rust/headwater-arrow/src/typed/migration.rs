@@ -1,25 +1,20 @@
 //! Brings exported rows up to date when their schema gets a new version.
 //!
 //! The topic may no longer have their records. So a [`Migration`] compares the inference before and after the new
-//! version, and changes the stored values into those that a scan would now return. Values go through the decoder's own
-//! columns, so both have the same conversions.
+//! version, and adds what a scan would now return: defaults, record types, and the list around a Protobuf field that has
+//! become repeated. Defaults go through the decoder's own columns, so both have the same conversions.
 //!
-//! Deliberately absent: plain JSON and chosen types, which only [widen](crate::export::TableColumns::widen).
+//! Deliberately absent: other changes of type, which only [widen](super::widening) a column.
 
 use std::iter::repeat_n;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{
-    Date32Type, Decimal128Type, Float32Type, Float64Type, Int32Type, Int64Type, Time64MicrosecondType,
-    TimestampMicrosecondType,
-};
 use arrow_array::{
     Array, ArrayRef, BooleanArray, ListArray, MapArray, RecordBatch, StringArray, StructArray,
 };
 use arrow_buffer::OffsetBuffer;
-use arrow_cast::parse::Parser;
-use arrow_schema::{DataType, Field, FieldRef, Fields, TimeUnit};
+use arrow_schema::{DataType, Field, FieldRef, Fields};
 use arrow_select::filter::filter;
 use arrow_select::zip::zip;
 use indexmap::IndexMap;
@@ -27,7 +22,7 @@ use indexmap::IndexMap;
 use super::columns::column_of;
 use super::formats::{Constant, Datum, Family, Lineage, Part, Place};
 use super::row::RowState;
-use super::{Inferred, VALUE_ERROR, column_of_field, type_name};
+use super::{Inferred, VALUE_ERROR, column_of_field};
 use crate::export::{ExportError, TableColumns};
 use crate::projection::{Column, TOMBSTONE, TYPE};
 
@@ -49,7 +44,7 @@ struct FieldChange {
     defaults: Vec<(Family, Constant)>,
     /// A row with a value in one of these columns is another branch of a union, and gets no default.
     branches: Vec<String>,
-    data_type: DataType,
+    field: FieldRef,
 }
 
 enum Change {
@@ -58,11 +53,6 @@ enum Change {
     Items(Box<Change>),
     /// Makes a single Protobuf value a list, and then changes its element.
     Repeat(Option<Box<Change>>),
-    Retype {
-        from: DataType,
-        to: DataType,
-        is_json: bool,
-    },
 }
 
 /// The same position in the old and the new lineage. JSON has none.
@@ -172,42 +162,33 @@ fn compare_fields(
             families.iter().filter(|family| before.and_then(|old| old.first_default(**family)).is_none());
         let defaults = gained.filter_map(|family| Some((*family, after?.first_default(*family)?.clone())));
         let defaults = Vec::from_iter(defaults.filter(|(_, default)| *default != Constant::Null));
-        let (data_type, inner) =
-            (field.data_type().clone(), [before, after].map(|member| Some(&member?.place)));
-        let change =
-            old.find(field.name()).and_then(|(_, old)| compare(old.data_type(), &data_type, inner, families));
+        let inner = [before, after].map(|member| Some(&member?.place));
+        let change = old
+            .find(field.name())
+            .and_then(|(_, old)| compare(old.data_type(), field.data_type(), inner, families));
         (change.is_some() || !defaults.is_empty()).then(|| {
             let branches = places[0].map(Place::branches).unwrap_or_default();
-            (name, FieldChange { change, defaults, branches, data_type })
+            (name, FieldChange { change, defaults, branches, field: field.clone() })
         })
     });
     changes.collect()
 }
 
 fn compare(old: &DataType, new: &DataType, places: Places<'_>, families: &[Family]) -> Option<Change> {
-    use DataType::{List, Map, Null, Struct, Utf8};
+    use DataType::{List, Map, Null, Struct};
     let inside =
         |old, new| compare(old, new, places.map(|place| place.map(Place::elements)), families).map(Box::new);
     match (old, new) {
         (Null, _) => None,
-        // A record without fields is text.
-        (Struct(_) | Utf8, Struct(fields)) => {
+        (Struct(old), Struct(fields)) => {
             let names = fields.iter().map(|field| field.name().clone()).collect();
-            let changes = compare_fields(&fields_of(old), fields, names, places, families);
+            let changes = compare_fields(old, fields, names, places, families);
             (!changes.is_empty()).then_some(Change::Fields(changes))
         }
         (List(_), List(_)) | (Map(..), Map(..)) => inside(item_type(old), item_type(new)).map(Change::Items),
         (_, List(item)) => Some(Change::Repeat(inside(old, item.data_type()))),
-        _ => (old != new).then(|| Change::Retype {
-            from: old.clone(),
-            to: new.clone(),
-            is_json: places[0].is_none(),
-        }),
+        _ => None,
     }
-}
-
-fn fields_of(data_type: &DataType) -> Fields {
-    if let DataType::Struct(fields) = data_type { fields.clone() } else { Fields::empty() }
 }
 
 /// Returns the type of a list's elements or a map's values, and any other type unchanged.
@@ -247,7 +228,7 @@ fn change_fields(
             *column = change.apply(column, families, &format!("{parent}{name}"), warnings)?;
         }
     }
-    for (name, FieldChange { defaults, branches, data_type, .. }) in changes {
+    for (name, FieldChange { defaults, branches, field, .. }) in changes {
         let is_own =
             |row| branches.iter().filter_map(|branch| columns.get(branch)).all(|other| other.is_null(row));
         let families =
@@ -257,7 +238,7 @@ fn change_fields(
             continue;
         }
         let values = families.iter().map(|own| default(own).map_or(Datum::Null, |(_, value)| value.datum()));
-        let mut filled = build(values, data_type, data_type, &format!("{parent}{name}"), warnings)?;
+        let mut filled = build(values, field, &format!("{parent}{name}"), warnings)?;
         // Another record type may already have values in this column.
         if let Some(others) = columns.get(name) {
             let is_filled = BooleanArray::from_iter(families.iter().map(|own| Some(default(own).is_some())));
@@ -312,10 +293,9 @@ impl Change {
                 let field = Field::clone(field).with_data_type(entries.data_type().clone());
                 Arc::new(MapArray::try_new(field.into(), maps.offsets().clone(), entries, nulls, false)?)
             }
-            (Change::Items(_), _) | (Change::Repeat(_), DataType::List(_)) => array.clone(),
-            (Change::Repeat(item), own) => {
-                let is_kept =
-                    Vec::from_iter((0..array.len()).map(|row| datum(array, row, own, false).is_element()));
+            (Change::Repeat(_), DataType::List(_)) => array.clone(),
+            (Change::Repeat(item), _) => {
+                let is_kept = Vec::from_iter((0..array.len()).map(|row| is_element(array, row)));
                 let offsets = OffsetBuffer::from_lengths(is_kept.iter().map(|is_kept| usize::from(*is_kept)));
                 let mut values = filter(array, &is_kept.into())?;
                 if let Some(item) = item {
@@ -323,18 +303,12 @@ impl Change {
                 }
                 Arc::new(ListArray::try_new(field_of("element", &values), offsets, values, nulls)?)
             }
-            (Change::Fields(changes), _) => {
-                let mut columns = array.as_struct_opt().map(children).unwrap_or_default();
+            (Change::Fields(changes), DataType::Struct(_)) => {
+                let mut columns = children(array.as_struct());
                 change_fields(changes, &mut columns, families, &format!("{name}."), warnings)?;
-                if columns.is_empty() { array.clone() } else { Arc::new(struct_of(columns, array)?) }
+                Arc::new(struct_of(columns, array.as_struct())?)
             }
-            (Change::Retype { from, to, is_json }, _) => build(
-                (0..array.len()).map(|row| datum(array, row, from, *is_json)),
-                from,
-                to,
-                name,
-                warnings,
-            )?,
+            _ => array.clone(),
         })
     }
 }
@@ -347,9 +321,14 @@ fn children(array: &StructArray) -> IndexMap<String, ArrayRef> {
     array.fields().iter().map(|field| field.name().clone()).zip(array.columns().iter().cloned()).collect()
 }
 
-/// Returns a struct with the length and the nulls of `like`.
-fn struct_of(columns: IndexMap<String, ArrayRef>, like: &dyn Array) -> Result<StructArray, ExportError> {
-    let fields = columns.iter().map(|(name, column)| field_of(name, column)).collect();
+/// Returns a struct with the length and the nulls of `like`. Unchanged fields keep their metadata, which marks JSON.
+fn struct_of(columns: IndexMap<String, ArrayRef>, like: &StructArray) -> Result<StructArray, ExportError> {
+    let known: IndexMap<_, _> = like.fields().iter().map(|field| (field.name(), field)).collect();
+    let field = |(name, column): (&String, &ArrayRef)| match known.get(name) {
+        Some(&field) if field.data_type() == column.data_type() => field.clone(),
+        _ => field_of(name, column),
+    };
+    let fields = columns.iter().map(field).collect();
     Ok(StructArray::try_new_with_length(
         fields,
         columns.into_values().collect(),
@@ -358,72 +337,35 @@ fn struct_of(columns: IndexMap<String, ArrayRef>, like: &dyn Array) -> Result<St
     )?)
 }
 
-/// Puts values into a column of the type `to`, as the decoder does.
+/// Puts defaults into a column, as the decoder does.
 fn build<'a>(
-    values: impl Iterator<Item = Datum<'a>>,
-    from: &DataType,
-    to: &DataType,
+    defaults: impl Iterator<Item = Datum<'a>>,
+    field: &Field,
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<ArrayRef, ExportError> {
-    let (mut column, mut state) = (column_of(&Field::new(name, to.clone(), true))?, RowState::unlimited());
-    for value in values {
-        if column.put(&value, &mut state).is_err() || !state.problems.is_empty() {
-            let (from, to) = (type_name(from), type_name(to));
-            return Err(ExportError::Incompatible { column: name.to_owned(), from, to });
+    let (mut column, mut state, mut has_misfit) = (column_of(field)?, RowState::unlimited(), false);
+    for (row, default) in defaults.enumerate() {
+        if column.put(&default, &mut state).is_err() {
+            column.truncate(row);
+            column.null();
+            has_misfit = true;
         }
     }
-    if state.is_rounded || !state.rounded.is_empty() {
-        warnings.push(format!("earlier values of `{name}` lose digits in its new type {}", type_name(to)));
+    if has_misfit || !state.problems.is_empty() {
+        warnings.push(format!(
+            "`{name}` stays null in earlier rows, because its default does not fit the column"
+        ));
     }
     Ok(column.finish()?)
 }
 
-/// Returns a stored value as it was decoded. `decoded` was its type before the table stored it.
-fn datum<'a>(array: &'a ArrayRef, row: usize, decoded: &DataType, is_json: bool) -> Datum<'a> {
-    let range = |offsets: &[i32]| offsets[row] as usize..offsets[row + 1] as usize;
-    let item = |values, at| datum(values, at, item_type(decoded), is_json);
+/// Like [`Datum::is_element`], for a stored value.
+fn is_element(array: &ArrayRef, row: usize) -> bool {
     match array.data_type() {
-        _ if array.is_null(row) => Datum::Null,
-        DataType::Boolean => Datum::Boolean(array.as_boolean().value(row)),
-        DataType::Int32 => Datum::Integer(array.as_primitive::<Int32Type>().value(row).into()),
-        DataType::Int64 => Datum::Integer(array.as_primitive::<Int64Type>().value(row)),
-        DataType::Float32 => Datum::Float(array.as_primitive::<Float32Type>().value(row)),
-        DataType::Float64 => Datum::Double(array.as_primitive::<Float64Type>().value(row)),
-        DataType::Decimal128(..) => {
-            Datum::Decimal(array.as_primitive::<Decimal128Type>().value_as_string(row))
-        }
-        DataType::Binary => Datum::Bytes(array.as_binary::<i32>().value(row).into()),
-        DataType::Date32 => Datum::Date(array.as_primitive::<Date32Type>().value(row)),
-        DataType::Timestamp(TimeUnit::Microsecond, zone) => {
-            let count = array.as_primitive::<TimestampMicrosecondType>().value(row);
-            Datum::Timestamp { count, unit: TimeUnit::Microsecond, nanos: 0, utc: zone.is_some() }
-        }
-        DataType::Utf8 => match (array.as_string::<i32>().value(row), decoded) {
-            (text, DataType::Time64(_)) if let Some(micros) = Time64MicrosecondType::parse(text) => {
-                Datum::Time(micros, TimeUnit::Microsecond)
-            }
-            (digits, DataType::Decimal256(..)) => Datum::Decimal(digits.to_owned()),
-            (empty @ "{}", _) if is_json => Datum::Json(empty),
-            (text, _) => Datum::Text(text.into()),
-        },
-        DataType::List(_) => {
-            let lists = array.as_list::<i32>();
-            Datum::List(range(lists.value_offsets()).map(|at| item(lists.values(), at)).collect())
-        }
-        DataType::Map(..) if let Some(keys) = array.as_map().keys().as_string_opt::<i32>() => {
-            let entry = |at| (keys.value(at).into(), item(array.as_map().values(), at));
-            Datum::Map(range(array.as_map().value_offsets()).map(entry).collect())
-        }
-        DataType::Struct(_) => {
-            let (fields, types) = (array.as_struct(), fields_of(decoded));
-            let entries = types.iter().zip(fields.columns()).map(|(field, values)| {
-                (field.name().clone().into(), datum(values, row, field.data_type(), is_json))
-            });
-            // A column does not tell a null from a missing field, and the latter is more common in JSON.
-            Datum::Map(entries.filter(|(_, value)| !(is_json && value.is_null())).collect())
-        }
-        // Another program has rewritten the file with a type that exports do not use.
-        _ => Datum::Text(arrow_cast::display::array_value_to_string(array, row).unwrap_or_default().into()),
+        _ if array.is_null(row) => false,
+        DataType::Utf8 => array.as_string::<i32>().value_length(row) > 0,
+        DataType::Binary => array.as_binary::<i32>().value_length(row) > 0,
+        _ => true,
     }
 }

@@ -41,6 +41,7 @@ mod type_names;
 mod value_decoder;
 mod value_schema;
 mod warnings;
+pub(crate) mod widening;
 
 use std::sync::Arc;
 
@@ -60,6 +61,7 @@ pub use migration::Migration;
 pub(crate) use names::{
     ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, column_of_field, distinct_fields, field_of_column,
 };
+pub(crate) use numbers::Numbers;
 pub(crate) use shape::Guard;
 pub(crate) use type_names::data_type as type_name;
 pub(crate) use value_decoder::{Decoded, Undecodable, ValueDecoder};

@@ -142,7 +142,7 @@ impl Numbers {
         Numbers { integers: false, longs: false, doubles: true, whole_digits: u8::MAX, scale: 0 };
 
     /// Returns the properties of one number; `None` if the word is not a number.
-    pub(super) fn of(word: &[u8]) -> Option<Numbers> {
+    pub(crate) fn of(word: &[u8]) -> Option<Numbers> {
         if word.len() <= f64::DIGITS as usize
             && let Some(number) = small_integer(word)
         {
@@ -188,6 +188,15 @@ impl Numbers {
             doubles: self.doubles && other.doubles,
             whole_digits: self.whole_digits.max(other.whole_digits),
             scale: self.scale.max(other.scale),
+        }
+    }
+
+    /// Returns whether a column of this type would not round the numbers. It may still reject them as too large.
+    pub(crate) fn keep_digits_in(self, column: &DataType) -> bool {
+        match column {
+            DataType::Float64 => self.doubles,
+            DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => self.scale <= *scale as u8,
+            other => other.is_integer() && self.scale == 0,
         }
     }
 

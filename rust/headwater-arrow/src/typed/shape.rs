@@ -8,7 +8,8 @@
 //! | other strings | `string` |
 //! | arrays, objects | `array`, `struct` with inferred element and field types |
 //! | objects whose keys are data | `map`, see [`super::maps`] |
-//! | values of different types, or only empty objects | `string` with the JSON text |
+//! | objects or arrays among other values | `variant` |
+//! | other values of different types, or only empty objects | `string` with the JSON text |
 //!
 //! Shapes only grow, and the order of merging changes nothing but the order of the fields. Exports store shapes
 //! in their files, so the serialized form is a file format.
@@ -16,6 +17,7 @@
 //! A schema that was inferred from other records has a [`Guard`], which reports values that would have changed it.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Fields};
@@ -24,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::columns::mismatch;
 use super::ddl::map_of;
+use super::encoding::json_field;
 use super::formats::{Datum, Scalar};
 use super::infer::FIELDS_MAX;
 use super::iso_times::Times;
@@ -54,8 +57,10 @@ pub(crate) enum Shape {
     Text,
     /// `"NaN"` or the like: either a non-finite number in standard JSON, or just a string.
     NotFinite,
-    /// Values that have no common type.
+    /// Values that have no common type, but no objects or arrays.
     Mixed,
+    /// Objects or arrays among values of other types.
+    Json,
     List(Box<Shape>),
     /// A record that a schema declares.
     Object(Objects),
@@ -91,6 +96,8 @@ pub(super) struct Comparison {
     pub(super) has_invalid_time: bool,
     /// The fields that the types of the shape cannot hold.
     pub(super) problems: Problems,
+    /// Where the values of these fields are in the text, in order.
+    misfits: Vec<Range<usize>>,
     /// The index of each known field of the value, and the position of its value. While a nested object is compared,
     /// its fields follow. The keys of a map have their hash as the index.
     pub(super) found: Vec<(usize, usize)>,
@@ -98,6 +105,38 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
+    fn clear(&mut self) {
+        self.problems.clear();
+        self.misfits.clear();
+        self.found.clear();
+    }
+
+    /// Returns the compared text with nulls for the values that do not fit; `None` if all fit.
+    pub(super) fn without_misfits(&self, text: &[u8]) -> Option<Vec<u8>> {
+        self.misfits.first()?;
+        let (mut kept, mut start) = (Vec::with_capacity(text.len()), 0);
+        for misfit in &self.misfits {
+            kept.extend_from_slice(&text[start..misfit.start]);
+            kept.extend_from_slice(b"null");
+            start = misfit.end;
+        }
+        kept.extend_from_slice(&text[start..]);
+        Some(kept)
+    }
+
+    /// Compares the next value with the shape of its field.
+    fn field(&mut self, name: &str, shape: &Shape, json: &mut Json<'_>) -> Result<(), Malformed> {
+        let (known, enclosing, start) = (self.problems.len(), self.misfits.len(), json.position());
+        let misfit = shape.compare(json, self);
+        self.problems.add_parent(known, name);
+        if let Some(reason) = misfit? {
+            self.problems.add(name, format!(": {reason}"));
+            self.misfits.truncate(enclosing);
+            self.misfits.push(start..json.position());
+        }
+        Ok(())
+    }
+
     /// Notes if a name occurs twice in the object whose fields begin at `start` in `found`.
     fn check_unique(&mut self, start: usize) {
         let found = &mut self.found[start..];
@@ -163,8 +202,7 @@ impl Objects {
     /// Compares a value with the shape. With `is_partial`, fields that the shape does not have are no problem.
     pub(super) fn compare_value(&self, value: &[u8], is_partial: bool, result: &mut Comparison) {
         (result.is_new, result.has_invalid_time) = (false, false);
-        result.problems.clear();
-        result.found.clear();
+        result.clear();
         let mut json = Json::new(value);
         result.is_new |= self.compare(&mut json, is_partial, result).and_then(|()| json.end()).is_err();
     }
@@ -184,10 +222,7 @@ impl Objects {
                 guess = index + 1;
                 result.found.push((index, json.position()));
                 if !shape.skip_usual(json) {
-                    let known = result.problems.len();
-                    let misfit = shape.compare(json, result)?;
-                    result.problems.add_parent(known, name);
-                    misfit.into_iter().for_each(|reason| result.problems.add(name, format!(": {reason}")));
+                    result.field(name, shape, json)?;
                 }
             } else {
                 result.is_new = true;
@@ -239,12 +274,12 @@ impl Objects {
             .sum()
     }
 
-    /// Appends the path of every field whose values are kept as text because no other type holds all of them.
-    pub(super) fn find_mixed(&self, prefix: &str, paths: &mut Vec<String>) {
+    /// Appends the path of every field that is JSON, or else text, because no other type holds all its values.
+    pub(super) fn find_mixed(&self, prefix: &str, is_json: bool, paths: &mut Vec<String>) {
         for (name, shape) in &self.0 {
             if let Some(fields) = shape.inner() {
-                fields.find_mixed(&format!("{prefix}{name}."), paths);
-            } else if shape.is_mixed() {
+                fields.find_mixed(&format!("{prefix}{name}."), is_json, paths);
+            } else if shape.is_mixed() && is_json == (*shape.element() == Shape::Json) {
                 paths.push(format!("`{prefix}{name}`"));
             }
         }
@@ -252,7 +287,7 @@ impl Objects {
 
     /// Returns the fields. Those that were always null get the type `null`.
     pub(crate) fn fields(&self, null: &DataType) -> Fields {
-        self.0.iter().map(|(name, shape)| Field::new(name, shape.data_type(null), true)).collect()
+        self.0.iter().map(|(name, shape)| shape.field(name, null)).collect()
     }
 }
 
@@ -260,7 +295,7 @@ impl Shape {
     /// Reads the shape of the next value.
     fn read(json: &mut Json<'_>, depth: usize, survey: &mut Survey) -> Result<Shape, Malformed> {
         if depth > DEPTH_MAX {
-            return json.copy_to(&mut String::new()).map(|()| Shape::Mixed);
+            return json.copy_to(&mut String::new()).map(|()| Shape::Json);
         }
         if json.at_object() {
             let fields = Objects::read(json, depth, survey)?;
@@ -291,7 +326,7 @@ impl Shape {
             Value::Word(word) => Shape::Number(Numbers::of(word)?),
             Value::Text(text) if text.plain().and_then(not_finite).is_some() => Shape::NotFinite,
             Value::Text(text) => Times::of(text.resolve().ok()?.as_bytes()).map_or(Shape::Text, Shape::Time),
-            Value::Nested(_) => Shape::Mixed,
+            Value::Nested(_) => Shape::Json,
         })
     }
 
@@ -331,6 +366,7 @@ impl Shape {
             (Shape::Map(value), Shape::Object(fields)) | (Shape::Object(fields), Shape::Map(value)) => {
                 Shape::Map(Box::new(fields.0.into_values().fold(*value, Shape::merge)))
             }
+            (one, other) if one.is_nested() || other.is_nested() => Shape::Json,
             (Shape::Declared(scalar), other) | (other, Shape::Declared(scalar)) => other
                 .beside(scalar)
                 .and_then(|other| scalar.merge(other))
@@ -349,7 +385,7 @@ impl Shape {
                 entries.iter().map(|(_, value)| item.admit(value, widens)).fold(None, Option::or)
             }
             (_, Datum::Invalid(invalid)) if invalid.text.is_none() => datum.invalid(),
-            (Shape::Mixed | Shape::Declared(Scalar::Text), _) => None,
+            (Shape::Mixed | Shape::Json | Shape::Declared(Scalar::Text), _) => None,
             (_, Datum::Invalid(_)) if widens => {
                 *self = Shape::Mixed;
                 None
@@ -390,7 +426,7 @@ impl Shape {
     /// Compares the next value with the shape. Returns the reason if the shape's type cannot hold it.
     fn compare(&self, json: &mut Json<'_>, result: &mut Comparison) -> Result<Option<String>, Malformed> {
         match self {
-            Shape::Mixed => {
+            Shape::Json => {
                 result.scratch.clear();
                 return json.copy_to(&mut result.scratch).map(|()| None);
             }
@@ -439,10 +475,9 @@ impl Shape {
             // Their types can have thousands of fields, which is too much work for each wrong element of a list.
             (Shape::List(_) | Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_), _) => {
                 result.is_new = true;
-                let expected = if matches!(self, Shape::List(_)) { "an array" } else { "an object" };
-                return Ok(Some(mismatch(expected, &value)));
+                return Ok(Some(mismatch(&self.expected(), &value)));
             }
-            (_, None) => Shape::Mixed,
+            (_, None) => Shape::Json,
             (_, Some(leaf)) => self.clone().merge(leaf),
         };
         if merged == *self {
@@ -451,11 +486,24 @@ impl Shape {
         result.is_new = true;
         let known = self.data_type(&DataType::Null);
         // A `long` column accepts `11.0`, and rejects every number that it cannot hold by itself.
-        let fits = merged != Shape::Mixed
+        let fits = !matches!(merged, Shape::Mixed | Shape::Json)
             && (known == DataType::Int64 || known == merged.data_type(&DataType::Null));
-        let expected =
-            || if *self == Shape::Null { "null".to_owned() } else { type_names::data_type(&known) };
-        Ok((!fits).then(|| mismatch(&expected(), &value)))
+        Ok((!fits).then(|| mismatch(&self.expected(), &value)))
+    }
+
+    /// Names the values of the shape, for a message about one that does not fit.
+    pub(super) fn expected(&self) -> String {
+        match self {
+            Shape::Null => "null".to_owned(),
+            Shape::List(_) => "an array".to_owned(),
+            Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_) => "an object".to_owned(),
+            other => type_names::data_type(&other.data_type(&DataType::Null)),
+        }
+    }
+
+    /// Returns whether any of the values is an object or an array.
+    pub(super) fn is_nested(&self) -> bool {
+        matches!(self, Shape::Json | Shape::List(_) | Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_))
     }
 
     /// Returns the shape itself, or that of the innermost elements of lists.
@@ -466,16 +514,16 @@ impl Shape {
         }
     }
 
-    /// Returns whether the values or their elements are kept as text because no other type holds all of them.
+    /// Returns whether the values or their elements are kept as text or JSON because no other type holds all of them.
     pub(super) fn is_mixed(&self) -> bool {
         match self.element() {
             Shape::Number(numbers) => numbers.data_type() == DataType::Utf8,
             Shape::Time(times) => times.data_type() == DataType::Utf8,
-            other => *other == Shape::Mixed,
+            other => matches!(other, Shape::Mixed | Shape::Json),
         }
     }
 
-    fn visit(&mut self, change: &dyn Fn(&mut Shape)) {
+    pub(super) fn visit(&mut self, change: &dyn Fn(&mut Shape)) {
         change(self);
         match self {
             Shape::List(item) | Shape::Map(item) => item.visit(change),
@@ -484,21 +532,38 @@ impl Shape {
         }
     }
 
-    pub(super) fn inner(&self) -> Option<&Objects> {
-        match self.element() {
+    pub(super) fn as_object(&self) -> Option<&Objects> {
+        match self {
             Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => Some(fields),
             _ => None,
         }
     }
 
-    fn data_type(&self, null: &DataType) -> DataType {
+    /// Returns the fields of the objects, also if these are the elements of lists or maps.
+    pub(super) fn inner(&self) -> Option<&Objects> {
+        self.element().as_object()
+    }
+
+    pub(super) fn inner_mut(&mut self) -> Option<&mut Objects> {
+        match self {
+            Shape::List(item) | Shape::Map(item) => item.inner_mut(),
+            Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => Some(fields),
+            _ => None,
+        }
+    }
+
+    fn field(&self, name: &str, null: &DataType) -> Field {
+        if *self == Shape::Json { json_field(name) } else { Field::new(name, self.data_type(null), true) }
+    }
+
+    pub(super) fn data_type(&self, null: &DataType) -> DataType {
         match self {
             Shape::Null => null.clone(),
             Shape::Boolean => DataType::Boolean,
             Shape::Declared(scalar) => scalar.data_type(),
-            Shape::Map(value) => map_of(DataType::Utf8, Field::new("value", value.data_type(null), true)),
+            Shape::Map(value) => map_of(DataType::Utf8, value.field("value", null)),
             Shape::Number(numbers) => numbers.data_type(),
-            Shape::List(item) => DataType::List(Arc::new(Field::new("element", item.data_type(null), true))),
+            Shape::List(item) => DataType::List(Arc::new(item.field("element", null))),
             Shape::Time(times) => times.data_type(),
             Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) if !fields.0.is_empty() => {
                 DataType::Struct(fields.fields(null))
@@ -516,20 +581,27 @@ pub(crate) struct Guard {
     is_partial: bool,
     /// All inferred fields, if they are checked even after a selection.
     pub(super) allowed: Option<Arc<Objects>>,
+    /// Whether these are the columns of a table, which also take the values of another declared type that fit them.
+    pub(super) is_table: bool,
 }
 
 impl Guard {
     pub(super) fn new(fields: Objects, is_strict: bool) -> Guard {
         let fields = Arc::new(fields);
         let allowed = is_strict.then(|| Arc::clone(&fields));
-        Guard { fields, is_partial: false, allowed }
+        Guard { fields, is_partial: false, allowed, is_table: false }
+    }
+
+    /// Returns the shape of a table's column.
+    pub(super) fn column(&self, name: &str) -> Option<&Shape> {
+        self.fields.0.get(name).filter(|_| self.is_table)
     }
 
     /// Returns a guard that only checks `selected`, which are some of its fields. It has them in this order.
     pub(crate) fn only(&self, selected: &Fields) -> Guard {
-        let shape = |name: &String| (name.clone(), self.fields.0.get(name).cloned().unwrap_or(Shape::Mixed));
+        let shape = |name: &String| (name.clone(), self.fields.0.get(name).cloned().unwrap_or(Shape::Json));
         let fields = Objects(selected.iter().map(|field| shape(field.name())).collect());
-        Guard { fields: Arc::new(fields), is_partial: true, allowed: self.allowed.clone() }
+        Guard { fields: Arc::new(fields), is_partial: true, ..self.clone() }
     }
 
     /// Returns the names of the fields of a schema that the inferred types cannot hold, with the reasons.
@@ -540,7 +612,7 @@ impl Guard {
                 return is_unknown.then(|| " is not in the inferred schema".to_owned());
             };
             let [own, inferred, both] = [shape, known, &known.clone().merge(shape.clone())]
-                .map(|shape| type_names::data_type(&shape.data_type(&DataType::Null)));
+                .map(|shape| type_names::of_field(&shape.field(name, &DataType::Null)));
             (inferred != both).then(|| format!(": expected {inferred}, got {own}"))
         };
         declared.0.iter().filter_map(|field| Some((field.0.clone(), reason(field)?))).collect()
@@ -552,16 +624,13 @@ impl Guard {
         if !self.is_partial {
             return self.fields.compare_value(value, false, result);
         }
-        result.problems.clear();
-        result.found.clear();
+        result.clear();
         let mut json = Json::new(value);
         for (index, position) in found {
             let Some((name, shape)) = self.fields.0.get_index(*index) else { continue };
             json.rewind(*position);
-            let known = result.problems.len();
-            let misfit = shape.compare(&mut json, result).unwrap_or_default();
-            result.problems.add_parent(known, name);
-            misfit.into_iter().for_each(|reason| result.problems.add(name, format!(": {reason}")));
+            // The column has already reported an invalid value.
+            let _ = result.field(name, shape, &mut json);
         }
     }
 }

@@ -16,6 +16,7 @@ use super::row::{Row, RowState, width};
 use super::sample::SampleCheck;
 use super::shape::{Comparison, Objects, Survey};
 use super::warnings::SAMPLE_RECORDS;
+use super::widening::clear_misfits;
 use super::{BadRows, TypedValues};
 
 /// Maximum length of an error reason in characters: field names can be long, and a row can have many errors.
@@ -174,16 +175,28 @@ impl ValueDecoder {
                 if let Some(guard) = &self.typed.guard {
                     guard.compare(&text, &columns.found, &mut self.comparison);
                     state.problems.add_others(&mut self.comparison.problems);
+                    // A column converts some values that do not fit, such as a number to a time.
+                    if let Some(fitting) = self.comparison.without_misfits(&text) {
+                        columns.truncate(rows);
+                        let again = &mut RowState::default();
+                        again.begin(value.len(), self.typed.decoding.limit);
+                        columns.read(&mut Json::new(&fitting), again).map_err(String::from)?;
+                    }
                 }
             }
             (Content::Datum { datum: Datum::Null, .. }, _) | (_, None) => columns.null(),
             (Content::Datum { mut datum, .. }, Some(writer)) => {
                 let (index, _) = self.resolver.resolve(writer).map_err(Undecodable::Registry)?;
                 self.resolver.conversion(index)?.apply(&mut datum, value.len(), self.typed.decoding.limit)?;
-                let Datum::Record(names, fields) = &datum else { return Err("not a record".into()) };
+                let Datum::Record(names, fields) = &mut datum else { return Err("not a record".into()) };
                 for (name, reason) in &self.resolver.get(index).misfits {
-                    if names.iter().zip(fields).any(|(own, field)| !field.is_null() && own == name) {
-                        state.problems.add(name, reason.clone());
+                    let Some(index) = names.iter().position(|own| own == name) else { continue };
+                    let Some(field) = fields.get_mut(index).filter(|field| !field.is_null()) else {
+                        continue;
+                    };
+                    match self.typed.guard.as_ref().and_then(|guard| guard.column(name)) {
+                        Some(shape) => clear_misfits(shape, name, field, &mut state.problems),
+                        None => state.problems.add(name, reason.clone()),
                     }
                 }
                 columns.put(names, fields, state);

@@ -33,12 +33,6 @@ fn only_values(bad_rows: Option<BadRows>) -> TableOptions {
 
 /// Returns whether a cell has the value. A string may be its JSON text.
 fn holds(cell: &Value, value: &Value) -> bool {
-    matches(cell, value, false)
-}
-
-/// `is_rewritten`: JSON text was made from stored columns, which do not tell a null from a missing field.
-fn matches(cell: &Value, value: &Value, is_rewritten: bool) -> bool {
-    let holds = |cell: &Value, value: &Value| matches(cell, value, is_rewritten);
     match (cell, value) {
         (Value::Number(cell), Value::Number(value)) => cell.as_f64() == value.as_f64(),
         (Value::Array(cells), Value::Array(values)) => {
@@ -47,10 +41,8 @@ fn matches(cell: &Value, value: &Value, is_rewritten: bool) -> bool {
         (Value::Object(cells), Value::Object(values)) => {
             cells.keys().chain(values.keys()).all(|name| holds(&cell[name], &value[name]))
         }
-        (Value::String(text), _) if !value.is_string() => {
-            serde_json::from_str(text).is_ok_and(|read: Value| {
-                read == *value || (is_rewritten || read.is_number()) && holds(&read, value)
-            })
+        (Value::String(text), _) if cell != value => {
+            serde_json::from_str(text).is_ok_and(|read: Value| read == *value)
         }
         _ => cell == value,
     }
@@ -65,8 +57,12 @@ fn row_of(batch: &RecordBatch, row: usize) -> Value {
 /// Returns the rows with the types that are inferred from all of `objects`.
 fn scanned(objects: &[Value]) -> RecordBatch {
     let values = encoded(objects);
-    let inferred = infer(&values, values.len()).unwrap();
-    let projection = only_values(Some(BadRows::Column)).inferred(&inferred, Coverage::All).unwrap();
+    scanned_with(&infer(&values, values.len()).unwrap(), objects)
+}
+
+fn scanned_with(inferred: &Inferred, objects: &[Value]) -> RecordBatch {
+    let values = encoded(objects);
+    let projection = only_values(Some(BadRows::Column)).inferred(inferred, Coverage::All).unwrap();
     let plan = ScanPlan { projection, ..ScanPlan::default() };
     Scan::new(plan, sources_of(&values, Compression::None)).unwrap().next().unwrap().unwrap()
 }
@@ -132,8 +128,18 @@ fn objects_whose_keys_are_data_are_maps() {
         assert_eq!(of(records, keys, same), "map<string, long>");
     }
     assert_eq!([of(10, 1, same), of(1, 200, same), of(200, 1, mixed), of(1, 300, mixed)], ["struct"; 4]);
-    assert_eq!([of(201, 1, mixed), of(1, 5000, mixed)], ["map<string, string>"; 2]);
+    assert_eq!([of(201, 1, mixed), of(1, 5000, mixed)], ["map<string, variant>"; 2]);
     assert_eq!(of(20, 1, &|key| json!({key.to_string(): "2024-05-01"})), "map<string, map<string, date>>");
+}
+
+#[test]
+fn objects_or_arrays_among_other_values_are_json() {
+    for other in [json!(1), json!("x"), json!("2024-05-01"), json!(true), json!([1])] {
+        assert_eq!(type_of([json!({"b": 1}), other.clone()]), "variant");
+        assert_eq!(type_of([json!(1), json!("x"), json!({}), other.clone()]), "variant");
+        assert_eq!(type_of([json!([{"b": 1}, other])]), "array<variant>");
+    }
+    assert_eq!(type_of([json!(1), json!("x"), json!(true)]), "string");
 }
 
 #[test]
@@ -191,12 +197,21 @@ proptest! {
 
     #[test]
     fn a_table_widens_without_changing_a_value(first in objects(), second in objects()) {
-        let (old, new) = (scanned(&first), scanned(&[first.clone(), second].concat()));
+        let mut inferred = infer(&encoded(&first), first.len()).unwrap();
+        let old = scanned_with(&inferred, &first);
+        inferred.publish(&["a", "b", "c"].map(String::from), &[]);
+        let sources = sources_of(&encoded(&second), Compression::None);
+        inferred.add_scan(&only_values(None), &ScanPlan::default(), sources, None).unwrap();
+        let new = scanned_with(&inferred, &second);
+        prop_assert_eq!(inferred.misfits.is_empty(), new["__value_raw"].null_count() == second.len());
+        for (row, object) in second.iter().enumerate().filter(|(row, _)| new["__value_raw"].is_null(*row)) {
+            prop_assert!(holds(&row_of(&new, row), object), "{} for {object}", row_of(&new, row));
+        }
         let columns = no_columns().widen(old.schema_ref()).unwrap();
         prop_assert_eq!(TableColumns::from_text(&columns.to_text()), Some(columns.clone()));
         let batch = columns.widen(new.schema_ref()).unwrap().convert(&old, &mut Vec::new()).unwrap();
         for (row, object) in first.iter().enumerate() {
-            prop_assert!(matches(&row_of(&batch, row), object, true), "{} for {object}", row_of(&batch, row));
+            prop_assert!(holds(&row_of(&batch, row), object), "{} for {object}", row_of(&batch, row));
         }
     }
 }

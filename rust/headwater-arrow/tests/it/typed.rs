@@ -584,7 +584,7 @@ fn schemas_are_inferred_in_order_of_appearance() {
     let inferred = infer(&texts, 5).unwrap();
     assert_eq!(
         inferred.schema(Coverage::All).to_string(),
-        "z double, a string, n array<string>, when timestamp, b boolean, o struct<x: decimal(20, 0), y: array<string>>, \
+        "z double, a string, n array<variant>, when timestamp, b boolean, o struct<x: decimal(20, 0), y: array<string>>, \
          mixed string, e string, `odd name` boolean, late long"
     );
     assert_eq!((inferred.records, inferred.bad), (5, 1));
@@ -598,7 +598,7 @@ fn schemas_are_inferred_in_order_of_appearance() {
     assert!(matches!(infer(&[&format!("{{{wide}\"last\": 0}}")], 10), Err(InferError::TooMany)));
     let deep = format!("{{\"a\": {}{}}}", "[".repeat(100), "]".repeat(100));
     let text = infer(&[&deep], 10).unwrap().schema(Coverage::All).to_string();
-    assert_eq!(text, format!("a {}string{}", "array<".repeat(16), ">".repeat(16)));
+    assert_eq!(text, format!("a {}variant{}", "array<".repeat(16), ">".repeat(16)));
 }
 
 #[test]

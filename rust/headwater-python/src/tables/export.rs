@@ -80,6 +80,10 @@ impl TableColumns {
         Self(export::TableColumns(self.0.0.as_ref().clone().with_metadata(metadata).into()))
     }
 
+    fn without_json(&self) -> Self {
+        Self(self.0.without_json())
+    }
+
     fn without(&self, names: Vec<String>) -> Self {
         let kept = self.0.0.fields().iter().filter(|field| !names.contains(field.name()));
         Self(export::TableColumns::new(Vec::from_iter(kept.cloned())))
@@ -110,6 +114,10 @@ impl TableRows {
     #[getter]
     fn nbytes(&self) -> usize {
         self.0.get_array_memory_size()
+    }
+
+    fn count_bad(&self) -> usize {
+        export::count_bad(&self.0)
     }
 
     #[pyo3(signature = (columns, constant=None))]

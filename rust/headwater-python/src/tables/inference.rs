@@ -41,6 +41,11 @@ impl Inference {
         self.0.inferred.has_schemas()
     }
 
+    #[getter]
+    fn misfits(&self) -> Vec<&String> {
+        self.0.inferred.misfits.iter().collect()
+    }
+
     fn without_counts(&self) -> Inference {
         Inference(self.0.without_counts())
     }

@@ -301,6 +301,20 @@ impl Plan {
         })
     }
 
+    fn for_table(
+        &self,
+        py: Python<'_>,
+        inference: Option<&Inference>,
+        columns: Vec<String>,
+        fixed: Vec<String>,
+    ) -> PyResult<Plan> {
+        let mut plan = self.after(py, inference, false)?;
+        if let Some(earlier) = plan.earlier.as_mut().filter(|_| inference.is_some()) {
+            Arc::make_mut(earlier).publish(&columns, &fixed);
+        }
+        Ok(plan)
+    }
+
     fn with_sample(&self, py: Python<'_>, inference: &Inference) -> PyResult<Plan> {
         self.extent(py)?;
         // If the user has not asked for a sample, it must not change a result.

@@ -53,7 +53,7 @@ fn find_positions(
 fn intersection(one: Shape, other: Shape) -> Shape {
     match (one, other) {
         (Shape::Null, shape) | (shape, Shape::Null) => shape,
-        (Shape::Mixed, shape) | (shape, Shape::Mixed) => shape,
+        (Shape::Mixed | Shape::Json, shape) | (shape, Shape::Mixed | Shape::Json) => shape,
         (Shape::Declared(Scalar::Text), time @ Shape::Declared(_))
         | (time @ Shape::Declared(_), Shape::Declared(Scalar::Text)) => time,
         (Shape::Number(one), Shape::Number(other)) => {

@@ -546,7 +546,7 @@ impl Walk<'_> {
             } else if let Some(member) = members.next() {
                 self.branch(&mut place.members[member], ty, shape)?
             } else if matches!(shape, Shape::Object(_)) {
-                // The column becomes text, in which only the name tells two records with the same fields apart.
+                // The column becomes JSON, in which only the name tells two records with the same fields apart.
                 let column = branches.names[index].clone();
                 self.branch(&mut Member { column, ..Member::default() }, ty, shape)?
             } else {
