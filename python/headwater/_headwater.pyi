@@ -79,7 +79,7 @@ __all__ = [
     "replica_end_offset",
     "run_cli",
     "set_stop_check",
-    "sql_type_of_texts",
+    "sql_type_of_text",
     "start_backup",
     "start_backup_check",
     "start_backup_description",
@@ -87,6 +87,7 @@ __all__ = [
     "start_promotion",
     "start_restore",
     "unlock_topics",
+    "wider_sql_type",
     "write_client_file",
 ]
 
@@ -1321,8 +1322,11 @@ def partition_bounds(
 ) -> list[tuple[int, int, int]]:
     """Returns number, first offset and end offset of each partition. Internal, for `headwater._topic`."""
 
-def sql_type_of_texts(texts: list[str], column: str | None) -> str:
-    """Returns PostgreSQL's type for strings of plain JSON, and the values of a column of this type. Internal."""
+def sql_type_of_text(text: str) -> str:
+    """Returns PostgreSQL's type for a string of plain JSON. Internal."""
+
+def wider_sql_type(column: str, new: str) -> str | None:
+    """Returns the type that holds the values of a column and one of the type `new`, or None. Internal."""
 
 def read_records(
     topic: str,

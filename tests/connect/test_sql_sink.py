@@ -30,12 +30,12 @@ def sink_of(pipeline, database, table="t", mode="upsert", **settings):
 
 def test_field_names_do_not_make_a_change_event(pipeline, lite):
     rows = [
-        {"id": 1, "op": "update", "source": "web", "before": "a", "after": "b"},
+        {"id": 1, "op": "update", "source": ["web"], "before": "a", "after": ["b"]},
         {"id": 2, "op": "c", "source": {}, "before": None, "after": {"id": 9}},
     ]
     pipeline.send(*((None, row) for row in rows))
     assert '`envelope = "debezium"`' in pipeline.run(sink_of(pipeline, lite, key=["id"])).warnings[0]
-    assert lite("select * from t") == [(1, "update", "web", "a", "b"), (2, "c", "{}", None, '{"id":9}')]
+    assert lite("select * from t") == [(1, "update", '["web"]', "a", '["b"]'), (2, "c", "{}", None, '{"id":9}')]
 
 
 def test_a_sink_of_the_user_gets_decoded_rows(pipeline):
@@ -59,8 +59,8 @@ def test_records_of_different_types_stay_different(pipeline, lite):
 
 def test_text_does_not_silently_become_another_number(pipeline, sql):
     pipeline.send(*((None, {"x": value}) for value in (1, "007", "+49", "1e3", " 5", "2")))
-    assert pipeline.run(sink_of(pipeline, sql, mode="append", dead_letters=pipeline.dead)).dead_letters == 4
-    assert sql("select x from t") == [(1,), (2,)]
+    assert pipeline.run(sink_of(pipeline, sql, mode="append", dead_letters=pipeline.dead)).dead_letters == 5
+    assert sql("select * from t") == [(1,)]
     sql("create table chosen (x real)")
     assert "`007` as 7" in pipeline.run(sink_of(pipeline, sql, "chosen", "append"), "-chosen").warnings[0]
 
@@ -73,10 +73,36 @@ def test_times_in_plain_json_get_columns_that_widen(pipeline, pg):
     assert pg("select day - '2024-04-30' from t where at < '2024-05-01 08:00Z'") == [(1,)]
     pipeline.send((None, {"day": "2024-05-02 10:00", "at": "now", "fine": "2024-05-01T09:00:00.123456789Z"}))
     assert len(pipeline.run(sink).warnings) == 3
-    assert pg("select extract(hour from day), at, extract(microseconds from fine) from t order by day") == [
-        (0, "2024-05-01T07:00:00+00:00", 0),
-        (10, "now", 123456),
+    assert pg("select extract(hour from day), at is null, extract(microseconds from fine) from t order by day") == [
+        (0, False, 0),
+        (10, True, 123456),
     ]
+
+
+def test_a_value_that_does_not_fit_leaves_its_column_alone(pipeline, sql):
+    values = [
+        {"id": 0, "n": 7, "ok": True, "name": "a", "any": {"b": 1}},
+        {"id": 1, "n": 7.5, "ok": "true", "name": 5, "any": "x"},
+        {"id": 2, "n": "n/a", "ok": False, "name": {"b": 1}, "any": 1.5},
+    ]
+    sink = sink_of(pipeline, sql, key=["id"])
+    for value, bad_rows in zip(values, (0, 1, 1), strict=True):
+        pipeline.send((None, value))
+        status = pipeline.run(sink)
+        assert (status.bad_rows, "reset the pipeline" in str(status.warnings)) == (bad_rows, bool(bad_rows))
+    assert sql("""select n, ok, name, replace(cast("any" as text), ' ', '') from t order by id""") == [
+        (7, True, "a", '{"b":1}'),
+        (7.5, None, "5", '"x"'),
+        (None, False, None, "1.5"),
+    ]
+    assert [raw and json.loads(bytes(raw)) for (raw,) in sql("select __value_raw from t order by id")] == [
+        None,
+        *values[1:],
+    ]
+    assert sql("select __value_error from t where id = 1") == [('field `ok`: expected boolean, got "true"',)]
+    pipeline.send((None, {"id": 1, "ok": True}))
+    pipeline.run(sink)
+    assert sql("select ok, __value_error, __value_raw from t where id = 1") == [(True, None, None)]
 
 
 def test_binary_values_stay_binary(pipeline, sql, lite):

@@ -79,6 +79,7 @@ class Context(NamedTuple):
         table_topic: takes the name of a topic and whether its records have keys, and creates it with settings that keep
             every row of a table. Warns if an existing topic would lose rows. Returns whether the topic is compacted.
         has_run: whether the cluster knows that the pipeline has moved records since its last reset.
+        count_bad_rows: takes a number of committed rows that have nulls for bad values, and adds it to the status.
     """
 
     name: str
@@ -87,6 +88,7 @@ class Context(NamedTuple):
     admin: Admin | None = None
     table_topic: Callable[[str, bool], bool] = lambda _topic, has_key: has_key
     has_run: bool = False
+    count_bad_rows: Callable[[int], None] = lambda _rows: None
 
 
 @dataclass(kw_only=True)

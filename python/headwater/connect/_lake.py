@@ -97,14 +97,15 @@ def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
 
 def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[BadRecord]], None] | None) -> None:
     """Runs the exporter's transfer in the pipeline's thread, which retries after errors."""
-    clients, counted = worker.cluster.clients, 0
+    clients, counted = worker.cluster.clients, lake.Progress()
 
     def report() -> None:
         nonlocal counted
         progress = transfer.progress
-        worker.progress(progress.records - counted)
+        worker.count_bad_rows(progress.bad_rows - counted.bad_rows)
+        worker.progress(progress.records - counted.records)
         worker.status.offsets = {str(partition): offset for partition, offset in progress.end_offsets.items()}
-        counted = progress.records
+        counted = progress
 
     options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
     options |= {"start": sink.start, "on_data_loss": sink.on_data_loss}

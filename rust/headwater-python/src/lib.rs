@@ -80,7 +80,7 @@ mod _headwater {
         manifest_text,
     };
     #[pymodule_export]
-    use super::tables::inference::{Inference, Recognition, sql_type_of_texts};
+    use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};
     #[pymodule_export]
     use super::tables::inspect::{partition_bounds, read_records, replica_end_offset};
     #[pymodule_export]

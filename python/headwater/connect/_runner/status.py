@@ -33,6 +33,7 @@ class Status:
         runner: host name and process id.
         records: records moved since this runner started.
         dead_letters: bad records since this runner started.
+        bad_rows: rows that a sink has stored with nulls for bad values since this runner started.
         lag: what is left to read, in `lag_unit`; None if unknown. Sinks count transaction markers as records.
         topic: the topic that a sink reads.
         offsets: the next offset that a sink reads in each partition.
@@ -48,6 +49,7 @@ class Status:
     state: str = "starting"
     records: int = 0
     dead_letters: int = 0
+    bad_rows: int = 0
     lag: int | None = None
     lag_unit: str = "records"
     topic: str | None = None
@@ -62,7 +64,8 @@ class Status:
         return self.state in ("starting", "running", "retrying")
 
     def _notes(self) -> list[str]:
-        notes = (self.error, self.blocked_by and f"waiting for {self.blocked_by}", *self.warnings)
+        bad_rows = self.bad_rows and f"bad rows: {self.bad_rows:,}"
+        notes = (self.error, self.blocked_by and f"waiting for {self.blocked_by}", bad_rows, *self.warnings)
         return [f"{self.name}: {note}" for note in notes if note]
 
 

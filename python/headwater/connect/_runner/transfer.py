@@ -84,6 +84,7 @@ class Output:
             worker.warn,
             cluster.admin,
             table_topic=self._table_topic,
+            count_bad_rows=worker.count_bad_rows,
             has_run=worker.has_run,
         )
 

@@ -115,6 +115,9 @@ class PipelineWorker(Worker):
             self.has_position = self.has_run = True
             self.succeeded()
 
+    def count_bad_rows(self, rows: int) -> None:
+        self.status.bad_rows += rows
+
     def warn(self, text: str) -> None:
         text = self.redact(text)[:TEXT_LENGTH_MAX]
         if text not in self.status.warnings:

@@ -43,6 +43,8 @@ _LOCK_SECONDS_MAX = 10
 _BUSY_SECONDS = 0.5
 _FETCH_ROWS_MAX = 500
 _DOCUMENTS = ("json", "jsonb")
+# SQLite stores text in a column with this type. For `json` alone, it would turn the document `1.0` into 1.
+_SQLITE_DOCUMENT = "json text"
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
 _SESSION = (
@@ -297,7 +299,9 @@ class Sqlite(Database):
         # `where` keeps the parser from reading `on conflict` as part of a join.
         query = f"select {', '.join(f'? as {quote(name)}' for name in types)} where true"
         columns = [(name, bool(re.search("char|clob|text", kind.lower()))) for name, kind in types.items()]
-        values = ([_for_sqlite(row.fields.get(name), is_text) for name, is_text in columns] for row in rows)
+        documents = [name for name, kind in types.items() if kind == _SQLITE_DOCUMENT]
+        fields = (_with_documents(row, documents) for row in rows)
+        values = ([_for_sqlite(each.get(name), is_text) for name, is_text in columns] for each in fields)
         return int(self.connection.executemany(f"{before} {query} {after}", values).rowcount)
 
     def rejects_data(self, error: Exception) -> bool:
@@ -320,7 +324,7 @@ class Sqlite(Database):
 
     def column_type(self, kind: str) -> str:
         kinds = {"bigint": "bigint", "boolean": "boolean", "numeric": "numeric", "float8": "real", "bytea": "blob"}
-        return kinds.get(kind, "text")
+        return kinds.get(kind, _SQLITE_DOCUMENT if kind == "jsonb" else "text")
 
 
 def _for_sqlite(value: Any, is_text: bool) -> Any:
@@ -498,11 +502,13 @@ def _for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[R
     if not documents and not binary:
         return [row.fields for row in rows]
     return [
-        row.fields
-        | {name: _document(row.fields.get(name), row.types.get(name)) for name in documents}
-        | {name: _hexadecimal(row.fields.get(name)) for name in binary}
-        for row in rows
+        _with_documents(row, documents) | {name: _hexadecimal(row.fields.get(name)) for name in binary} for row in rows
     ]
+
+
+def _with_documents(row: _rows.Row, names: Sequence[str]) -> Row:
+    """Returns the fields of a row, of which these are JSON text."""
+    return row.fields | {name: _document(row.fields.get(name), row.types.get(name)) for name in names}
 
 
 def _document(value: Any, declared: str | None) -> str | None:

@@ -21,7 +21,7 @@ from headwater.connect._sql.constraints import act_as_replica, check_foreign_key
 from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, quote, quote_table
 from headwater.connect._sql.key_order import KeyOrder
 from headwater.connect._sql.state import State, StateStore, beside
-from headwater.connect._sql.table import Changes, Key, Table, latest
+from headwater.connect._sql.table import Changes, Key, Table, latest, with_nulls
 from headwater.errors import ConfigError
 
 _KEYS = "headwater_keys"
@@ -34,6 +34,9 @@ _NULL_KEY_HINT = (
 @dataclass(kw_only=True)
 class SqlSink(DatabaseConnector, RowSink):
     """Writes records or Debezium's change events to a table, exactly once. Creates the table and adds columns.
+
+    If a value does not fit a column that the sink has created, its field is null, and the columns `__value_error` and
+    `__value_raw` have the reason and the record. With `dead_letters`, the record goes to that topic instead.
 
     It also has the settings of `RowSink`: `value_format`, `key_format`, `envelope` and `schema_registry`.
 
@@ -215,7 +218,7 @@ class SqlSink(DatabaseConnector, RowSink):
             self._check_keys(keyed, partition_count)
         try:
             with self._store.transaction() as state:
-                self._change_table(latest(keyed), state, partition_count, clears=truncate is not None)
+                bad_rows = self._change_table(latest(keyed), state, partition_count, clears=truncate is not None)
                 state.position, state.lineages = position, self._decoder.lineages
                 self._order.store()
         except Exception as error:
@@ -223,6 +226,7 @@ class SqlSink(DatabaseConnector, RowSink):
                 raise
             self._database.execute("rollback")
             raise self._rejection(error, rows) from None
+        self._context.count_bad_rows(bad_rows)
         self._order.remember()
         if self._order.is_full:
             with self._store.transaction():
@@ -239,18 +243,37 @@ class SqlSink(DatabaseConnector, RowSink):
             )
         return max(truncates, default=None)
 
-    def _change_table(self, changes: Changes, state: State, partition_count: int, *, clears: bool) -> None:
-        """Writes the changes. Checks the constraints again, because the table and the topic can change at any time."""
+    def _change_table(self, changes: Changes, state: State, partition_count: int, *, clears: bool) -> int:
+        """Writes the changes, and returns the number of bad rows.
+
+        Checks the constraints again, because the table and the topic can change at any time.
+        """
         table = self._table(state)
         self._prepare_transaction(self._database, self._context)
         if clears:
             table.clear()
-        rows = self._with_record_types(changes, state).values()
-        table.extend(rows)
+        changes = self._with_record_types(changes, state)
+        table.extend(changes.values())
+        bad_rows = {key: self._bad_row(changes[key], misfits) for key, misfits in table.widen(changes).items()}
+        table.extend(bad_rows.values())
+        rows = (changes | bad_rows).values()
         check_unique(self._database, self.table, self._key, table.types, partition_count)
         table.check_values(rows)
         table.apply(rows)
         state.columns, state.created, state.has_rows = list(table.types), table.created, table.has_rows()
+        return len(bad_rows)
+
+    def _bad_row(self, row: Row, misfits: Mapping[str, str]) -> Row:
+        """Returns the row without the values that do not fit their columns, unless its record becomes a dead letter."""
+        bad = with_nulls(row, misfits)
+        if self.dead_letters:
+            raise BadRecordError(bad.fields["__value_error"])
+        for name in misfits:
+            self._warn(
+                f"values that do not fit the column `{name}` are null, and `__value_raw` has their records; for"
+                f" another type, change the column, or create `{self.table}` again yourself and reset the pipeline"
+            )
+        return bad
 
     def _rejection(self, error: Exception, rows: list[Row]) -> PipelineError:
         """Returns the error for rows that the database has rejected. A `BadRecordError` makes the runner split them."""

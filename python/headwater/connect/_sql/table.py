@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
+from functools import reduce
 
-from headwater._headwater import sql_type_of_texts
+from headwater._headwater import sql_type_of_text, wider_sql_type
 from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError
+from headwater.connect._json import document
 from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
 from headwater.connect._sql.state import State
@@ -20,7 +22,7 @@ Changes = dict[Key, Row]
 _NAME_BYTES_MAX = 63
 # Whole numbers are `numeric` too, because JSON does not tell whether the next one has a fraction.
 _INFERRED = {type(None): None, bool: "boolean", str: "text", bytes: "bytea", dict: "jsonb", list: "jsonb"}
-_TIMES = ("date", "timestamp without time zone", "timestamp with time zone")
+_REASON_CHARS_MAX = 300
 _NUMBER = re.compile(r"\s*[+-]?((\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?|0[xXoObB]\w+|\d+_[\d_.]+)\s*", re.ASCII)
 # The digits of a time that follow its microseconds.
 _NANOSECONDS = re.compile(r"(?<=:\d\d\.\d{6})\d+", re.ASCII)
@@ -49,6 +51,27 @@ def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
         else:
             found[key] = row
     return found
+
+
+def _type_of(row: Row, name: str) -> str:
+    """Returns the narrowest type for the value of a field. A union of Avro declares `text` for all its branches."""
+    value, declared = row.fields[name], row.types.get(name)
+    if isinstance(value, str) and declared in (None, "", "text"):
+        return "float8" if value in ("NaN", "Infinity", "-Infinity") else sql_type_of_text(value)
+    if type(value) is float:
+        return "bigint" if value.is_integer() and abs(value) <= 2**53 else "float8"
+    if type(value) is int:
+        return "bigint"
+    if isinstance(value, str | list | dict) and declared:
+        return declared
+    return _INFERRED.get(type(value)) or "numeric"
+
+
+def with_nulls(row: Row, misfits: Mapping[str, str]) -> Row:
+    """Returns a bad row, which has the record instead of the values that do not fit."""
+    reason = ", ".join(misfits.values())[:_REASON_CHARS_MAX]
+    report = {"__value_error": reason, "__value_raw": row.record.value}
+    return replace(row, fields=row.fields | dict.fromkeys(misfits) | report)
 
 
 class Table:
@@ -80,7 +103,7 @@ class Table:
         if self._existing:
             self._database.execute(f"delete from {self._name}")
 
-    def extend(self, rows: Iterable[Row]) -> None:
+    def extend(self, rows: Collection[Row]) -> None:
         """Creates the table or adds columns. A field without a declared type gets its column with its first value."""
         database, added = self._database, []
         for row in rows:
@@ -96,7 +119,7 @@ class Table:
                     self._warn(f"the field `{name}` is not stored, because the table computes that column")
                 elif database.fold(name) in self._existing:
                     self.types[name] = self._existing[database.fold(name)]
-                elif kind := row.types.get(name) or self._inferred_type(name, row.fields[name]):
+                elif kind := row.types.get(name) or self._inferred_type(name, row.fields[name], rows):
                     self._report_renaming(name, row, earlier)
                     self.types[name] = database.column_type(kind)
                     self.created.append(name)
@@ -107,22 +130,41 @@ class Table:
         elif added:
             key = f", primary key ({quote(*self._key)})" if self._key else ""
             database.execute(f"create table {self._name} ({', '.join(added)}{key})")
+        self._existing |= {database.fold(name): kind for name, kind in self.types.items()} if added else {}
 
-    def _inferred_type(self, name: str, value: object) -> str | None:
+    def _inferred_type(self, name: str, value: object, rows: Collection[Row]) -> str | None:
         # Keys stay text, because two spellings of one time are different keys in the topic.
         if isinstance(value, str) and name not in self._key:
-            return sql_type_of_texts([value], None)
+            kinds = {sql_type_of_text(text) for row in rows if type(text := row.fields.get(name)) is str}
+            return reduce(lambda one, other: wider_sql_type(one, other) or "text", kinds)
         return _INFERRED.get(type(value), "numeric")
 
-    def _widen_times(self, name: str, rows: Collection[Row]) -> None:
-        """Gives a column of times a type that also holds the new strings of plain JSON."""
-        texts = [text for row in rows if type(text := row.fields.get(name)) is str and not row.types.get(name)]
-        if (kind := sql_type_of_texts(texts, self.types[name])) != self.types[name]:
-            self._warn(f"the column `{name}` becomes `{kind}`, because `{self.types[name]}` cannot hold a new value")
-            # JSON has the form of ISO 8601.
-            old = f"(to_json({quote(name)}) #>> '{{}}')::{kind}"
-            self._database.execute(f"alter table {self._name} alter {quote(name)} type {kind} using {old}")
-            self.types[name] = kind
+    def widen(self, changes: Changes) -> dict[Key, dict[str, str]]:
+        """Gives the columns that the pipeline has created wider types, as far as their stored values allow it.
+
+        Returns the fields of each row that still do not fit, with the reasons.
+        """
+        misfits: dict[Key, dict[str, str]] = {}
+        rows = {key: row for key, row in changes.items() if not (self._key and row.op == "d")}
+        for name in [name for name in self.created if name not in self._key]:
+            kinds = {key: _type_of(row, name) for key, row in rows.items() if row.fields.get(name) is not None}
+            column, unfit = self.types[name].lower(), set()
+            for kind in sorted(set(kinds.values())):
+                if wider := wider_sql_type(column, kind):
+                    column = wider
+                else:
+                    unfit.add(kind)
+            # The columns of SQLite hold numbers of any type.
+            if column != self.types[name].lower() and isinstance(self._database, Postgres):
+                self._warn(f"the column `{name}` becomes `{column}`, because `{self.types[name]}` cannot hold a value")
+                # A direct cast would keep only 15 digits of a `float8`.
+                old = f"{quote(name)}::text::{column}"
+                self._database.execute(f"alter table {self._name} alter {quote(name)} type {column} using {old}")
+                self.types[name] = column
+            for key in [key for key, kind in kinds.items() if kind in unfit]:
+                value = document(rows[key].fields[name])[:_REASON_CHARS_MAX]
+                misfits.setdefault(key, {})[name] = f"field `{name}`: expected {column}, got {value}"
+        return misfits
 
     def _report_renaming(self, name: str, row: Row, earlier: list[str]) -> None:
         """Warns if the values of a new column probably belong into one that the row lacks."""
@@ -135,9 +177,6 @@ class Table:
     def check_values(self, rows: Collection[Row]) -> None:
         """Handles the values that their column would reject or change, such as the text `007` among numbers."""
         if isinstance(self._database, Postgres):
-            for name in self.created:
-                if self.types[name] in _TIMES and name not in self._key:
-                    self._widen_times(name, rows)
             for name, kind in self.types.items():
                 self._check_postgres_column(name, re.sub(r"\(.*\)| without time zone", "", kind), rows)
         suspects = (str,) if isinstance(self._database, Postgres) else (str, Decimal)
@@ -167,12 +206,6 @@ class Table:
                 if (number := row.fields[name]).is_integer() and abs(number) <= 2**53:
                     # PostgreSQL rejects `2.0`, which pandas writes for integers in a column with nulls.
                     row.fields[name] = int(number)
-                elif row.types.get(name) and name in self.created:
-                    # Avro allows this change of a schema, so the records must not become dead letters.
-                    self._warn(f"the column `{name}` becomes `numeric`, because its field now has fractions")
-                    self._database.execute(f"alter table {self._name} alter {quote(name)} type numeric")
-                    self.types[name] = "numeric"
-                    return
 
     def _check_number(self, name: str, value: str | Decimal) -> None:
         if not _NUMBER.fullmatch(text := str(value)):

@@ -85,20 +85,14 @@ impl Times {
     }
 }
 
-/// Returns the type of PostgreSQL that holds these strings of plain JSON, and the values of a column of type `column`.
-pub fn sql_type_of_texts(texts: &[String], column: Option<&str>) -> &'static str {
-    const TYPES: [(Kind, &str); 3] = [
-        (Kind::Date, "date"),
-        (Kind::Local, "timestamp without time zone"),
-        (Kind::Zoned, "timestamp with time zone"),
-    ];
-    let stored = column.map(|column| {
-        let (kind, _) = TYPES.into_iter().find(|(_, name)| *name == column)?;
-        Some(Times { kind, needs_nanos: false, allows_nanos: false })
-    });
-    let each = texts.iter().map(|text| Times::of(text.as_bytes())).chain(stored);
-    let all = each.reduce(|one, other| Some(one?.and(other?))).flatten();
-    all.and_then(|all| TYPES.into_iter().find(|(kind, _)| *kind == all.kind)).map_or("text", |(_, name)| name)
+/// Returns the type of PostgreSQL for a string of plain JSON.
+pub fn sql_type_of_text(text: &str) -> &'static str {
+    match Times::of(text.as_bytes()).map(|times| times.kind) {
+        Some(Kind::Date) => "date",
+        Some(Kind::Local) => "timestamp",
+        Some(Kind::Zoned) => "timestamptz",
+        _ => "text",
+    }
 }
 
 #[inline]

@@ -54,7 +54,7 @@ pub use formats::{
     Recognized, Recognizer, RowDecoder, RowError, Schemas, SqlTypes, TextDecoder, TextEncoder, has_schema_id,
 };
 pub use infer::{Coverage, InferError, Inference, Inferred, first_record_type};
-pub use iso_times::sql_type_of_texts;
+pub use iso_times::sql_type_of_text;
 pub(crate) use json::compact_json;
 pub use limit::DecodeLimit;
 pub use migration::Migration;
@@ -67,6 +67,7 @@ pub(crate) use type_names::data_type as type_name;
 pub(crate) use value_decoder::{Decoded, Undecodable, ValueDecoder};
 pub use value_schema::{ValueSchema, ValueSchemaError};
 pub use warnings::Warnings;
+pub use widening::wider_sql_type;
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

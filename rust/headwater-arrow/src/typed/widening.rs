@@ -40,6 +40,37 @@ pub(crate) fn wider(column: &DataType, new: &DataType) -> Option<DataType> {
     })
 }
 
+/// Returns the type that holds the values of a column of PostgreSQL or SQLite and a new one, by the rule of exports.
+///
+/// The column stays as it is if one of the types has no counterpart in Arrow, so the database decides about the value.
+pub fn wider_sql_type<'a>(column: &'a str, new: &'a str) -> Option<&'a str> {
+    let data_type = |name: &str| {
+        Some(match name {
+            "boolean" => DataType::Boolean,
+            "bigint" => DataType::Int64,
+            "float8" | "double precision" | "real" => DataType::Float64,
+            "numeric" | "decimal" => decimal(DIGITS_MAX, 0),
+            "text" => DataType::Utf8,
+            "date" => DataType::Date32,
+            "timestamp" | "timestamp without time zone" => DataType::Timestamp(TimeUnit::Microsecond, None),
+            "timestamptz" | "timestamp with time zone" => {
+                Scalar::Timestamp { nanos: false, utc: true }.data_type()
+            }
+            "jsonb" => DataType::new_list(DataType::Utf8, true),
+            _ => return None,
+        })
+    };
+    let (Some(old), Some(other)) = (data_type(column).filter(|old| !old.is_nested()), data_type(new)) else {
+        return Some(column);
+    };
+    Some(match wider(&old, &other)? {
+        // Unlike Arrow's types, `numeric` holds every number.
+        wider if wider == old || matches!(old, DataType::Decimal128(..)) => column,
+        wider if wider.is_numeric() => "numeric",
+        _ => new,
+    })
+}
+
 /// Returns the type in which a table stores values without nested fields. All formats and readers have these types.
 pub(crate) fn stored(data_type: &DataType) -> DataType {
     use DataType::*;

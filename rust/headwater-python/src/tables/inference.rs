@@ -89,8 +89,13 @@ impl Recognition {
 }
 
 #[pyfunction]
-pub(crate) fn sql_type_of_texts(texts: Vec<String>, column: Option<&str>) -> &'static str {
-    headwater_arrow::sql_type_of_texts(&texts, column)
+pub(crate) fn sql_type_of_text(text: &str) -> &'static str {
+    headwater_arrow::sql_type_of_text(text)
+}
+
+#[pyfunction]
+pub(crate) fn wider_sql_type(column: &str, new: &str) -> Option<String> {
+    headwater_arrow::wider_sql_type(column, new).map(str::to_owned)
 }
 
 /// Adds the values of records.
