@@ -304,7 +304,7 @@ def test_names(broker: Any, tmp_path: Path) -> None:
         "INSERT INTO orders (id) VALUES (1)": "read-only",
         "FROM orders WHERE __key LIKE 'a%'": "are bytes",
         "SELECT value FROM orders": "--raw",
-        "SELECT date_trunc('day', name) FROM orders": "cast them",
+        "SELECT date_trunc('day', name) FROM orders": "unless all its values are ISO 8601 times",
         "FROM orders EMIT CHANGES": "exist now",
         "BEGIN": "not supported",
         "FROM self": "SHOW TABLES",

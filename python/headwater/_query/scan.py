@@ -239,8 +239,10 @@ def infer_schema(
     """Infers the schema of JSON values, as `scan` with `value_format` does.
 
     The same records always produce the same schema. Fields are in the order of their first appearance. Whole numbers
-    are `long` and other numbers `double`, or `decimal` if those types would lose digits. Text, including times, is
-    `string`; arrays and objects have the types of their contents. A field is `string` if it was always null, or if no
+    are `long` and other numbers `double`, or `decimal` if those types would lose digits. Dates and times in ISO 8601
+    are `date`, `timestamp` or, without a zone, `timestamp_ntz`. Other text is `string`.
+
+    Arrays and objects have the types of their contents. A field is `string` if it was always null, or if no
     other type holds all of its values. If the bounds select no records, the topic's first records give the fields.
 
     Args:
