@@ -29,7 +29,7 @@ Reads return the columns of spark-sql-kafka, in the same order and with the same
 also `headers` array<struct<key: string, value: binary>>.
 
 With `valueFormat`, the fields of the value replace the column `value` and [keep their names](reference/columns.md). The
-record's columns then begin with `__`, as in `__key` and `__timestampType`. With `.schema("delay long, __offset long")`
+record's columns follow them, with `__` as in `__key` and `__timestampType`. With `.schema("delay long, __offset long")`
 a DataFrame has only the given columns. Inferred fields that differ only in case get numbers and a warning: `userId_1`
 and `userID_2`. The schema of a DataFrame can be given to another query: its metadata stores the original names. A
 null value (a tombstone) becomes a row of nulls.

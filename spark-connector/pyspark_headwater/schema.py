@@ -76,13 +76,13 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
     """Returns the columns of a read with `valueFormat` and without a schema from the user."""
     keeps_bad_rows = read.bad_rows == "column" or (read.bad_rows is None and fields.has_bad_records)
     key, *columns = spark_schema(_distinct(fields.columns))
-    found = [key if fields.keys is None else _with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key")]
-    if keeps_bad_rows and fields.keys is not None:
-        found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
-    for column, original in zip(columns, spark_schema(pa.schema(fields.values)), strict=True):
-        found.append(_with_json_names(column, original, _default_json_name(column.name)))
+    pairs = zip(columns, spark_schema(pa.schema(fields.values)), strict=True)
+    found = [_with_json_names(column, original, _default_json_name(column.name)) for column, original in pairs]
     by_default = ["__type"] if len(fields.values.record_types) > 1 else []
     found += [StructField(name, _OPTIONAL[name]) for name in dict.fromkeys([*by_default, *read.include_columns])]
+    found.append(key if fields.keys is None else _with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))
+    if keeps_bad_rows and fields.keys is not None:
+        found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
     record = [column for column in fixed_schema(headers=read.include_headers) if column.name not in ("key", "value")]
     found += [StructField(f"__{column.name}", column.dataType) for column in record]
     if keeps_bad_rows:

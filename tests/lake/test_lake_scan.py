@@ -31,6 +31,14 @@ def contents(scan: headwater.Scan) -> object:
     return scan.columns, sorted(map(repr, pa.table(scan).to_pylist())), scan.count(), scan.end_offsets
 
 
+def test_a_later_field_comes_before_the_columns_of_the_record(directory: Lake) -> None:
+    for values in ([{}], [{"later": 1}]):
+        directory.send(values)
+        directory.export()
+    columns = headwater.scan(directory.topic, directory.target, lake=directory.to).columns
+    assert columns[:3] == ["n", "later", "__key"]
+
+
 def test_columns_partitions_and_bounds(local: Lake) -> None:
     topic = headwater.Topic(local.topic, local.target)
     local.send([{"user": {"id": 7}}, {}, {"user": {"id": 8}}] * 4, days=[0, 2, 1])

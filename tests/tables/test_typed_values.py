@@ -96,8 +96,8 @@ def test_typed_columns_replace_the_value(target: Target, flights: str, schema: A
     table = pa.table(headwater.scan(flights, target, value_format="json", value_schema=schema))
     fields = ["carrier", "delay", "distance", "cancelled", "departure"]
     assert table.schema.names == [
-        "__key",
         *fields,
+        "__key",
         "__topic",
         "__partition",
         "__offset",
@@ -186,7 +186,7 @@ def test_fields_keep_their_names(broker: headwater.Broker, target: Target, topic
     options: dict[str, Any] = {"value_format": "json", "value_schema": dict.fromkeys(fields, "string")}
     scan = headwater.scan(topic, target, bad_rows="column", **options)
     typed = [*fields[:4], "__key_", "__key__"]
-    assert scan.columns[1:8] == [*typed, "__value_error"]
+    assert scan.columns[:7] == [*typed, "__value_error"]
     (row,) = pa.table(scan).to_pylist()
     assert [row[name] for name in typed] == [name.upper() for name in fields]
     assert (row["__key"], row["__offset"], row["__value_error"]) == (None, 0, None)
@@ -198,7 +198,7 @@ def test_exported_names_are_unique_ignoring_case(broker: headwater.Broker, topic
     fill(broker, topic, [json.dumps(value)], partition=2)
     scan = headwater.scan(topic, broker, value_format="json")
     names = ["Partition", "Key", "TOPIC", "id_1", "ID_2", "inner"]
-    assert scan.columns[1:7] == list(value)
+    assert scan.columns[:6] == list(value)
     assert scan.value_schema is not None
     assert scan.value_schema.names == list(value)
     to = tmp_path / "out"
@@ -261,7 +261,7 @@ def test_bad_rows_as_a_column(broker: headwater.Broker, target: Target, topic: s
         topic, target, value_format="json", value_schema="carrier string, delay long", bad_rows="column"
     )
     table = pa.table(scan)
-    assert table.schema.names[1:4] == ["carrier", "delay", "__value_error"]
+    assert table.schema.names[:3] == ["carrier", "delay", "__value_error"]
     rows = table.select(["carrier", "delay", "__value_error", "__offset"]).to_pylist()
     assert rows[0] == {"carrier": None, "delay": None, "__value_error": None, "__offset": 0}
     assert rows[1::2] == [
@@ -354,7 +354,7 @@ def test_only_selected_fields_are_decoded(broker: headwater.Broker, target: Targ
     errors = pa.table(headwater.scan(topic, target, columns=["__value_error"], bad_rows="column", **options))
     assert [bool(error) for error in errors.column("__value_error").to_pylist()] == [True, True, True]
     with pytest.raises(
-        headwater.MisuseError, match=r"unknown column `c`\nhint: available columns: __key, a, b, __topic"
+        headwater.MisuseError, match=r"unknown column `c`\nhint: available columns: a, b, __key, __topic"
     ):
         headwater.scan(topic, target, columns=["c"], **options)
 
@@ -458,7 +458,7 @@ def test_export_and_read_back(target: Target, flights: str, tmp_path: Path) -> N
     assert report.records == COUNT
     table = ds.dataset(to, partitioning="hive").to_table()
     fields = ["carrier", "delay", "distance", "cancelled", "departure"]
-    assert table.schema.names[:6] == ["__key", *fields]
+    assert table.schema.names[:6] == [*fields, "__key"]
     assert [{name: row[name] for name in fields} for row in by_time(table)] == expected(fields)
     inferred = tmp_path / "inferred.parquet"
     columns = ["legs", "__timestamp"]

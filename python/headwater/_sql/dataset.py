@@ -23,6 +23,7 @@ from headwater._scan.source import Source
 from headwater._sql.interruption import Interruption
 from headwater._sql.outline import Outline
 from headwater._sql.tables import Table
+from headwater._sql.views import COUNTED
 
 MICROSECONDS = pa.timestamp("us", "UTC")
 
@@ -63,7 +64,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         """Opens the topic. DuckDB asks for this only if the statement uses it."""
         with self._keeping_failure():
             self._interruption.watch()
-            return pa.schema(map(_as_in_duckdb, pa.schema(self.table.columns)))
+            return pa.schema([(COUNTED, pa.null()), *map(_as_in_duckdb, pa.schema(self.table.columns))])
 
     @contextmanager
     def _keeping_failure(self) -> Iterator[None]:
@@ -75,15 +76,19 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
 
     def scanner(self, columns: list[str] | None = None, filter: ds.Expression | None = None) -> Any:
         schema = self.schema if columns is None else pa.schema(map(self.schema.field, columns))
-        return SimpleNamespace(
-            to_reader=lambda: pa.RecordBatchReader.from_batches(schema, self._batches(schema.names, filter))
-        )
+
+        def batches() -> Iterator[pa.RecordBatch]:
+            for rows in self._batches([name for name in schema.names if name != COUNTED], filter):
+                yield rows.append_column(COUNTED, pa.nulls(len(rows))).select(schema.names)
+
+        return SimpleNamespace(to_reader=lambda: pa.RecordBatchReader.from_batches(schema, batches()))
 
     def _batches(self, columns: list[str], condition: ds.Expression | None) -> Iterator[pa.RecordBatch]:
         with self._keeping_failure():
             source, needed, where = self.table.source, columns, ALL
+            visible = list(self.schema)[1:]
             if condition is not None:
-                compared = _compared(condition, [], list(self.schema))
+                compared = _compared(condition, [], visible)
                 needed = [*columns, *(field.name for field in compared)]
                 # DuckDB's times have microseconds, and pyarrow skips nothing if it has to cast the column.
                 record = source.record
@@ -91,7 +96,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
                 where = where_of(
                     partial(_may_match, condition, pa.schema(fields)), record, source.columns, source.pin()
                 )
-            in_sql = dict(zip(source.columns, self.schema, strict=True))
+            in_sql = dict(zip(source.columns, visible, strict=True))
             in_source = {field.name: name for name, field in in_sql.items()}
             needed = [in_source[name] for name in needed]
             self.selections.append(where)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from headwater._scan.names import ALL_FIELDS
 from headwater._sql.mistakes import WORD
 
 if TYPE_CHECKING:
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # Begins the name of the view behind `current_state(NAME)`. No topic has a space in its name.
 STATE = "current state of "
+# To count rows, DuckDB reads the first column, which would decode a field. So a variable begins with this column of
+# nulls, which its view hides. No field can have this name.
+COUNTED = ALL_FIELDS
 SHOW_TABLES = re.compile(r"\bshow\s+tables\b", re.I)
 DESCRIBES_VIEW = re.compile(r"(^|\(\s*)show\s|\b(pragma_)?table_info\b|\bpragma_show\b", re.I)
 
@@ -64,10 +68,10 @@ class Views:
         if "current_state" in (self._definitions + text).lower() and not SHOW_TABLES.search(text):
             views += [view._replace(is_state=True) for view in views]
         # A new view needs some columns. DuckDB looks them up again each time that it uses the view.
-        placeholder = pa.table({"unread": pa.nulls(0)})
+        placeholder = pa.table({COUNTED: pa.nulls(0), "unread": pa.nulls(0)})
         for view in views:
             self._created.append(view)
-            create = f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {quoted(view.variable)}"
+            create = f"CREATE TEMP VIEW {quoted(view.name)} AS SELECT * EXCLUDE {COUNTED} FROM {quoted(view.variable)}"
             call_with({view: placeholder}, self._connection.execute, create)
         if DESCRIBES_VIEW.search(text):
             # These resolve the view while they run, and DuckDB's own threads cannot see Python's variables.

@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from headwater._headwater import Loss, Plan, TableColumns
 from headwater._runtime.checkpoints import accept
+from headwater._scan.names import OPTIONAL_COLUMNS
 from headwater._scan.projection import ProjectedSource, Projection, selected
 from headwater._scan.pushdown import ALL, Where, intersect
 from headwater._scan.source import TopicSource
@@ -21,8 +22,8 @@ from headwater.lake._files import read
 from headwater.lake._formats import Location, open_existing
 from headwater.lake._retention import report_missing
 from headwater.lake._selection import Bound, Selection
-from headwater.lake._source import Feed
 from headwater.lake._table import DataFile, State, Table, warn
+from headwater.lake._source import ERROR_COLUMNS, Feed
 
 
 class _Rows(NamedTuple):
@@ -117,7 +118,11 @@ class TableSource(ProjectedSource):
     @cached_property
     def projection(self) -> Projection:
         columns = self._rows.whole.fields
-        return Projection(pa.schema(columns), selected(columns.names, self._columns, self.record))
+        names = columns.names
+        if "columns" not in self._rows.whole.options:
+            # A table adds new fields at its end, but a scan has all fields first.
+            names = sorted(names, key=lambda name: name in (*OPTIONAL_COLUMNS, *ERROR_COLUMNS))
+        return Projection(pa.schema(columns), selected(names, self._columns, self.record))
 
     @property
     def plan(self) -> Plan:

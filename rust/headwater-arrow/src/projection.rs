@@ -240,7 +240,10 @@ impl Projection {
         };
         let mut in_place = slots_of(Column::Value);
         in_place.retain(|(slot, _)| *slot != Slot::Type || !names.is_some_and(|names| names.contains(&TYPE)));
-        let all = Projection::all(layout).with_slots(Column::ALL.into_iter().flat_map(slots_of));
+        let mut columns = Column::ALL;
+        // The user's fields come first.
+        columns.sort_by_key(|column| values.is_none() || *column != Column::Value);
+        let all = Projection::all(layout).with_slots(columns.into_iter().flat_map(slots_of));
         let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), ..all };
         let Some(names) = names else { return Ok(all) };
         let chosen = all.choose(names.iter().copied(), |name| match name {
