@@ -59,7 +59,7 @@ class Topic:
         Reads the records, because compaction and transactions leave offsets without one. The `length` of the
         `partitions` is a quick upper limit.
         """
-        return self.scan(**options).count()
+        return scan(self.name, self.cluster, **self._with_config(options)).count()
 
     def head(self, n: int = 10) -> Records:
         """Returns the first `n` committed records.
@@ -98,13 +98,21 @@ class Topic:
         return [found[number] for number in sorted(found)]
 
     def scan(self, **options: Any) -> Scan:
-        """Returns the topic as a lazy Arrow stream. Same as `headwater.scan(name, cluster, **options)`."""
-        if self._config:
-            options["config"] = {**self._config, **(options.get("config") or {})}
-        return scan(self.name, self.cluster, **options)
+        """Returns the topic as a lazy Arrow stream. Takes the options of `headwater.scan`.
+
+        Unlike that function, it reads a few records at once to recognize the formats, as `headwater.sql` does, unless
+        you give `value_format` or `envelope`. `value_format=None` reads bytes.
+
+        Raises:
+            MisuseError: the format is ambiguous.
+        """
+        return recognized_scan(self.name, self.cluster, self._with_config(options))
+
+    def _with_config(self, options: dict[str, Any]) -> dict[str, Any]:
+        return options | {"config": {**self._config, **(options.get("config") or {})}} if self._config else options
 
     def to_arrow(self, **options: Any) -> pyarrow.Table:
-        """Returns the topic as a `pyarrow.Table`. Takes the options of `headwater.scan`.
+        """Returns the topic as a `pyarrow.Table`, with the options and formats of `Topic.scan`.
 
         Raises:
             MissingLibraryError: pyarrow is not installed.
@@ -116,7 +124,7 @@ class Topic:
         return table
 
     def to_pandas(self, **options: Any) -> pandas.DataFrame:
-        """Returns the topic as a `pandas.DataFrame`, converted by pyarrow. Takes the options of `headwater.scan`.
+        """Returns the topic as a `pandas.DataFrame`, with the options and formats of `Topic.scan`.
 
         Integer columns with nulls have a nullable type such as `Int64`, because floats would change large numbers.
 
@@ -129,7 +137,7 @@ class Topic:
         return _exact_frame(self.to_arrow(**options))
 
     def to_polars(self, **options: Any) -> polars.DataFrame:
-        """Returns the topic as a `polars.DataFrame`. Takes the options of `headwater.scan`.
+        """Returns the topic as a `polars.DataFrame`, with the options and formats of `Topic.scan`.
 
         Raises:
             MissingLibraryError: polars is not installed.
@@ -143,19 +151,17 @@ class Topic:
         return frame
 
     def lazy(self, **options: Any) -> polars.LazyFrame:
-        """Returns the records that exist now as a `polars.LazyFrame`. Takes the options of `headwater.scan`.
+        """Returns the records that exist now as a `polars.LazyFrame`, with the options and formats of `Topic.scan`.
 
-        A query reads only the columns, rows, partitions, offsets and times that it needs. The formats are recognized as
-        in `headwater.sql`, unless you give `value_format` or `envelope`. The fields are inferred from all records,
-        unless you give `value_schema` or `sample`.
+        A query reads only the columns, rows, partitions, offsets and times that it needs. The fields are inferred from
+        all records, unless you give `value_schema` or `sample`.
 
         Raises:
             MissingLibraryError: polars is not installed.
             MisuseError: the format is ambiguous.
         """
         _library("lazy", "polars")
-        options["config"] = {**self._config, **(options.get("config") or {})}
-        return recognized_scan(self.name, self.cluster, options).lazy()
+        return self.scan(**options).lazy()
 
     def describe(self) -> TopicDescription:
         """Returns the leaders and replicas of the partitions. Needs a running broker."""

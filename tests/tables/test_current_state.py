@@ -75,7 +75,7 @@ def test_a_condition_does_not_bring_back_old_rows(broker: Any, topic: str) -> No
     assert current(broker, topic, "__offset < 2") == current(broker, topic, "n < 3") == [2]
     assert Topic(topic, broker).lazy(current_state=True).filter(pl.col("__offset") < 2).collect().height == 1
     assert current(broker, topic, end=2) == [1, 2]
-    raw = Topic(topic, broker).to_arrow(current_state=True, columns=["value", "__key"])
+    raw = Topic(topic, broker).to_arrow(value_format=None, current_state=True, columns=["value", "__key"])
     assert raw.to_pylist()[-1] == {"value": b"{}", "__key": b'"c"'}
 
 
@@ -155,5 +155,5 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
     used, batches = list[int](), TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", measured)
     monkeypatch.setattr(state, "PENDING_BYTES_MIN", 200_000)
-    assert len(Topic(topic, broker).to_arrow(current_state=True, batch_size=100)) == 20
+    assert len(Topic(topic, broker).to_arrow(value_format=None, current_state=True, batch_size=100)) == 20
     assert max(used) - used[0] < 1_000_000

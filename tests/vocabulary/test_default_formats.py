@@ -1,4 +1,4 @@
-"""Without options, SQL, lazy frames and exports recognize the same formats, and treat bad records alike."""
+"""Without options, SQL, the tables of a `Topic` and exports recognize the same formats, and treat bad records alike."""
 
 from __future__ import annotations
 
@@ -26,13 +26,17 @@ def headwater_broker_config() -> dict[str, object]:
     return dict(QUICK_GROUPS)
 
 
-@pytest.fixture(params=["sql", "lazy", "export", "sink"])
+@pytest.fixture(params=["sql", "lazy", "scan", "to_arrow", "to_pandas", "to_polars", "export", "sink"])
 def read(request: pytest.FixtureRequest, broker: headwater.Broker, topic: str, tmp_path: Path) -> Read:
     def read(**options: Any) -> pl.DataFrame:
         if request.param == "sql":
             return headwater.sql(f'FROM "{topic}"', broker, **options).pl()
         if request.param == "lazy":
             return headwater.Topic(topic, broker).lazy(**options).collect()
+        if request.param == "scan":
+            return headwater.Topic(topic, broker).scan(**options).lazy().collect()
+        if request.param.startswith("to_"):
+            return pl.DataFrame(getattr(headwater.Topic(topic, broker), request.param)(**options))
         if request.param == "export":
             headwater.export(topic, broker, tmp_path, **options)
         else:
