@@ -351,18 +351,19 @@ class Producer:
         `send_arrow("copy", headwater.scan("events", broker), key="key", value="value", headers="headers")` copies a
         topic.
 
-        Without `value`, the record's columns of a decoded scan do not become fields. Instead `__key`, `__headers`,
-        `__timestamp` and, unless you give `key`, `__partition` are the defaults of those arguments.
+        A table that was read from a topic can be sent as it is. Without `value`, the columns of the record do not
+        become fields: `__key`, `__headers` and `__timestamp` are the defaults of those arguments, and `__tombstone`
+        marks tombstones. To keep the partitions, pass `partition="__partition"`.
 
         Args:
             topic: name of the topic; None reads it from the column `__topic`, or with `value` also from `topic`.
             data: anything with `__arrow_c_stream__` or `__arrow_c_array__`: a pyarrow Table, RecordBatch or
                 RecordBatchReader, a Polars or pandas DataFrame, a DuckDB relation, `headwater.scan(...)`. A stream is
-                read batch by batch.
+                read batch by batch. A Polars LazyFrame is collected first.
             key: column with the keys, as strings (sent as UTF-8) or bytes; null means no key.
             value: column with the values. Strings and bytes are sent unchanged, other types as JSON, null as a
-                tombstone. None sends a JSON object per row, made of all columns that no other argument names, except a
-                pandas index without a name.
+                tombstone. None sends a JSON object per row, made of all columns that no other argument names. A
+                pandas index is a column, by default `index`, unless it has integers and no name.
             headers: column with lists of structs with `key` (string) and `value` (bytes or string), or with maps.
             partition: column with partition numbers; for null, or without a column, chosen as in `produce`.
             timestamp: column with timestamps of any unit, or with int64 milliseconds; for null, or without a column,
@@ -374,16 +375,16 @@ class Producer:
 
         JSON is encoded like Spark's `to_json`: nulls are omitted from objects but kept in lists and maps, bytes are
         base64, decimals are numbers with all their digits, NaN and infinities are strings. Dates and times are
-        ISO 8601 at full precision; timestamps with a time zone are written in UTC (`…Z`).
+        ISO 8601 at full precision; timestamps with a time zone are written in UTC (`…Z`). UUIDs are text.
 
         `key_serializer` and `value_serializer` are not applied. Blocks like `produce`, with the GIL released. `flush`
         and `close` report records that fail later.
 
         Raises:
-            MisuseError: a column is missing or has the wrong type (nothing was sent); or a row has no topic, a
-                negative timestamp or a partition that does not exist, or is too large. The message names the row,
-                counted from 0. As with `produce` in a loop, the rows before it were sent; the row itself and those
-                after it were not. The same applies to every other error, including Ctrl-C.
+            MisuseError: a column is missing, or has a type or a value that a record cannot keep. Nothing of a table or
+                DataFrame was then sent, and of a stream only the earlier batches. Or a record is too large, or its
+                partition does not exist: as with `produce` in a loop, the rows before it were sent. The same applies to
+                every other error, including Ctrl-C. The message names the row, counted from 0.
             TimedOutError: `buffer_memory` was full for longer than `max_block_ms`.
         """
     def poll(self, timeout: Duration | None = 0.0) -> int:

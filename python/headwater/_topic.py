@@ -14,7 +14,7 @@ from difflib import get_close_matches
 from os import PathLike
 from typing import TYPE_CHECKING, Any
 
-from headwater import _html
+from headwater import _frames, _html
 from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
 from headwater._query.scan import Scan, check_topic_name, converted, recognized_scan, scan, source_of
 from headwater._runtime.clients import Clients
@@ -127,6 +127,8 @@ class Topic:
         """Returns the topic as a `pandas.DataFrame`, with the options and formats of `Topic.scan`.
 
         Integer columns with nulls have a nullable type such as `Int64`, because floats would change large numbers.
+        Columns with maps, JSON or nested nanoseconds have a `pandas.ArrowDtype`, which keeps their meaning. As
+        usual in pandas, NaN counts as a missing value.
 
         Raises:
             MissingLibraryError: pandas or pyarrow is not installed.
@@ -134,7 +136,7 @@ class Topic:
             OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         _library("to_pandas", "pandas", "pyarrow")
-        return _exact_frame(self.to_arrow(**options))
+        return _frames.to_pandas(self.to_arrow(**options))
 
     def to_polars(self, **options: Any) -> polars.DataFrame:
         """Returns the topic as a `polars.DataFrame`, with the options and formats of `Topic.scan`.
@@ -276,23 +278,6 @@ def _summary(topic: Topic) -> Sequence[object]:
     except HeadwaterError as error:
         return topic.name, _html.dim("?"), _html.dim(str(error))
     return topic.name, len(partitions), sum(partition.length for partition in partitions)
-
-
-def _exact_frame(table: pyarrow.Table) -> pandas.DataFrame:
-    from pandas.api.types import pandas_dtype
-    from pyarrow.types import is_integer
-
-    exact = {}
-    for index, field in enumerate(table.schema):
-        column = table.column(index)
-        if is_integer(field.type) and column.null_count:
-            nullable = pandas_dtype(str(field.type).replace("int", "Int").replace("uI", "UI"))
-            exact[field.name] = column.to_pandas(types_mapper={field.type: nullable}.get)
-    # The option keeps the integers inside structs and lists exact.
-    frame = table.drop_columns(list(exact)).to_pandas(integer_object_nulls=True)
-    for name, column in exact.items():
-        frame.insert(table.column_names.index(name), name, column)
-    return frame
 
 
 def _at_least_zero(n: int) -> int:

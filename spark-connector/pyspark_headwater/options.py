@@ -264,6 +264,13 @@ OPTIONS = (
         "The topic of all rows. Overrides the column `topic`; required if there is no such column.",
     ),
     Option(
+        "partitionColumn",
+        Use.WRITE,
+        "`partition` if there is no `valueFormat`",
+        "The column with the partition of each row, such as `__partition`. Without one, the key chooses the partition.",
+        Relation.ADDED,
+    ),
+    Option(
         "kafka.*",
         Use.READ | Use.WRITE,
         "Kafka's",
@@ -531,6 +538,7 @@ class WriteOptions:
     bootstrap: str
     settings: Mapping[str, str] = field(repr=False)  # may hold passwords
     topic: str | None
+    partition_column: str | None
     value_format: str | None
     registry: dict[str, str] | None = field(repr=False)
 
@@ -548,6 +556,7 @@ class WriteOptions:
             bootstrap=_bootstrap(options),
             settings=producer_settings(options),
             topic=None if topic is None else topic.strip(),
+            partition_column=options.get("partitionColumn"),
             value_format=_one_of(options, "valueFormat", ("json", "avro")),
             registry=registry_settings(options),
         )

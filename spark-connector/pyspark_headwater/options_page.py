@@ -48,9 +48,10 @@ stops a query without `__type`. Call `load()` again, or restart the stream, to g
 chosen the fields, a second record type causes a warning in the standard error of the executor.
 
 Writes use the columns `value` (string or binary, required), `key` (string or binary), `topic` (string), `partition`
-(int) and `headers`, and ignore other columns. With `valueFormat`, these roles belong to `__key`, `__topic`,
-`__partition` and `__headers`, and `__timestamp` sets the time of the record. `__offset` and `__timestampType` are
-ignored, and all other columns are the fields of the value. A column `__value` of any type is encoded instead of them.
+(int) and `headers`, and ignore other columns. With `valueFormat`, these roles belong to `__key`, `__topic` and
+`__headers`. `__timestamp` sets the time of the record, and `__tombstone` marks tombstones. `__offset`,
+`__timestampType` and, unless it is the `partitionColumn`, `__partition` are ignored. All other columns are the fields
+of the value. A column `__value` of any type is encoded instead of them.
 With `valueFormat=avro`, rows use a registered schema of the topic if they fit one. Otherwise a version is added.
 
 ## Types

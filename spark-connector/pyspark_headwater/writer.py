@@ -58,23 +58,27 @@ class Columns:
             raise OptionError(
                 "a `value` column is required", hint="to write all columns as a JSON object, set valueFormat=json"
             )
+        # The `__partition` of a typed read belongs to the topic that was read, so it is only used on request.
+        partition = write.partition_column or (None if encodes else "partition")
+        if write.partition_column and partition not in schema.names:
+            raise OptionError(f"option partitionColumn: there is no column `{partition}`")
         return cls(
             topic=topic if write.topic is None else None,
             key=_column(schema, f"{prefix}key", text),
             value=value,
-            partition=_column(schema, f"{prefix}partition", (IntegerType(),)),
+            partition=partition and _column(schema, partition, (IntegerType(),)),
             headers=_column(schema, f"{prefix}headers", (HEADERS,)),
             timestamp=_column(schema, "__timestamp", (TimestampType(), LongType())) if encodes else None,
-            encoded=_encoded(schema, write.value_format) if write.value_format else (),
+            encoded=_encoded(schema, write.value_format, partition) if write.value_format else (),
         )
 
 
-def _encoded(schema: StructType, value_format: str) -> tuple[pa.Field, ...]:
+def _encoded(schema: StructType, value_format: str, partition: str | None) -> tuple[pa.Field, ...]:
     if twice := [name for name, count in Counter(schema.names).items() if count > 1]:
         raise OptionError(f"there are several columns called `{twice[0]}`", hint="rename or drop all but one")
-    record = {f"__{name}" for name in fixed_schema(headers=True).names}
+    record = {f"__{name}" for name in fixed_schema(headers=True).names} | {partition}
     if "__value" in schema.names:
-        if ignored := sorted(set(schema.names) - record):
+        if ignored := sorted(name for name in set(schema.names) if name not in record):
             warn(
                 f"the column `__value` is the whole value, so these columns are not written: {', '.join(ignored)}",
                 hint="to write them, drop `__value` or make it a struct of all fields",

@@ -24,7 +24,7 @@ settings = {
 }
 spark = local_session(work, quick=True, settings=settings)
 rows = spark.range(10).selectExpr("id", "int(id % 2) __partition")
-write = rows.write.format("headwater").options(**options).mode("append").save
+write = rows.write.format("headwater").options(**options, partitionColumn="__partition").mode("append").save
 stream = Stream(spark, work, options | {"startingOffsets": "earliest"})
 stream.source().explain(True)
 write()

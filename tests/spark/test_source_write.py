@@ -11,6 +11,7 @@ import pyarrow as pa
 import pytest
 from pyspark.errors import AnalysisException, PythonException
 from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql.types import StructType
 from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import WriteOptions
 from pyspark_headwater.writer import Columns
@@ -93,7 +94,7 @@ def test_rows_as_json(spark: SparkSession, bootstrap: str, topic: str, write: Wr
     frame = spark.range(3).selectExpr(
         "cast(id as string) __key", "id as delay", "struct(id as a, 'x' as b) inner", "1 __partition"
     )
-    write(frame, topic=topic, valueFormat="json")
+    write(frame, topic=topic, valueFormat="json", partitionColumn="__partition")
     rows = written(bootstrap, topic, "key", "value", "partition")
     values = {row["key"]: json.loads(row["value"]) for row in rows}
     assert values == {f"{i}".encode(): {"delay": i, "inner": {"a": i, "b": "x"}} for i in range(3)}
@@ -203,3 +204,13 @@ def test_columns_beside_an_encoded_value_are_reported(spark: SparkSession, capsy
     options = {"kafka.bootstrap.servers": "localhost:9092", "topic": "t", "valueFormat": "json"}
     Columns.of(spark.sql("select 'k' __key, 'a' sensor, 1.5 __value").schema, WriteOptions.parse(options))
     assert "these columns are not written: sensor\nhint: " in capsys.readouterr().err
+
+
+def test_a_typed_write_only_uses_the_partition_on_request() -> None:
+    schema = StructType().add("n", "long").add("__partition", "integer").add("p", "integer")
+    options = {"kafka.bootstrap.servers": "127.0.0.1:1", "topic": "t", "valueFormat": "json"}
+    for name, fields in ((None, ["n", "p"]), ("__partition", ["n", "p"]), ("p", ["n"])):
+        columns = Columns.of(schema, WriteOptions.parse(options | ({"partitionColumn": name} if name else {})))
+        assert (columns.partition, [field.name for field in columns.encoded]) == (name, fields)
+    with pytest.raises(OptionError, match="there is no column `q`"):
+        Columns.of(schema, WriteOptions.parse(options | {"partitionColumn": "q"}))

@@ -61,7 +61,7 @@ def value_schema(table: pa.Table) -> pa.Schema:
     return pa.schema(readable(pa.struct(table.schema)))
 
 
-def differences(written: pa.Table, read: pa.Table) -> list[str]:
+def differences(written: pa.Table, read: pa.Table, *, nan_is_null: bool = False) -> list[str]:
     """Describes the first changed value of each column. A reader may use other types, as long as no value changes."""
     if read.num_rows != written.num_rows:
         return [f"{read.num_rows} rows instead of {written.num_rows}"]
@@ -69,22 +69,22 @@ def differences(written: pa.Table, read: pa.Table) -> list[str]:
     found = []
     for field in written.schema:
         for before, row in zip(written[field.name].to_pylist(), rows, strict=True):
-            if _plain(before, field.type) != _plain(row[field.name], field.type):
+            if _plain(before, field.type, nan_is_null) != _plain(row[field.name], field.type, nan_is_null):
                 found.append(f"{field.name} {field.type}: {before!r} became {row[field.name]!r}")
                 break
     return found
 
 
-def _plain(value: Any, kind: pa.DataType) -> Any:
-    if value is None:
+def _plain(value: Any, kind: pa.DataType, nan_is_null: bool) -> Any:
+    if value is None or (nan_is_null and pa.types.is_floating(kind) and math.isnan(value)):
         return None
     if pa.types.is_struct(kind):
-        value = [_plain(value[field.name], field.type) for field in kind]
+        value = [_plain(value[field.name], field.type, nan_is_null) for field in kind]
     elif pa.types.is_map(kind):
         pairs = (pair.values() if isinstance(pair, dict) else pair for pair in value)
-        value = {key: _plain(item, kind.item_type) for key, item in pairs}
+        value = {key: _plain(item, kind.item_type, nan_is_null) for key, item in pairs}
     elif pa.types.is_list(kind):
-        value = [_plain(item, kind.value_type) for item in value]
+        value = [_plain(item, kind.value_type, nan_is_null) for item in value]
     elif pa.types.is_floating(kind):
         value = repr(float(value))  # distinguishes -0.0 from 0.0, and makes NaN equal to itself
     # Spark and exports have text for times of day, and for decimals with more than 38 digits.

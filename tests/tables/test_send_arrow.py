@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import textwrap
+import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -217,6 +218,7 @@ def test_empty_tables(broker: headwater.Broker, topic: str) -> None:
     table = every_column()
     assert send(broker, topic, table.slice(0, 0), value="v") == 0
     assert send(broker, topic, table.schema.empty_table(), key="k") == 0
+    assert send(broker, topic, headwater.Topic(topic, broker).to_pandas()) == 0
     assert send(broker, topic, pa.RecordBatchReader.from_batches(table.schema, []), value="v") == 0
     with headwater.Consumer(broker) as consumer:
         ends = consumer.end_offsets([headwater.TopicPartition(topic, p) for p in range(3)])
@@ -457,16 +459,27 @@ def test_errors_name_the_row(broker: headwater.Broker, topic: str, read_all: Rea
     by_row = "topic" in table.schema.names
     if by_row:
         table = table.set_column(0, "topic", pa.array([topic, None]))
+    # Only the producer knows the partitions and the largest record.
+    count, sent = (1, "the row before it was sent") if case in ("partition", "size") else (0, "nothing was sent")
     with headwater.Producer(broker) as producer:
-        with pytest.raises(
-            headwater.MisuseError, match=rf"^row 1: .*{message}.* \(the row before it was sent\)(\nhint: |$)"
-        ):
+        with pytest.raises(headwater.MisuseError, match=rf"^row 1: .*{message}.* \({sent}\)(\nhint: |$)"):
             producer.send_arrow(None if by_row else topic, table, value="v", **columns)
         producer.produce(topic, "after", partition=0)
-    # Only the first row and the record sent afterwards exist.
-    found = [record.value for record in read_all(broker, topic, 2)]
-    assert len(found) == 2
-    assert b"after" in found
+    assert headwater.scan(topic, broker).count() == count + 1
+    assert b"after" in [record.value for record in read_all(broker, topic, count + 1)]
+
+
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_a_table_is_checked_as_a_whole_and_a_stream_by_batch(broker: Any, topic: str, value_format: Any) -> None:
+    table = pa.Table.from_batches(pa.table({"day": pa.array([0, 1, 2, 2**30], pa.date32())}).to_batches(2))
+    for data, sent, count in (
+        (table, "nothing was sent", 0),
+        (pl.from_arrow(table, rechunk=False), "nothing was sent", 0),
+        (table.to_reader(), "the first 2 rows were sent", 2),
+    ):
+        with pytest.raises(headwater.MisuseError, match=rf"^row 3: .*out of range.* \({sent}\)"):
+            send(broker, topic, data, value_format=value_format)
+        assert headwater.scan(topic, broker).count() == count
 
 
 def test_rows_are_counted_over_batches(broker: headwater.Broker, topic: str) -> None:
@@ -643,6 +656,67 @@ def test_a_decoded_table_is_sent_as_it_was_read(broker: headwater.Broker, topic:
     with headwater.Producer(broker) as producer:
         producer.produce(topic, json.dumps(fields), key="k", partition=1, headers=[("h", b"v")])
     table = pa.table(headwater.scan(topic, broker, value_format="json"))
-    send(broker, None, table, value_format=value_format)
+    send(broker, None, table, partition="__partition", value_format=value_format)
     (row,) = table.to_pylist()
     assert pa.table(headwater.scan(topic, broker, value_format="auto")).to_pylist() == [row, row | {"__offset": 1}]
+
+
+def records(broker: headwater.Broker, topic: str) -> list[tuple[Any, ...]]:
+    found = headwater.Topic(topic, broker).head(100)
+    return sorted(((each.timestamp, each.key, each.value, each.headers) for each in found), key=lambda each: each[0])
+
+
+@pytest.mark.parametrize("method", ["to_arrow", "to_pandas", "to_polars", "scan", "lazy"])
+@pytest.mark.parametrize("headers", [[], [("h", None), ("h", b"\xff")]], ids=str)
+@pytest.mark.parametrize(
+    ("value", "options"),
+    [
+        ('{"n":1}', {}),
+        ("text", {}),
+        ('{"n": 1}', {"value_format": None, "key_format": "string"}),
+        ('{"n":1}', {"columns": ["__fields", "__key", "__timestamp", "__headers", "__tombstone"]}),
+        ('{"n":1}', {"key_format": "json", "columns": ["n", "__key", "__key_bytes", "__timestamp", "__headers"]}),
+    ],
+    ids=["decoded", "raw", "decoded keys", "tombstones", "key bytes"],
+)
+def test_what_was_read_goes_to_a_topic_with_fewer_partitions(
+    *, broker: headwater.Broker, topic: str, method: str, headers: Any, value: str, options: dict[str, Any]
+) -> None:
+    copy = f"{topic}-copy"
+    with headwater.Admin(broker) as admin, headwater.Producer(broker) as producer:
+        admin.create_topic(copy, partitions=1, config={"retention.ms": "-1"})
+        for n in range(3):
+            is_tombstone = n == 1 and "__tombstone" in options.get("columns", ())
+            producer.produce(
+                topic, None if is_tombstone else value, key=f"{n}", partition=n, headers=headers, timestamp=n
+            )
+    send(broker, copy, getattr(headwater.Topic(topic, broker), method)(**options))
+    assert records(broker, copy) == records(broker, topic)
+
+
+DAYS = pd.to_datetime(["2026-03-01"])
+
+
+@pytest.mark.parametrize(
+    ("index", "fields"),
+    [
+        (pd.RangeIndex(1), {}),
+        (pd.Index([7]), {}),
+        (pd.RangeIndex(1, name="id"), {"id": 0}),
+        (pd.Index([1], name="n"), {}),
+        (pd.Index([2], name="n"), {"index": 2}),
+        (pd.Index(["a"]), {"index": "a"}),
+        (DAYS, {"index": "2026-03-01T00:00:00"}),
+        (DAYS.tz_localize("Asia/Tokyo"), {"index": "2026-02-28T15:00:00Z"}),
+        (pd.MultiIndex.from_arrays([["a"], [7], [0.5]], names=["x", None, None]), {"x": "a", "level_2": 0.5}),
+    ],
+)
+def test_an_index_is_sent_unless_it_numbers_the_rows(broker: Any, topic: str, index: Any, fields: Any) -> None:
+    send(broker, topic, pd.DataFrame({"n": [1]}, index=index))
+    assert json.loads(records(broker, topic)[0][2]) == {"n": 1, **fields}
+
+
+def test_an_index_and_a_uuid_can_be_parts_of_the_record(broker: headwater.Broker, topic: str) -> None:
+    key = uuid.UUID(int=255)
+    send(broker, topic, pd.DataFrame({"id": [key], "n": [1]}, index=DAYS), key="id", timestamp="index")
+    assert records(broker, topic) == [(1_772_323_200_000, str(key).encode(), b'{"n":1}', [])]

@@ -36,6 +36,14 @@ pub enum PlanError {
         /// The supported types.
         expected: &'static str,
     },
+    /// Convert the column to a plain type.
+    #[error("{}", self.explain())]
+    Extension {
+        /// The name of the column.
+        column: String,
+        /// The name of an extension type in it.
+        extension: String,
+    },
     /// Set the topic, or add a column for it.
     #[error("{}", self.explain())]
     NoTopic {
@@ -71,6 +79,10 @@ impl Explain for PlanError {
             Self::NoTopic { column, present } => {
                 format!("topic is None, and the data has no column `{column}`")
                     .with_hint(&format!("it has {}", listed(present)))
+            }
+            Self::Extension { column, extension } => {
+                format!("column `{column}` has the type `{extension}`, whose meaning a record cannot keep")
+                    .with_hint("convert it to strings, numbers, times, bytes, lists or structs")
             }
             Self::NoValue { present } => {
                 "no column is left for the value".with_hint(&format!("the data only has {}", listed(present)))
@@ -156,11 +168,13 @@ pub enum SendError<E> {
     /// The columns are not suitable: nothing was sent.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// The row cannot be converted to a record; the rows before it were sent.
+    /// The row cannot be converted to a record.
     #[error("{}", self.explain())]
     Row {
         /// The number of the row, starting with 0.
         row: u64,
+        /// The number of rows that were sent: those of the earlier batches of a stream.
+        sent: u64,
         /// The error.
         problem: RowProblem,
     },
@@ -186,8 +200,13 @@ impl<E> Explain for SendError<E> {
     fn explain(&self) -> Explanation {
         match self {
             Self::Plan(error) => error.explain(),
-            Self::Row { row, problem } => {
-                problem.explain().between(&format!("row {row}: "), &rows_before(*row))
+            Self::Row { row, sent, problem } => {
+                let sent = match sent {
+                    0 => rows_before(0),
+                    1 => " (the first row was sent)".to_owned(),
+                    rows => format!(" (the first {rows} rows were sent)"),
+                };
+                problem.explain().between(&format!("row {row}: "), &sent)
             }
             _ => self.to_string().into(),
         }

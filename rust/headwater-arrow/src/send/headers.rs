@@ -9,6 +9,7 @@ use headwater_client::RecordHeader;
 
 use super::bytes::{BytesColumn, is_bytes, is_text};
 use super::error::RowProblem;
+use crate::projection::header_fields;
 
 /// Headers of all rows: row `r` has the pairs `offsets[r]..offsets[r + 1]`.
 pub(super) struct HeadersColumn {
@@ -37,7 +38,8 @@ pub(super) fn is_headers(data_type: &DataType) -> bool {
 }
 
 fn is_pair(pair: &Field) -> bool {
-    let DataType::Struct(fields) = pair.data_type() else { return false };
+    // pandas gives the items the type `Null` if all lists are empty.
+    let DataType::Struct(fields) = pair.data_type() else { return pair.data_type().is_null() };
     let of = |name: &str| fields.iter().find(|field| field.name() == name).map(|field| field.data_type());
     of("key").is_some_and(is_text) && of("value").is_some_and(is_bytes)
 }
@@ -69,7 +71,10 @@ impl HeadersColumn {
         nulls: Option<NullBuffer>,
         pairs: &ArrayRef,
     ) -> Result<Self, ArrowError> {
-        let pairs = pairs.as_struct();
+        let Some(pairs) = pairs.as_struct_opt() else {
+            let absent = StructArray::new_null(header_fields(), pairs.len());
+            return Self::of(offsets, nulls, &absent, absent.column(0), absent.column(1));
+        };
         let of = |name: &str| {
             pairs
                 .column_by_name(name)

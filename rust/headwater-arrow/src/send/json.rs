@@ -27,6 +27,7 @@ use headwater_error::{Explain, Explanation};
 
 use super::bytes::{BytesColumn, has_duplicates, is_text};
 use super::error::RowProblem;
+use crate::retype::fields_inside;
 use crate::typed::compact_json;
 use crate::typed::encoding::{DAY, DAYS, is_json, nanos_of};
 
@@ -92,6 +93,30 @@ impl JsonColumn<'_> {
     pub(crate) fn rows(&self) -> Result<JsonRows<'_>, ArrowError> {
         let encoder = make_encoder(self.field, &self.array, &self.json.options)?;
         Ok(JsonRows { encoder, buffer: Vec::new(), first_error: &self.json.first_error })
+    }
+
+    /// Returns false if all rows can certainly be written. This is far quicker than writing them.
+    pub(super) fn may_fail(&self) -> bool {
+        may_fail(self.field, &self.array)
+    }
+}
+
+fn may_fail(field: &FieldRef, array: &ArrayRef) -> bool {
+    match array.data_type() {
+        _ if is_json(field) => true,
+        DataType::Map(..) => true,
+        DataType::Dictionary(..) => may_fail(field, array.as_any_dictionary().values()),
+        time if time.is_temporal() => arrow_cast::cast(array, &DataType::Int64).map_or(true, |counts| {
+            let counts = counts.as_primitive::<Int64Type>().iter().flatten();
+            let (least, most) =
+                counts.fold((0, 0), |(least, most), count| (count.min(least), count.max(most)));
+            !is_in_range(least, time) || !is_in_range(most, time)
+        }),
+        other => {
+            let data = array.to_data();
+            let mut children = fields_inside(other).into_iter().zip(data.child_data());
+            children.any(|(field, child)| may_fail(field, &make_array(child.clone())))
+        }
     }
 }
 

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Nothing is allocated per row: keys, values and headers are borrowed from the batch, and JSON is written into one
-//! reused buffer. The plan is checked before the first row. Errors of single rows (a null topic, a negative timestamp,
-//! a partition that does not exist) stop sending with an error that contains the row number; the rows before it have
-//! been sent.
+//! reused buffer. The types are checked first, and then the values, so a row that cannot become a record stops a
+//! table before its first record, and a stream before that row's batch. Only the sink can still reject a record, for
+//! example for its size.
 //!
 //! Deliberately absent: waiting, delivery reports and partitioners (see [`RecordSink`]), and casts of keys and values:
 //! the bytes in the topic must be exactly those of the data.
@@ -17,6 +17,7 @@ mod avro;
 mod bytes;
 mod error;
 mod headers;
+mod input;
 pub(crate) mod json;
 mod numbers;
 mod plan;
@@ -61,57 +62,114 @@ pub trait RecordSink {
     fn check(&mut self) -> Result<(), Self::Error>;
 }
 
-/// Sends every row of `data` as one record. Returns the number of records.
+/// Sends every row of a stream as one record. Returns the number of records.
 ///
 /// # Errors
-/// [`SendError::Plan`] before anything is sent. All other errors contain the number of the row, starting with 0: the
-/// rows before it were passed to the sink, that row and those after it were not.
+/// [`SendError::Plan`] before anything is sent, and [`SendError::Row`] before any row of its batch is sent. The other
+/// errors contain the number of the first row that was not passed to the sink, starting with 0.
 pub fn send<S: RecordSink>(
     data: impl RecordBatchReader,
     columns: &SendColumns,
     sink: &mut S,
 ) -> Result<u64, SendError<S::Error>> {
-    let plan = SendPlan::new(&data.schema(), columns)?;
-    let mut topics = match &columns.topic {
+    send_in_parts(data, 1, columns, sink)
+}
+
+/// Like [`send`], for data that is in memory: checks all batches before it sends the first.
+///
+/// # Errors
+/// As for [`send`].
+pub fn send_table<S: RecordSink>(
+    data: impl RecordBatchReader,
+    columns: &SendColumns,
+    sink: &mut S,
+) -> Result<u64, SendError<S::Error>> {
+    send_in_parts(data, usize::MAX, columns, sink)
+}
+
+/// Checks and then sends up to `batches_max` batches at a time.
+fn send_in_parts<S: RecordSink>(
+    mut data: impl RecordBatchReader,
+    batches_max: usize,
+    columns: &SendColumns,
+    sink: &mut S,
+) -> Result<u64, SendError<S::Error>> {
+    let schema = input::schema(&data.schema());
+    let plan = match SendPlan::new(&schema, columns) {
+        // The table of an empty topic has no fields.
+        Err(PlanError::NoValue { .. })
+            if data.all(|batch| batch.is_ok_and(|batch| batch.num_rows() == 0)) =>
+        {
+            return Ok(0);
+        }
+        plan => plan?,
+    };
+    let topics = match &columns.topic {
         Some(name) => Topics::One(sink.topic(name).map_err(|source| SendError::Sink { row: 0, source })?),
         None => Topics::named_by_rows(),
     };
-    let mut sent = 0;
-    for batch in data {
-        let batch = batch.map_err(|source| SendError::Data { row: sent, source })?;
-        send_batch(&plan, &batch, &mut topics, sink, &mut sent)?;
-        sink.check().map_err(|source| SendError::Sink { row: sent, source })?;
+    let mut sender = Sender { plan, topics, sink, sent: 0 };
+    loop {
+        let batches = data.by_ref().take(batches_max).map(|batch| input::batch(&batch?, &schema));
+        let batches = batches.collect::<Result<Vec<_>, _>>();
+        let batches = batches.map_err(|source| SendError::Data { row: sender.sent, source })?;
+        if batches.is_empty() {
+            return Ok(sender.sent);
+        }
+        for pass in [Pass::Check, Pass::Send] {
+            let mut first = sender.sent;
+            for batch in &batches {
+                sender.run(pass, batch, first)?;
+                first += batch.num_rows() as u64;
+            }
+        }
     }
-    Ok(sent)
 }
 
-fn send_batch<S: RecordSink>(
-    plan: &SendPlan,
-    batch: &RecordBatch,
-    topics: &mut Topics<S::Topic>,
-    sink: &mut S,
-    sent: &mut u64,
-) -> Result<(), SendError<S::Error>> {
-    let readers = plan.readers(batch).map_err(|source| SendError::Data { row: *sent, source })?;
-    let mut value = readers.value().map_err(|source| SendError::Data { row: *sent, source })?;
-    let mut headers: Vec<RecordHeader<'_>> = Vec::new();
-    for row in 0..batch.num_rows() {
-        if row % ROWS_BETWEEN_CHECKS == ROWS_BETWEEN_CHECKS - 1 {
-            sink.check().map_err(|source| SendError::Sink { row: *sent, source })?;
+/// What happens to the records of a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// They are built and dropped. Keeping them for the second pass would need memory for the whole table.
+    Check,
+    Send,
+}
+
+struct Sender<'a, S: RecordSink> {
+    plan: SendPlan,
+    topics: Topics<S::Topic>,
+    sink: &'a mut S,
+    sent: u64,
+}
+
+impl<S: RecordSink> Sender<'_, S> {
+    /// Builds the records of a batch whose first row has the number `first`.
+    fn run(&mut self, pass: Pass, batch: &RecordBatch, first: u64) -> Result<(), SendError<S::Error>> {
+        let Sender { plan, topics, sink, sent } = self;
+        let readers = plan.readers(batch).map_err(|source| SendError::Data { row: *sent, source })?;
+        let mut value = readers.value().map_err(|source| SendError::Data { row: *sent, source })?;
+        let needs_values = pass == Pass::Send || readers.value_may_fail();
+        let mut headers: Vec<RecordHeader<'_>> = Vec::new();
+        for (row, number) in (0..batch.num_rows()).zip(first..) {
+            if row % ROWS_BETWEEN_CHECKS == ROWS_BETWEEN_CHECKS - 1 {
+                sink.check().map_err(|source| SendError::Sink { row: *sent, source })?;
+            }
+            let wrong = |problem| SendError::Row { row: number, sent: *sent, problem };
+            let topic = topics.of(readers.topic(row), *sink).map_err(|error| error.at(number, *sent))?;
+            let name = readers.topic(row).unwrap_or(plan.only_topic.as_bytes());
+            readers.headers(row, &mut headers).map_err(wrong)?;
+            let record = ProduceRecord {
+                partition: readers.partition(row).map_err(wrong)?,
+                timestamp: readers.timestamp(row).map_err(wrong)?,
+                key: readers.key(row),
+                value: if needs_values { value.of(row, name).map_err(wrong)? } else { None },
+                headers: &headers,
+                token: None,
+            };
+            if pass == Pass::Send {
+                sink.send(topic, &record).map_err(|source| SendError::Sink { row: *sent, source })?;
+                *sent += 1;
+            }
         }
-        let wrong = |problem| SendError::Row { row: *sent, problem };
-        let topic = topics.of(readers.topic(row), sink).map_err(|error| error.at(*sent))?;
-        readers.headers(row, &mut headers).map_err(wrong)?;
-        let record = ProduceRecord {
-            partition: readers.partition(row).map_err(wrong)?,
-            timestamp: readers.timestamp(row).map_err(wrong)?,
-            key: readers.key(row),
-            value: value.of(row, readers.topic(row).unwrap_or(plan.only_topic.as_bytes())).map_err(wrong)?,
-            headers: &headers,
-            token: None,
-        };
-        sink.send(topic, &record).map_err(|source| SendError::Sink { row: *sent, source })?;
-        *sent += 1;
+        sink.check().map_err(|source| SendError::Sink { row: *sent, source })
     }
-    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use arrow_array::cast::AsArray;
 use arrow_array::{ArrayRef, RecordBatch, StructArray, new_empty_array};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use headwater_client::RecordHeader;
@@ -10,8 +11,10 @@ use super::avro::{self, AvroRows};
 use super::bytes::{BytesColumn, is_bytes, is_text};
 use super::error::{PlanError, RowProblem};
 use super::headers::{HeadersColumn, is_headers};
+use super::input::{index_level, unknown_extension};
 use super::json::{Json, JsonColumn, JsonRows};
 use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestamp};
+use crate::projection::{KEY_BYTES, TOMBSTONE};
 use crate::typed::field_of_column;
 use crate::{Column, Schemas};
 
@@ -29,16 +32,17 @@ pub enum ValueFormat {
 
 /// Which columns are used for what. `None` means that there is none, except for `topic` and `value`.
 ///
-/// Without `value`, the data is a decoded table. Its columns `__key`, `__headers`, `__timestamp` and `__partition` are
-/// then the defaults, and no column of the record becomes a field.
+/// Without `value`, the columns `__key`, `__headers` and `__timestamp` of a scan are the defaults, `__tombstone` marks
+/// null values, and no column of the record becomes a field. A table with only the columns of records is sent as these
+/// records. The partition has no default, because it belongs to the topic that was read.
 #[derive(Clone, Debug, Default)]
 pub struct SendColumns {
     /// The topic; `None`: each row's topic is in the column `__topic`, or with `value` also in `topic`.
     pub topic: Option<String>,
     /// The key column: bytes or strings.
     pub key: Option<String>,
-    /// The value column; `None`: all columns without another role become one JSON object per row, except unnamed
-    /// pandas indexes.
+    /// The value column; `None`: all columns without another role become one JSON object per row, except the row
+    /// numbers of pandas.
     pub value: Option<String>,
     /// How the value is encoded.
     pub value_format: ValueFormat,
@@ -52,21 +56,30 @@ pub struct SendColumns {
 
 impl SendColumns {
     fn with_defaults(&self, schema: &Schema) -> SendColumns {
+        let fields = schema.fields().iter().filter(|field| index_level(schema, field).is_none());
+        let names = || fields.clone().map(|field| field.name().as_str());
+        let keeps_bytes = matches!(self.value_format, ValueFormat::ByType);
+        let is_raw = keeps_bytes && names().eq(Column::ALL.map(Column::name));
+        let has_fields = !is_raw && names().any(|name| Column::from_prefixed_name(name).is_none());
         let or_default = |given: &Option<String>, column: Column| {
-            let name = column.prefixed_name();
+            let name = match column {
+                _ if is_raw => column.name(),
+                // A decoded key does not say how it was encoded.
+                Column::Key if schema.fields().find(KEY_BYTES).is_some() => KEY_BYTES,
+                _ => column.prefixed_name(),
+            };
             let is_default = self.value.is_none() && schema.fields().find(name).is_some();
             given.clone().or_else(|| is_default.then(|| name.to_owned()))
         };
         SendColumns {
+            value: if keeps_bytes && !has_fields {
+                or_default(&self.value, Column::Value)
+            } else {
+                self.value.clone()
+            },
             key: or_default(&self.key, Column::Key),
             headers: or_default(&self.headers, Column::Headers),
             timestamp: or_default(&self.timestamp, Column::Timestamp),
-            // Another key belongs into another partition.
-            partition: if self.key.is_some() {
-                self.partition.clone()
-            } else {
-                or_default(&self.partition, Column::Partition)
-            },
             ..self.clone()
         }
     }
@@ -93,6 +106,7 @@ pub(super) struct SendPlan {
     headers: Option<SourceColumn>,
     partition: Option<SourceColumn>,
     timestamp: Option<SourceColumn>,
+    tombstone: Option<SourceColumn>,
     json: Json,
     format: ValueFormat,
     /// The topic of all rows; empty if a column names it.
@@ -100,6 +114,7 @@ pub(super) struct SendPlan {
 }
 
 const BYTES: &str = "a string or binary type";
+const UNDECODED: &str = "a string or binary type, or the column `__key_bytes` beside it";
 
 impl SendPlan {
     pub(super) fn new(schema: &Schema, columns: &SendColumns) -> Result<Self, PlanError> {
@@ -119,13 +134,17 @@ impl SendPlan {
             }
             None => Some(find_column(schema, "topic", column, is_text, "a string type")?),
         };
-        let key = of("key", &columns.key, is_bytes, BYTES)?;
+        let is_decoded_key = columns.key.as_deref() == Some(Column::Key.prefixed_name());
+        let key = of("key", &columns.key, is_bytes, if is_decoded_key { UNDECODED } else { BYTES })?;
         let headers = "list<struct<key: string, value: binary>> or map<string, binary>";
         let headers = of("headers", &columns.headers, is_headers, headers)?;
         let partition = of("partition", &columns.partition, is_partition, "an integer type")?;
         let moment = "a timestamp type, or int64 (milliseconds since the epoch)";
         let timestamp = of("timestamp", &columns.timestamp, is_timestamp, moment)?;
-        let used: Vec<usize> = [&topic, &key, &headers, &partition, &timestamp]
+        let tombstone = schema.fields().find(TOMBSTONE).filter(|_| columns.value.is_none());
+        let tombstone = tombstone.map(|(_, field)| field.name().clone());
+        let tombstone = of("value", &tombstone, |found| *found == DataType::Boolean, "a boolean type")?;
+        let used: Vec<usize> = [&topic, &key, &headers, &partition, &timestamp, &tombstone]
             .into_iter()
             .flatten()
             .map(|at| at.index)
@@ -138,7 +157,7 @@ impl SendPlan {
             avro::check(&new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
         }
         let (format, only_topic) = (columns.value_format.clone(), columns.topic.clone().unwrap_or_default());
-        Ok(Self { topic, key, value, headers, partition, timestamp, json, format, only_topic })
+        Ok(Self { topic, key, value, headers, partition, timestamp, tombstone, json, format, only_topic })
     }
 
     /// Returns the column readers for one batch.
@@ -174,7 +193,11 @@ impl SendPlan {
                     return Err(ArrowError::SchemaError("the value is not a struct".into()));
                 };
                 let columns = indices.iter().map(|index| Arc::clone(batch.column(*index))).collect();
-                let rows = StructArray::try_new_with_length(fields.clone(), columns, None, batch.num_rows())?;
+                let nulls = self.tombstone.as_ref().map(|at| {
+                    batch.column(at.index).as_boolean().iter().map(|is_null| is_null != Some(true)).collect()
+                });
+                let rows =
+                    StructArray::try_new_with_length(fields.clone(), columns, nulls, batch.num_rows())?;
                 encoded(field, Arc::new(rows))
             }
         })
@@ -206,7 +229,7 @@ fn value_plan(
         let field = schema.field(*index);
         !used.contains(index)
             && Column::from_prefixed_name(field.name()).is_none()
-            && !is_unnamed_index(schema, field)
+            && index_level(schema, field).is_none()
     };
     let indices: Vec<usize> = (0..schema.fields().len()).filter(is_sent).collect();
     if indices.is_empty() {
@@ -227,12 +250,6 @@ fn value_plan(
     Ok(ValuePlan::Object(indices, Arc::new(Field::new_struct("", Vec::from_iter(unescaped), false))))
 }
 
-/// Returns whether the column is an index without a name, which pandas adds to the columns of a DataFrame.
-fn is_unnamed_index(schema: &Schema, field: &Field) -> bool {
-    let level = field.name().strip_prefix("__index_level_").and_then(|rest| rest.strip_suffix("__"));
-    schema.metadata().contains_key("pandas") && level.is_some_and(|level| level.parse::<usize>().is_ok())
-}
-
 fn find_column(
     schema: &Schema,
     role: &'static str,
@@ -246,6 +263,9 @@ fn find_column(
     };
     if found.next().is_some() {
         return Err(PlanError::Ambiguous { role, column: name.into() });
+    }
+    if let Some(extension) = unknown_extension(field) {
+        return Err(PlanError::Extension { column: name.into(), extension: extension.into() });
     }
     if !fits(field.data_type()) {
         let found = field.data_type().clone();
@@ -302,6 +322,15 @@ impl Readers<'_> {
         into: &mut Vec<RecordHeader<'a>>,
     ) -> Result<(), RowProblem> {
         self.headers.as_ref().map_or(Ok(()), |(column, name)| column.fill(row, name, into))
+    }
+
+    /// Returns false if all values can certainly be written. In Avro, that depends on the registered schemas.
+    pub(super) fn value_may_fail(&self) -> bool {
+        match &self.value {
+            ValueColumn::Bytes(_) => false,
+            ValueColumn::Json(column) => column.may_fail(),
+            ValueColumn::Avro(..) => true,
+        }
     }
 
     /// Returns the reader of the values. It is separate from the others because it needs a mutable buffer for JSON.

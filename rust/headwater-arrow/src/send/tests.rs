@@ -145,7 +145,7 @@ fn every_role_over_several_batches() {
     let second = || Sent { topic: "t".into(), value: named("w"), ..Sent::default() };
     assert_eq!(sink.sent, [second(), first, second()]);
     assert_eq!(sink.looked_up, ["t"], "once, whatever the number of rows");
-    assert_eq!(sink.checks, 3, "after each batch");
+    assert_eq!(sink.checks, 6, "after each batch, in both passes");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn long_batches_can_be_interrupted() {
     let rows = batch([("v", Arc::new(Int64Array::from_iter_values(0..10_000)) as ArrayRef)]);
     let mut sink = Memory::default();
     send_all(&[rows], &columns(), &mut sink).unwrap();
-    assert_eq!(sink.checks, 3);
+    assert_eq!(sink.checks, 6);
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn nulls_are_omitted_from_objects_but_not_from_lists() {
 }
 
 #[test]
-fn only_named_pandas_indexes_are_sent() {
+fn the_row_numbers_of_pandas_are_not_sent() {
     let number = || Arc::new(Int32Array::from(vec![1])) as ArrayRef;
     let rows = batch([("x", number()), ("__index_level_0__", number()), ("id", number())]);
     let schema = rows.schema().as_ref().clone().with_metadata([("pandas", "{}")]);
@@ -269,15 +269,15 @@ fn a_single_value_may_be_null() {
 fn problem(rows: RecordBatch, roles: SendColumns) -> RowProblem {
     let mut sink = Memory::default();
     let failed = send_all(&[rows], &roles, &mut sink);
-    assert_eq!(sink.sent.len(), 1, "{failed:?}");
+    assert_eq!(sink.sent, [], "{failed:?}");
     match failed {
-        Err(SendError::Row { row: 1, problem }) => problem,
+        Err(SendError::Row { row: 1, sent: 0, problem }) => problem,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn an_invalid_row_stops_sending() {
+fn an_invalid_row_is_found_before_its_batch_is_sent() {
     let v = || ("v", strings([Some("a"), Some("b")]));
     let partitions: [ArrayRef; 3] = [
         Arc::new(Int64Array::from(vec![0, i64::from(i32::MAX) + 1])),

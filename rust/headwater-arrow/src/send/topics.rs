@@ -18,10 +18,10 @@ pub(super) enum NoTopic<E> {
 }
 
 impl<E> NoTopic<E> {
-    pub(super) fn at(self, row: u64) -> SendError<E> {
+    pub(super) fn at(self, row: u64, sent: u64) -> SendError<E> {
         match self {
-            Self::Row(problem) => SendError::Row { row, problem },
-            Self::Sink(source) => SendError::Sink { row, source },
+            Self::Row(problem) => SendError::Row { row, sent, problem },
+            Self::Sink(source) => SendError::Sink { row: sent, source },
         }
     }
 }

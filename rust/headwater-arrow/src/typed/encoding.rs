@@ -83,6 +83,20 @@ pub(crate) fn json_field(name: &str) -> Field {
     Field::new(name, DataType::Utf8, true).with_metadata(HashMap::from(metadata))
 }
 
+/// Returns the usual text of a UUID; `None` unless it has 16 bytes.
+pub(crate) fn uuid_text(bytes: &[u8]) -> Option<String> {
+    let mut text = format!("{:032x}", u128::from_be_bytes(bytes.try_into().ok()?));
+    [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
+    Some(text)
+}
+
+/// Reverses [`uuid_text`], also for upper case.
+pub(crate) fn uuid_bytes(text: &[u8]) -> Option<[u8; 16]> {
+    let text = str::from_utf8(text).ok()?;
+    let bytes = u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes();
+    uuid_text(&bytes)?.eq_ignore_ascii_case(text).then_some(bytes)
+}
+
 /// Declares the unit of a timestamp field, so that it stays if the type changes. Microseconds are the unit of a plain
 /// `timestamp`, so they declare nothing.
 pub(super) fn with_unit(field: Field) -> Field {

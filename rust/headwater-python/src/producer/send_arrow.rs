@@ -8,7 +8,7 @@ use std::time::Duration;
 use arrow_schema::ArrowError;
 use headwater_arrow::Schemas;
 use headwater_arrow::send::{
-    PlanError, RecordSink, RowProblem, SendColumns, SendError, ValueFormat, rows_before, send,
+    PlanError, RecordSink, RowProblem, SendColumns, SendError, ValueFormat, rows_before, send, send_table,
 };
 use headwater_client::{ClientError, ProduceError, ProduceRecord, Producer, TopicHandle};
 use headwater_env::Env;
@@ -80,11 +80,15 @@ fn send_rows(
     columns: &SendColumns,
 ) -> PyResult<u64> {
     let py = data.py();
-    let reader = capsule::reader(data)?;
+    let (data, is_in_memory): (Bound<'_, PyAny>, bool) =
+        py.import("headwater._frames")?.call_method1("to_send", (data,))?.extract()?;
+    let reader = capsule::reader(&data)?;
     let env = env()?;
     let attached = env.now();
     let mut sink = Sink { producer, caller, env, attached };
-    let sent = without_gil(py, || send(reader, columns, &mut sink));
+    let sent = without_gil(py, || {
+        if is_in_memory { send_table(reader, columns, &mut sink) } else { send(reader, columns, &mut sink) }
+    });
     sent.map_err(|error| {
         let message = error.explain();
         match error {

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::encode::{encoder, plain};
 use crate::send::bytes::{is_bytes, is_text};
+use crate::send::input::is_uuid;
 use crate::typed::formats::{Logical, avro_logical};
 
 /// Returns the schema for a column, as the version that follows `latest`. The error says why there is none.
@@ -133,7 +134,10 @@ fn nullable(field: &Field, array: &ArrayRef, path: &str, earlier: Earlier<'_>) -
             (ty.kind == Kind::Null || field.is_nullable() && array.logical_null_count() > 0, earlier)
         }
     };
-    let ty = type_of(array, path, earlier)?;
+    let mut ty = type_of(array, path, earlier)?;
+    if ty == "string" && is_uuid(field) {
+        ty = json!({"type": "string", "logicalType": "uuid"});
+    }
     Ok(if is_nullable && ty != "null" { json!(["null", ty]) } else { ty })
 }
 

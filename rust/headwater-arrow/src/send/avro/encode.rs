@@ -11,7 +11,7 @@ use headwater_schema::avro::{Definition, Field, Kind, Schema, Type};
 use serde_json::Value;
 
 use crate::send::bytes::{BytesColumn, has_duplicates, is_bytes, is_text};
-use crate::typed::encoding::{DAY, DAYS, nanos_of};
+use crate::typed::encoding::{DAY, DAYS, nanos_of, uuid_bytes};
 use crate::typed::formats::avro_values::{Defaults, write_bytes, write_long};
 use crate::typed::formats::{Logical, avro_logical, branch_names};
 
@@ -120,6 +120,11 @@ impl Encoders<'_> {
                 decimals(array, precision, scale, size)
             }
             (Kind::String, None, own) if is_text(own) => bytes(array, None),
+            (_, Some(Logical::Uuid), own)
+                if is_text(own) && (ty.kind == Kind::String || size == Some(16)) =>
+            {
+                uuids(array, is_binary)
+            }
             (_, None | Some(Logical::Uuid), own) if is_binary && is_bytes(own) && !is_text(own) => {
                 bytes(array, size)
             }
@@ -324,6 +329,21 @@ fn bytes(array: &ArrayRef, size: Option<usize>) -> Encoder {
             size.is_none_or(|size| size == value.len()),
             "the value has another length than its `fixed` type",
         )
+    })
+}
+
+/// Encodes the text of UUIDs as a string, or as a `fixed` of 16 bytes.
+fn uuids(array: &ArrayRef, is_fixed: bool) -> Encoder {
+    let values = bytes_of(array)?;
+    with(move |row, out| {
+        let text = values.get(row).unwrap_or_default();
+        let bytes = uuid_bytes(text).ok_or("the value is not a UUID")?;
+        if is_fixed {
+            out.extend(bytes)
+        } else {
+            write_bytes(text, out)
+        }
+        Ok(())
     })
 }
 

@@ -7,7 +7,7 @@ use chrono::{NaiveDate, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::Datum;
-use crate::typed::encoding::{DAYS, SECOND, nanos_of, unscaled};
+use crate::typed::encoding::{DAYS, SECOND, nanos_of, unscaled, uuid_text};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 /// The most digits of Arrow's `decimal256`.
@@ -177,11 +177,7 @@ impl Logical {
                 Datum::Text(std::mem::take(text))
             }
             (Logical::Decimal { precision, scale }, Datum::Bytes(bytes)) => decimal(bytes, precision, scale)?,
-            (Logical::Uuid, Datum::Bytes(bytes)) => {
-                let mut text = format!("{:032x}", u128::from_be_bytes((**bytes).try_into().ok()?));
-                [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
-                Datum::Text(text.into())
-            }
+            (Logical::Uuid, Datum::Bytes(bytes)) => Datum::Text(uuid_text(bytes)?.into()),
             (Logical::Sql(_), same) => std::mem::take(same),
             (Logical::Entries, Datum::List(entries)) => {
                 let pairs = entries.iter_mut().map(|entry| match entry.take("key") {
