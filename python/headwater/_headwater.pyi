@@ -1245,8 +1245,8 @@ class InferredSchema:
     """Fields and their types, from `infer_schema`, `Scan.value_schema` or `Scan.key_schema`. It can be pickled.
 
     Pass it as `value_schema`, or to anything that reads Arrow schemas, such as `pyarrow.schema`. As a
-    `value_schema` it remains a guess: a value that does not fit, for example because it has a new field, is bad.
-    `str()` returns it as a DDL string; pass that to read just these fields and ignore others.
+    `value_schema` it remains a guess: a value that would have changed a type is bad, and a new field is left out with
+    one `RuntimeWarning`. `str()` returns it as a DDL string; pass that to read just these fields and ignore others.
     """
     @property
     def names(self) -> list[str]:

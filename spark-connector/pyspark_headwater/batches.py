@@ -5,13 +5,14 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import lru_cache
 from itertools import groupby
 from typing import Any
 
 import pyarrow as pa
 
 from pyspark_headwater.cluster import plan_of
-from pyspark_headwater.errors import SourceError, import_headwater, without_traceback
+from pyspark_headwater.errors import SourceError, import_headwater, warn, without_traceback
 from pyspark_headwater.loss import report_loss, report_losses
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.planning import OffsetRange, Task
@@ -93,19 +94,26 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
     # The records of a recreated topic belong to the next batch.
     if all(loss.kind != "recreated" for loss in plan.losses):
         batches = plan.batches()
-        while (rows := _next(batches, read)) is not None:
+        while (rows := _next(batches, layout, read)) is not None:
             yield rows
 
 
-def _next(batches: Iterator[Any], read: ReadOptions) -> Any:
+def _next(batches: Iterator[Any], layout: Layout, read: ReadOptions) -> Any:
     """Returns the next batch or None, after reporting the records that were skipped on the way."""
     category = import_headwater().DataLossWarning
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", category)
+        warnings.simplefilter("always", RuntimeWarning)
         rows = next(batches, None)
     for each in caught:
         if each.category is category:
             report_loss(str(each.message), read)
         else:
-            warnings.warn(each.message, stacklevel=1)
+            _warn_once(layout.plan_id, str(each.message))
     return rows
+
+
+@lru_cache(maxsize=4096)
+def _warn_once(_plan_id: object, message: str) -> None:
+    """Each task would repeat the warnings of the decoder, so a worker remembers those of its queries."""
+    warn(message)

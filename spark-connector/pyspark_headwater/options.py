@@ -326,8 +326,8 @@ OPTIONS = (
         Use.READ,
         "inferred",
         "The fields of the values, such as `carrier string, delay long`. Without it and without `.schema(…)`, they are "
-        "inferred from the registered schemas and the records of all topics at `load()`. A later value that does "
-        "not fit the inferred fields, for example because it has a new one, is bad. For records without a registry: "
+        "inferred from the registered schemas and the records of all topics at `load()`. A later field is left "
+        "out, with a warning. For records without a registry: "
         "the text of an `.avsc` or `.proto` file, or its path on all machines.",
         Relation.ADDED,
     ),

@@ -43,9 +43,10 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 | `__schema_id` | int | the id of the value's schema |
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
 
-Inferred columns are fixed at `load()`. A later key or value with a new field is a bad record, and a second record type
-stops a query without `__type`. Call `load()` again, or restart the stream, to get the new columns. If you have
-chosen the fields, a second record type causes a warning in the standard error of the executor.
+Inferred columns are fixed at `load()`. A query leaves out a later field of the values, and each Python worker reports
+it once in the standard error of its executor. Call `load()` again, or restart the stream, to get the new columns. A
+value that needs another type is a bad record, and so is a key with a new field. A second record type stops a query
+without `__type`, or causes a warning if you have chosen the fields.
 
 Writes use the columns `value` (string or binary, required), `key` (string or binary), `topic` (string), `partition`
 (int) and `headers`, and ignore other columns. With `valueFormat`, these roles belong to `__key`, `__topic` and

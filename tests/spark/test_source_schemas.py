@@ -143,3 +143,17 @@ def test_a_field_with_the_name_of_an_optional_column(shop: Shop) -> None:
     frame = shop.load(includeColumns="__type")
     for read in (frame, shop.load(frame.schema)):
         assert read.rows("__type_", "__type") == [("own", None)]
+
+
+@pytest.mark.parametrize("value_format", ["avro", "json"])
+def test_a_new_field_is_reported_once(shop: Shop, capsys: pytest.CaptureFixture[str], value_format: str) -> None:
+    def send(**value: int) -> None:
+        shop.send("a", shop.avro("a-value", **value) if value_format == "avro" else json.dumps(value))
+
+    send(n=1)
+    frame = shop.load()
+    send(n=2, coupon=7)
+    for _ in range(2):
+        assert frame.rows("n") == [(1,), (2,)]
+    assert capsys.readouterr().err.count("WARN headwater: the new field `coupon` is left out") == 1
+    assert shop.load().rows("coupon") == [(None,), (7,)]

@@ -348,23 +348,25 @@ def test_inference_matches_read_json(spark: SparkSession, read: Read, bootstrap:
 
 
 @pytest.mark.every_spark
-def test_a_stream_reports_what_its_inferred_schema_cannot_hold(
+def test_a_stream_continues_after_a_new_field_and_reports_another_type(
     spark: SparkSession, bootstrap: str, topic: str, tmp_path: Path
 ) -> None:
     class Inferring(Stream):
         def source(self, **options: str) -> DataFrame:
             frame = self.spark.readStream.format("headwater").options(**self.options, **options).load()
-            produce(bootstrap, topic, [json.dumps({f"new_{len(options)}": 1})])
+            produce(bootstrap, topic, ['{"delay": 99, "new": 1}', '{"delay": "late"}'][: 1 + len(options)])
             return frame
 
     options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "startingOffsets": "earliest"}
     stream = Inferring(spark, tmp_path, options | {"valueFormat": "json"})
-    with pytest.raises(StreamingQueryException, match="offset 9 is bad: field `new_0` is not in the inferred schema"):
-        stream.run()
+    stream.run()
+    assert stream.rows().where("delay = 99").count() == 1
+    with pytest.raises(StreamingQueryException, match="offset 11 is bad: field `delay`: expected long"):
+        stream.run(valueSample="9")
     stream.run(badRows="column", valueSample="9")
     kept = stream.rows().where("__value_error is not null").selectExpr("string(__value_raw)").collect()
     # Spark 4.0 only repeats the failed batch; later versions also read the record of the second run.
-    assert min(row[0] for row in kept) == '{"new_0": 1}'
+    assert min(row[0] for row in kept) == '{"delay": "late"}'
 
 
 def test_the_option_declares_units_and_encodings(read: Read, bootstrap: str, topic: str) -> None:

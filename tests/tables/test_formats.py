@@ -66,12 +66,22 @@ def test_versions_become_one_table(target, orders):
     assert [pa.table(poll).to_pylist() for poll in polls] == [ORDERS[:1], ORDERS[1:]]
 
 
-def test_a_version_that_inference_has_not_seen_is_bad(broker, registry, topic):
+def test_a_version_that_inference_has_not_seen_is_bad_if_it_widens_a_type(broker, registry, topic):
     send(broker, topic, ORDERS[0], value_serializer=AvroSerializer(registry, json.dumps(FIRST)))
     schema = pickle.loads(pickle.dumps(headwater.infer_schema(topic, broker, value_format="avro")))
     send(broker, topic, ORDERS[1], value_serializer=AvroSerializer(registry, json.dumps(SECOND)))
-    with pytest.raises(pa.ArrowException, match="offset 1 is bad: field `to` is not in the inferred schema"):
+    with pytest.raises(pa.ArrowException, match="offset 1 is bad: field `id`: expected int, got long"):
         rows(topic, broker, value_format="avro", value_schema=schema)
+
+
+def test_a_new_nested_field_of_a_version_is_left_out(broker, topic):
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table({"to": [[{"city": "Oslo"}]]}), value_format="avro")
+        producer.flush()
+        schema = headwater.infer_schema(topic, broker, value_format="avro")
+        producer.send_arrow(topic, pa.table({"to": [[{"zip": 1, "city": "Oslo"}]]}), value_format="avro")
+    with pytest.warns(RuntimeWarning, match="the new field `to.zip` is left out"):
+        assert rows(topic, broker, value_format="avro", value_schema=schema) == [{"to": [{"city": "Oslo"}]}] * 2
 
 
 def test_an_export_widens_its_earlier_rows(broker, registry, topic, tmp_path):

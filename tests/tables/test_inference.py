@@ -38,12 +38,22 @@ def test_a_late_surprise(broker: headwater.Broker, topic: str) -> None:
     fill(broker, topic, [late])
     table = broker.topics[topic].to_arrow
     assert table(**JSON).to_pylist()[-1] == late
-    for options in ({"sample": 1_000}, {"value_schema": guess}):
-        with pytest.raises(headwater.CorruptRecordError, match=f"offset 1500 is bad: {problem}"):
-            table(**JSON, **options)
-        kept = table(**JSON, **options, bad_rows="column")
-        assert kept["__value_error"].drop_null().to_pylist() == [problem]
-        assert [json.loads(raw) for raw in kept["__value_raw"].drop_null().to_pylist()] == [late]
+    with pytest.raises(headwater.CorruptRecordError, match=f"offset 1500 is bad: {problem}"):
+        table(**JSON, sample=1_000)
+    kept = table(**JSON, sample=1_000, bad_rows="column")
+    assert kept["__value_error"].drop_null().to_pylist() == [problem]
+    assert [json.loads(raw) for raw in kept["__value_raw"].drop_null().to_pylist()] == [late]
+    with pytest.warns(RuntimeWarning, match="the new field `coupon` is left out"):
+        assert table(**JSON, value_schema=guess).to_pylist()[-1] == {"id": 2}
+
+
+def test_a_consumer_reports_a_new_field_once(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, [{"id": 0}])
+    guess = headwater.infer_schema(topic, broker)
+    fill(broker, topic, [{"id": n, "coupon": "A"} for n in (1, 2)])
+    with headwater.Consumer(broker, topic) as consumer, pytest.warns(RuntimeWarning, match="`coupon`") as caught:
+        polls = [consumer.poll_arrow(max_records=1, value_schema=guess, **JSON) for _ in range(3)]
+    assert ([pa.table(poll).to_pylist() for poll in polls], len(caught)) == ([[{"id": n}] for n in range(3)], 1)
 
 
 def test_a_table_equals_that_of_duckdb(broker: headwater.Broker, target: Target, topic: str, tmp_path: Path) -> None:

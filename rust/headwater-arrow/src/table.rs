@@ -24,7 +24,7 @@ pub struct TableOptions {
 pub enum FieldSource {
     /// The user has chosen them. Other fields are ignored.
     Chosen(ValueSchema),
-    /// They were inferred from other records. Values that do not fit are bad.
+    /// They were inferred from other records. Values that do not fit are bad, and new fields cause a warning.
     Inferred(Arc<Inferred>),
     /// They must be inferred from the records.
     Records {
@@ -77,7 +77,9 @@ impl TableOptions {
         let values = match &self.fields {
             None => None,
             Some(FieldSource::Chosen(schema)) => Some(schema.clone()),
-            Some(FieldSource::Inferred(before)) => Some(before.schema(Coverage::Sample)),
+            Some(FieldSource::Inferred(before)) => {
+                Some(before.schema(Coverage::Sample).allowing_new_fields())
+            }
             Some(FieldSource::Records { .. }) => Some(inferred.schema(coverage)),
         };
         let key = self

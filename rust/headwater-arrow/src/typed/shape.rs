@@ -37,7 +37,7 @@ use super::numbers::{Numbers, not_finite};
 use super::primitives::date;
 use super::row::Problems;
 use super::time_zone::Zone;
-use super::type_names;
+use super::{Warnings, type_names};
 
 /// Values nested more deeply than this stay JSON text.
 pub(super) const DEPTH_MAX: usize = 32;
@@ -102,9 +102,19 @@ pub(super) struct Comparison {
     /// its fields follow. The keys of a map have their hash as the index.
     pub(super) found: Vec<(usize, usize)>,
     scratch: String,
+    /// Where to report the fields in which inference has seen no values. Without it, they are problems.
+    new_fields: Option<Warnings>,
+    /// The names of the enclosing fields, each after a dot. Only for `new_fields`.
+    path: String,
 }
 
 impl Comparison {
+    /// Creates a comparison for the records that a guard checks.
+    pub(super) fn new(guard: Option<&Guard>, warnings: &Warnings) -> Comparison {
+        let new_fields = guard.filter(|guard| guard.allows_new_fields).map(|_| warnings.clone());
+        Comparison { new_fields, ..Comparison::default() }
+    }
+
     fn clear(&mut self) {
         self.problems.clear();
         self.misfits.clear();
@@ -124,10 +134,15 @@ impl Comparison {
         Some(kept)
     }
 
-    /// Compares the next value with the shape of its field.
-    fn field(&mut self, name: &str, shape: &Shape, json: &mut Json<'_>) -> Result<(), Malformed> {
-        let (known, enclosing, start) = (self.problems.len(), self.misfits.len(), json.position());
+    /// Compares the value of a known field.
+    fn compare_field(&mut self, name: &str, shape: &Shape, json: &mut Json<'_>) -> Result<(), Malformed> {
+        let (known, parent) = (self.problems.len(), self.path.len());
+        let (enclosing, start) = (self.misfits.len(), json.position());
+        if self.new_fields.is_some() {
+            self.path.extend([".", name]);
+        }
         let misfit = shape.compare(json, self);
+        self.path.truncate(parent);
         self.problems.add_parent(known, name);
         if let Some(reason) = misfit? {
             self.problems.add(name, format!(": {reason}"));
@@ -135,6 +150,18 @@ impl Comparison {
             self.misfits.push(start..json.position());
         }
         Ok(())
+    }
+
+    fn add_unknown(&mut self, name: Text<'_>) {
+        let Some(warnings) = &self.new_fields else { return self.problems.add_unknown(name) };
+        // A name that no column can have is not just new.
+        let Some(text) = name.resolve().ok().filter(|text| !text.contains('\0')) else {
+            return self.problems.add_unknown(name);
+        };
+        let parent = self.path.len();
+        self.path.extend([".", &text]);
+        warnings.add_new_field(&self.path[1..], false);
+        self.path.truncate(parent);
     }
 
     /// Notes if a name occurs twice in the object whose fields begin at `start` in `found`.
@@ -222,12 +249,12 @@ impl Objects {
                 guess = index + 1;
                 result.found.push((index, json.position()));
                 if !shape.skip_usual(json) {
-                    result.field(name, shape, json)?;
+                    result.compare_field(name, shape, json)?;
                 }
             } else {
                 result.is_new = true;
                 if !matches!(json.value()?, Value::Word(b"null")) && !is_partial {
-                    result.problems.add_unknown(name);
+                    result.add_unknown(name);
                 }
             }
             more = json.more_fields()?;
@@ -430,6 +457,12 @@ impl Shape {
                 result.scratch.clear();
                 return json.copy_to(&mut result.scratch).map(|()| None);
             }
+            _ if let Some(warnings) = result.new_fields.as_ref().filter(|_| self.is_empty()) => {
+                if !is_empty_value(&json.value()?) {
+                    warnings.add_new_field(&result.path[1..], true);
+                }
+                return Ok(None);
+            }
             Shape::Object(fields) if json.at_object() => {
                 return fields.compare_nested(json, result).map(|_| None);
             }
@@ -506,6 +539,44 @@ impl Shape {
         matches!(self, Shape::Json | Shape::List(_) | Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_))
     }
 
+    /// Returns whether only nulls and `{}` were seen, so that the column has the text of any value.
+    fn is_empty(&self) -> bool {
+        match self {
+            Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => fields.0.is_empty(),
+            other => *other == Shape::Null,
+        }
+    }
+
+    /// Returns the shape without the fields that `known` lacks, and reports these. `path` leads to the shape.
+    fn without_new_fields(&self, known: Option<&Shape>, path: &str, warnings: &Warnings) -> Shape {
+        let inside = |item: &Shape, known| Box::new(item.without_new_fields(Some(known), path, warnings));
+        match (self, known) {
+            (Shape::Null, _) => Shape::Null,
+            (_, None) => {
+                warnings.add_new_field(path, false);
+                Shape::Null
+            }
+            (_, Some(known)) if known.is_empty() && !self.is_empty() => {
+                warnings.add_new_field(path, true);
+                Shape::Null
+            }
+            (Shape::List(item), Some(Shape::List(known))) => Shape::List(inside(item, known)),
+            (Shape::Map(item), Some(Shape::Map(known))) => Shape::Map(inside(item, known)),
+            (
+                Shape::Object(own),
+                Some(Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. })),
+            ) => {
+                let kept = own.0.iter().filter_map(|(name, shape)| {
+                    let known = fields.0.get(name);
+                    let shape = shape.without_new_fields(known, &format!("{path}.{name}"), warnings);
+                    known.map(|_| (name.clone(), shape))
+                });
+                Shape::Object(Objects(kept.collect()))
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// Returns the shape itself, or that of the innermost elements of lists.
     fn element(&self) -> &Shape {
         match self {
@@ -573,6 +644,12 @@ impl Shape {
     }
 }
 
+/// Returns whether a value is `null` or `{}`.
+fn is_empty_value(value: &Value<'_>) -> bool {
+    matches!(value.source(), b"null")
+        || matches!(value.source(), [b'{', inside @ .., b'}'] if inside.trim_ascii().is_empty())
+}
+
 /// The check that an inferred schema holds a value that the inference has not seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Guard {
@@ -583,13 +660,15 @@ pub(crate) struct Guard {
     pub(super) allowed: Option<Arc<Objects>>,
     /// Whether these are the columns of a table, which also take the values of another declared type that fit them.
     pub(super) is_table: bool,
+    /// Whether a field in which inference has seen no values only causes a warning.
+    pub(super) allows_new_fields: bool,
 }
 
 impl Guard {
     pub(super) fn new(fields: Objects, is_strict: bool) -> Guard {
         let fields = Arc::new(fields);
         let allowed = is_strict.then(|| Arc::clone(&fields));
-        Guard { fields, is_partial: false, allowed, is_table: false }
+        Guard { fields, is_partial: false, allowed, is_table: false, allows_new_fields: false }
     }
 
     /// Returns the shape of a table's column.
@@ -605,12 +684,17 @@ impl Guard {
     }
 
     /// Returns the names of the fields of a schema that the inferred types cannot hold, with the reasons.
-    pub(super) fn misfits(&self, declared: &Objects) -> Vec<(String, String)> {
+    pub(super) fn misfits(&self, declared: &Objects, warnings: &Warnings) -> Vec<(String, String)> {
         let reason = |(name, shape): (&String, &Shape)| {
-            let Some(known) = self.allowed.as_ref().unwrap_or(&self.fields).0.get(name) else {
-                let is_unknown = self.allowed.is_some() || !self.is_partial;
-                return is_unknown.then(|| " is not in the inferred schema".to_owned());
+            let known = self.allowed.as_ref().unwrap_or(&self.fields).0.get(name);
+            if known.is_none() && self.allowed.is_none() && self.is_partial {
+                return None;
+            }
+            let kept = self.allows_new_fields.then(|| shape.without_new_fields(known, name, warnings));
+            let Some(known) = known else {
+                return kept.is_none().then(|| " is not in the inferred schema".to_owned());
             };
+            let shape = kept.as_ref().unwrap_or(shape);
             let [own, inferred, both] = [shape, known, &known.clone().merge(shape.clone())]
                 .map(|shape| type_names::of_field(&shape.field(name, &DataType::Null)));
             (inferred != both).then(|| format!(": expected {inferred}, got {own}"))
@@ -630,7 +714,7 @@ impl Guard {
             let Some((name, shape)) = self.fields.0.get_index(*index) else { continue };
             json.rewind(*position);
             // The column has already reported an invalid value.
-            let _ = result.field(name, shape, &mut json);
+            let _ = result.compare_field(name, shape, &mut json);
         }
     }
 }

@@ -95,7 +95,7 @@ impl ValueDecoder {
             part,
             reader,
             resolver: resolver(typed, &Arc::default(), part),
-            comparison: Comparison::default(),
+            comparison: Comparison::new(typed.guard.as_ref(), &typed.decoding.warnings),
             sample: sampled.map(|fields| SampleCheck::new(fields, &typed.fields, typed.decoding.limit)),
             names_schemas: names_schemas && part == Part::Value,
             record_types: Vec::new(),

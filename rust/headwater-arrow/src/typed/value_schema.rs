@@ -105,6 +105,12 @@ impl ValueSchema {
         })
     }
 
+    /// Returns an inferred schema that leaves out new fields with a warning, instead of making their records bad.
+    pub(crate) fn allowing_new_fields(mut self) -> ValueSchema {
+        self.guard.iter_mut().for_each(|guard| guard.allows_new_fields = true);
+        self
+    }
+
     /// Returns the fields.
     pub fn fields(&self) -> &Fields {
         &self.fields

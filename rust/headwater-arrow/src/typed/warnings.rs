@@ -13,6 +13,10 @@ use super::shape::Objects;
 
 /// The maximum number of different warnings of one read.
 const WARNINGS_MAX: usize = 32;
+/// The maximum number of new fields that one read reports.
+const NEW_FIELDS_MAX: usize = 100;
+/// Longer paths of new fields are cut.
+const PATH_BYTES_MAX: usize = 300;
 /// How many JSON records are searched for a field that has no values.
 pub(super) const SAMPLE_RECORDS: usize = 100;
 
@@ -27,6 +31,8 @@ struct State {
     /// For each chosen field, the number of records that were searched for it; [`SAMPLE_RECORDS`] ends the search.
     searched: HashMap<String, usize>,
     allows_absent_fields: bool,
+    /// The paths of the fields that were reported because inference has not seen them.
+    new_fields: HashSet<String>,
     /// The first record type of each topic that is read with a chosen schema.
     record_types: HashMap<Arc<str>, String>,
 }
@@ -54,6 +60,28 @@ impl Warnings {
         if state.seen.len() < WARNINGS_MAX && state.seen.insert(warning.clone()) {
             state.pending.push(warning);
         }
+    }
+
+    /// Warns of a field in which inference has seen no values. With `is_text`, it has a column nonetheless.
+    pub(super) fn add_new_field(&self, path: &str, is_text: bool) {
+        let (mut state, path) = (self.0.lock(), &path[..path.floor_char_boundary(PATH_BYTES_MAX)]);
+        if state.new_fields.len() > NEW_FIELDS_MAX || state.new_fields.contains(path) {
+            return;
+        }
+        state.new_fields.insert(path.to_owned());
+        let path = path.replace('\0', "\\0");
+        let problem = match is_text {
+            _ if state.new_fields.len() > NEW_FIELDS_MAX => {
+                format!(
+                    "more than {NEW_FIELDS_MAX} fields are new, and the others are left out without a warning"
+                )
+            }
+            true => {
+                format!("the field `{path}` was empty when the schema was inferred, so it is read as text")
+            }
+            false => format!("the new field `{path}` is left out, because it is not in the inferred schema"),
+        };
+        state.pending.push(format!("{problem}; to change that, infer the schema again"));
     }
 
     /// Warns if the topic has had another record type, also in an earlier poll.

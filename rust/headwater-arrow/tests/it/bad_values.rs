@@ -60,7 +60,11 @@ fn late_surprise_with_row(usual: &str, late: &str, row: Value, problem: &str) {
     assert_eq!((&complete.rows[1_500], &*complete.warnings), (&row, ""));
 
     let stored = Inferred::from_json(&infer(&values, 1_500).unwrap().to_json()).unwrap();
-    for fields in [FieldSource::Records { sample: Some(1_000) }, FieldSource::Inferred(Arc::new(stored))] {
+    let mut sources = vec![FieldSource::Records { sample: Some(1_000) }];
+    // A stored schema only warns of new fields.
+    let is_new = problem.contains("not in the inferred schema") || problem.contains("expected null");
+    sources.extend((!is_new).then(|| FieldSource::Inferred(Arc::new(stored))));
+    for fields in sources {
         let error = scan(&values, &options(fields.clone(), None)).unwrap_err();
         assert!(error.contains(&format!("offset 1600 is bad: {problem}")), "{error}");
         let kept = scan(&values, &options(fields, Some(BadRows::Column))).unwrap();
@@ -87,4 +91,38 @@ cases! { late_surprise_with_row;
     too_many_digits:
         r#"{"a": 0.5}"#, r#"{"a": 9007199254740993}"#, json!({"a": {"decimal": "9007199254740993.0"}}),
         "field `a`: expected double, got 9007199254740993";
+}
+
+fn inferred_from(value: &str) -> FieldSource {
+    FieldSource::Inferred(Arc::new(infer(&values(&[value]), 1).unwrap()))
+}
+
+/// Takes the value that a schema is inferred from, a later one, its row, and the start of the only warning.
+fn new_field(usual: &str, late: &str, row: Value, warning: &str) {
+    let table = scan(&values(&[usual, late, late]), &options(inferred_from(usual), None)).unwrap();
+    assert_eq!(table.rows[1..], [row.clone(), row]);
+    assert!(table.warnings.starts_with(warning) && table.warnings.lines().count() == 1, "{}", table.warnings);
+}
+
+cases! { new_field;
+    at_the_top: r#"{"a": 1}"#, r#"{"b": [], "a": 2, "c": null}"#, json!({"a": 2}), "the new field `b` is left out";
+    in_a_list:
+        r#"{"a": [{"b": 1}]}"#, r#"{"a": [{"c": 1}, {"b": 2, "c": 3}]}"#, json!({"a": [{"b": null}, {"b": 2}]}),
+        "the new field `a.c` is left out";
+    after_nulls: r#"{"a": null}"#, r#"{"a": 10}"#, json!({"a": "10"}), "the field `a` was empty";
+    after_empty_lists: r#"{"a": []}"#, r#"{"a": ["x"]}"#, json!({"a": ["x"]}), "the field `a` was empty";
+    after_empty_objects: r#"{"a": {}}"#, r#"{"a": {"b":1}}"#, json!({"a": r#"{"b":1}"#}), "the field `a` was empty";
+}
+
+#[test]
+fn many_new_fields_hide_no_bad_value_and_have_a_limit() {
+    let new = String::from_iter((0..500).map(|n| format!(r#""new{n}": 1, "#)));
+    let late = values(&[format!(r#"{{{new} "a": 7}}"#).as_str()]);
+    let table = scan(&late, &options(inferred_from(r#"{"a": "x"}"#), Some(BadRows::Column))).unwrap();
+    assert_eq!(table.rows[0]["__value_error"], "field `a`: expected string, got 7");
+    let warnings = Vec::from_iter(table.warnings.lines());
+    assert!(
+        warnings.len() == 101 && warnings[100].starts_with("more than 100 fields are new"),
+        "{warnings:?}"
+    );
 }

@@ -184,8 +184,12 @@ impl Resolver {
         }
         let (fields, conversion) =
             added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
-        let misfits =
-            self.guard.iter().zip(&fields).flat_map(|(guard, fields)| guard.misfits(fields)).collect();
+        let misfits = self
+            .guard
+            .iter()
+            .zip(&fields)
+            .flat_map(|(guard, fields)| guard.misfits(fields, &self.decoding.warnings))
+            .collect();
         if self.resolved.len() >= WRITERS_MAX || self.resolved_bytes > self.output.limit.schemas() {
             (self.resolved, self.resolved_bytes) = Default::default();
         }
