@@ -2,7 +2,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import AbstractContextManager
 from datetime import date, datetime
 from os import PathLike
-from types import TracebackType
+from types import EllipsisType, TracebackType
 from typing import Any, Literal, Protocol, Self, TypeAlias, TypeVar, final
 
 from headwater._console import ConsoleLink
@@ -111,7 +111,7 @@ _Format: TypeAlias = Literal[
 _Envelope: TypeAlias = Literal["connect", "debezium"]
 _Definition: TypeAlias = str | PathLike[str] | dict[str, Any]
 _Registry: TypeAlias = str | Mapping[str, Any]
-_ValueSchema: TypeAlias = "str | _ArrowSchema | Mapping[str, str | _ArrowSchema]"
+_ValueSchema: TypeAlias = "str | _ArrowSchema | Mapping[Any, str | _ArrowSchema | EllipsisType]"
 
 class _ArrowStream(Protocol):
     def __arrow_c_stream__(self, requested_schema: Any = None) -> Any: ...
@@ -1261,6 +1261,7 @@ class InferredSchema:
     def bad_records(self) -> int:
         """The number of these that inference has found bad, without tombstones. Of Avro and Protobuf with a
         registered schema, it only checks the id."""
+    def _in_zone(self, zone: str) -> InferredSchema: ...
     def __arrow_c_schema__(self) -> object: ...
     def _repr_html_(self) -> str: ...
     def __hash__(self) -> int: ...

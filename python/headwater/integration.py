@@ -11,14 +11,23 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from headwater._durations import milliseconds
 from headwater._headwater import InferredSchema, Plan, TableColumns
 from headwater._scan.names import renamings
-from headwater._schemas import is_definition
+from headwater._schemas import is_definition, is_partial
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
     from headwater._types import ClusterOrFiles, Offsets
 
-__all__ = ["Loss", "ReadPlan", "common_schemas", "distinct_columns", "is_definition", "milliseconds"]
+__all__ = [
+    "Loss",
+    "ReadPlan",
+    "common_schemas",
+    "distinct_columns",
+    "in_zone",
+    "is_definition",
+    "is_partial",
+    "milliseconds",
+]
 
 
 class Loss(NamedTuple):
@@ -94,3 +103,8 @@ def distinct_columns(schema: pa.Schema) -> tuple[pa.Schema, list[str]]:
     fields = TableColumns(schema)
     columns = fields.distinct()
     return pa.schema(columns), renamings(fields, columns)
+
+
+def in_zone(schema: InferredSchema, zone: str) -> InferredSchema:
+    """Returns a schema in which the `timestamp` fields that a partial schema has fixed read local times in `zone`."""
+    return schema._in_zone(zone)

@@ -34,13 +34,13 @@ def find_fields(read: ReadOptions) -> Fields:
     from headwater.integration import common_schemas
 
     topics = ["-"]  # a scan with known types does not look at its topic
-    if read.value_schema is None or (read.decoding.key_format and read.key_schema is None):
+    if read.infers_values or (read.decoding.key_format and read.key_schema is None):
         with open_origin(read) as cluster:
             topics = sorted({topic for topic, _ in cluster.subscribed(read.subscription)})
     if not topics:
         raise OptionError(
             "no topic matches subscribePattern, so the types cannot be inferred",
-            hint=f"list the types in the option {'valueSchema' if read.value_schema is None else 'keySchema'}",
+            hint=f"list all types in the option {'valueSchema' if read.infers_values else 'keySchema'}",
         )
     formats = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
     options = {"columns": ["__key", "__fields"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}

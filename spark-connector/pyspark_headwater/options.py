@@ -325,7 +325,8 @@ OPTIONS = (
         "valueSchema",
         Use.READ,
         "inferred",
-        "The fields of the values, such as `carrier string, delay long`. Without it and without `.schema(…)`, they are "
+        "The fields of the values, such as `carrier string, delay long`. With `, ...` at its end, the other "
+        "fields are inferred. Without it and without `.schema(…)`, all are "
         "inferred from the registered schemas and the records of all topics at `load()`. A later field is left "
         "out, with a warning. For records without a registry: "
         "the text of an `.avsc` or `.proto` file, or its path on all machines.",
@@ -440,6 +441,13 @@ class ReadOptions:
     decoding: Decoding
 
     @property
+    def infers_values(self) -> bool:
+        """Whether `valueSchema` leaves fields to inference."""
+        from headwater.integration import is_partial
+
+        return self.value_schema is None or is_partial(self.value_schema)
+
+    @property
     def cluster(self) -> Any:
         """The argument `cluster` of `headwater.scan`."""
         return self.snapshot or self.bootstrap
@@ -513,7 +521,7 @@ class ReadOptions:
                 raise OptionError(f"option {name} needs valueFormat=json or another format")
         if "keySchema" in options and self.decoding.key_format is None:
             raise OptionError("option keySchema needs keyFormat=json or another format")
-        if self.value_schema is not None and self.value_sample is not None:
+        if self.value_sample is not None and not self.infers_values:
             raise OptionError("option valueSample has no effect with valueSchema")
         if use == Use.BATCH:
             self._validate_batch()

@@ -200,7 +200,7 @@ class Layout:
                 _key_schema(schema[sources.index("__key")]) if read.decoding.key_format and "__key" in sources else None
             )
         else:
-            values = known.values if read.value_schema is None else pa.schema(known.values)
+            values = known.values if read.infers_values else pa.schema(known.values)
             keys = known.keys if read.key_schema is None else pa.schema(known.keys)
             only_type = None if "__type" in sources else next(iter(known.values.record_types), None)
         has_types = (read.value_format != "json" or read.decoding.envelope) and not read.decoding.value_definition
@@ -224,9 +224,13 @@ class Layout:
 
     def schemas(self, zone: str) -> tuple[Any, Any]:
         """Returns `value_schema` and `key_schema` for `headwater.scan`, with the chosen timestamps in `zone`."""
+        from headwater import integration
+
         values, keys = self.values, self.keys
         if isinstance(values, pa.Schema):
             values = pa.schema(in_zone(pa.struct(values), zone))
+        elif values is not None:
+            values = integration.in_zone(values, zone)
         return values, in_zone(keys.types[0], zone) if isinstance(keys, pa.Schema) else keys
 
     def to_spark(self, batch: pa.RecordBatch) -> pa.RecordBatch:

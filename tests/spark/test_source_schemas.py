@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import io
 import json
 import struct
@@ -157,3 +158,10 @@ def test_a_new_field_is_reported_once(shop: Shop, capsys: pytest.CaptureFixture[
         assert frame.rows("n") == [(1,), (2,)]
     assert capsys.readouterr().err.count("WARN headwater: the new field `coupon` is left out") == 1
     assert shop.load().rows("coupon") == [(None,), (7,)]
+
+
+def test_a_partial_schema_reads_its_times_in_the_zone_of_the_query(shop: Shop) -> None:
+    shop.send("a", '{"n": 1, "at": "2026-01-01T09:00:00"}')
+    frame = shop.load(valueSchema="at timestamp, ...", valueSample="1", timeZone="Asia/Tokyo")
+    shop.send("a", '{"n": 2, "new": 3}')
+    assert frame.rows("at", "n") == [(dt.datetime(2026, 1, 1, tzinfo=dt.UTC), 1), (None, 2)]

@@ -15,6 +15,7 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.dataset as ds
 import pytest
+from headwater import streams
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -247,3 +248,53 @@ def test_forms_of_times_and_decimals(broker: headwater.Broker, topic: str, tmp_p
         (row,) = table.to_pylist()
         assert [(kind, text, row[f"f{n}"]) for n, (kind, text, _) in enumerate(FORMS)] == FORMS
         assert "expected timestamp, got 86400000 (name the unit of the number in the type" in row["__value_error"]
+
+
+@pytest.mark.parametrize("schema", ["price decimal(5, 2), ...", {"price": pa.decimal128(5, 2), ...: ...}])
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_a_schema_can_fix_only_some_fields(broker: Any, topic: str, schema: Any, value_format: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table({"n": [1], "price": [1.5]}), value_format=value_format)
+    address, options = broker.bootstrap_servers, {"value_format": value_format, "value_schema": schema}
+    scan = headwater.scan(topic, address, **options)
+    with headwater.Consumer(broker, topic) as consumer:
+        tables = [scan, pickle.loads(pickle.dumps(scan)), consumer.poll_arrow(**options)]
+    tables += [headwater.scan(topic, address, sample=1, **options)]
+    tables += [headwater.scan(topic, address, value_format=value_format, value_schema=scan.value_schema)]
+    tables += [headwater.sql(f'FROM "{topic}"', broker, value_schema=schema).to_arrow_table()]
+    expected = pa.table({"price": pa.array([Decimal("1.50")], pa.decimal128(5, 2)), "n": [1]})
+    assert [pa.table(table).select([0, 1]) for table in tables] == [expected] * len(tables)
+
+
+def test_the_fields_inside_a_fixed_one_do_not_count(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, [{"n": 1, "any": {f"k{n}": n for n in range(5_000)}}, {"any": "text"}, {"price": "free"}])
+    scan = headwater.scan(topic, broker, **JSON, value_schema="any variant, price long, ...")
+    assert str(scan.value_schema) == "any variant, price long, n long"
+    with pytest.raises(pa.ArrowException, match="offset 2 is bad: field `price`"):
+        pa.table(scan)
+
+
+def test_a_partial_schema_is_only_for_the_values_of_tables(broker: headwater.Broker, topic: str) -> None:
+    with pytest.raises(headwater.MisuseError, match="not allowed here"):
+        headwater.scan(topic, broker, key_format="json", key_schema="struct<id long, ...>")
+    with pytest.raises(headwater.MisuseError, match="a job needs a fixed schema"):
+        streams.Job("partial", broker).stream(topic, "id long, ...")
+
+
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_an_export_remembers_a_partial_schema(broker: Any, topic: str, tmp_path: Path, value_format: Any) -> None:
+    for row, options in (({"price": 1}, {"value_schema": "price double, ..."}), ({"price": 2, "new": 3}, {})):
+        with headwater.Producer(broker) as producer:
+            producer.send_arrow(topic, pa.Table.from_pylist([row]), value_format=value_format)
+        headwater.export(topic, broker, tmp_path, progress=False, **options)
+    table = pa.table(headwater.scan(topic, broker, lake=tmp_path, columns=["__fields"])).sort_by("price")
+    assert table == pa.table({"price": [1.0, 2.0], "new": [None, 3]})
+
+
+def test_another_fixed_type_changes_no_exported_value(broker: Any, topic: str, tmp_path: Path) -> None:
+    for n, schema in enumerate(["a double, ...", "b double, ..."]):
+        with headwater.Producer(broker) as producer:
+            producer.send_arrow(topic, pa.table({"a": [n], "b": [n]}), value_format="avro")
+        headwater.export(topic, broker, tmp_path, value_schema=schema, progress=False)
+    table = pa.table(headwater.scan(topic, broker, lake=tmp_path, columns=["__fields"])).sort_by("a")
+    assert table == pa.table({"a": [0.0, 1.0], "b": [0.0, 1.0]})

@@ -167,7 +167,8 @@ def scan(
         value_schema: the fields: a DDL string such as `"carrier string, delay long"`, a mapping of names to types
             (Arrow or Spark SQL names), or anything with `__arrow_c_schema__`, such as a `pyarrow.Schema`. None infers
             the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints it to
-            stderr. Missing fields are null; fields that are not in a schema of your own are ignored. A field
+            stderr. `"price decimal(10, 2), ..."` or `{"price": …, ...: ...}` fixes these fields, and infers the others.
+            Missing fields are null; fields that are not in a schema of your own are ignored. A field
             that looks misspelled gets a `RuntimeWarning`. With a registry, the fields are those of all versions of the
             subject, and renames and Avro's defaults apply.
             For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file (`#Name` after it

@@ -171,6 +171,9 @@ class Feed:
     ) -> tuple[Plan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
         records, after = self._read(state, ends, sets_bad_aside)
+        chosen = state.options.get("value_schema")
+        if chosen and table.state and chosen != table.state.options.get("value_schema"):
+            check_chosen_json(state.fields, after.fields)
         # Types alone do not tell whether a `double` holds the stored integers, and Avro's are not seen by inference.
         if records.inference and (inexact := inexact_columns(table, state, after)):
             return self._read(replace(state, fixed_columns=[*state.fixed_columns, *inexact]), ends, sets_bad_aside)
@@ -205,8 +208,6 @@ class Feed:
             state = replace(blank, is_provisional=offsets == state.offsets)
         migrated = Migration(state.inference, inference).columns(state.fields)
         columns = migrated.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
-        if "value_schema" in options:
-            check_chosen_json(state.fields, columns)
         # If inference has found a second type, the migration fills the column.
         is_chosen = "__type" in columns.names and not (inference and len(inference.record_types) > 1)
         if is_chosen and "__type" not in state.columns.names and len(known := state.record_types) == 1:

@@ -14,6 +14,7 @@ from typing import Any
 from headwater._headwater import Migration, Plan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
+from headwater._schemas import is_partial
 from headwater.errors import MisuseError
 from headwater.lake._columns import (
     check_partitioning,
@@ -246,4 +247,5 @@ def _needs_commit(table: Table, state: State, ends: dict[int, int]) -> bool:
         return bool(table.gap) or (stored.topic_id, stored.offsets) != (state.topic_id, ends)
     # If the options name inferred fields, the table can only be created when a record has them.
     names_fields = "columns" in state.options or state.partition_by not in (None, state.record.timestamp)
-    return ends != state.offsets or not (names_fields and state.is_decoded and "value_schema" not in state.options)
+    infers = state.is_decoded and is_partial(str(state.options.get("value_schema", "...")))
+    return ends != state.offsets or not (names_fields and infers)

@@ -10,7 +10,7 @@ import polars as pl
 
 from headwater._durations import Duration, milliseconds
 from headwater._headwater import InferredSchema
-from headwater._query.scan import scan
+from headwater._query.scan import scan, source_of
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
@@ -252,7 +252,10 @@ class Job(Runnable[Instance, Progress]):
         if decoding.get("key_format"):
             options["key_schema"] = "string"
         # A scan with a schema does not connect.
-        parsed = scan(topic, self._settings.cluster or "localhost:9092", **options).value_schema
+        records = scan(topic, self._settings.cluster or "localhost:9092", **options)
+        if not source_of(records).plan.has_columns:
+            raise MisuseError("a job needs a fixed schema", hint="pass the `value_schema` of a scan with this one")
+        parsed = records.value_schema
         fields = pl.Schema(parsed)
         for name in key:
             if name in fields and not is_key_type(fields[name]):

@@ -60,7 +60,7 @@ pub use table::{FieldSource, TableOptions};
 pub use times::{parse_duration, parse_time};
 pub use typed::{
     Ambiguity, BadRows, Cell, Coverage, DdlError, DecodeLimit, DecodedRow, Decoding, Definition, Encoding,
-    Envelope, ExistingColumns, FieldFilter, Format, InferError, Inference, Inferred, Part, Recognized,
-    Recognizer, RowDecoder, RowError, Schemas, SqlTypes, TextDecoder, TextEncoder, ValueSchema,
+    Envelope, ExistingColumns, FieldFilter, Format, InferError, Inference, Inferred, Part, PartialSchema,
+    Recognized, Recognizer, RowDecoder, RowError, Schemas, SqlTypes, TextDecoder, TextEncoder, ValueSchema,
     ValueSchemaError, Warnings, first_record_type, has_schema_id, sql_type_of_text, wider_sql_type,
 };

@@ -2,9 +2,16 @@
 
 use std::sync::Arc;
 
+use arrow_schema::Fields;
+
 use crate::projection::optional_column;
-use crate::typed::{ALL_FIELDS, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW};
-use crate::{BadRows, BytesLayout, Coverage, Inferred, Projection, ProjectionError, ValueSchema};
+use crate::typed::{
+    ALL_FIELDS, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW, parse_fields,
+};
+use crate::{
+    BadRows, BytesLayout, Coverage, Inferred, PartialSchema, Projection, ProjectionError, ValueSchema,
+    ValueSchemaError,
+};
 
 /// The columns of a table. The default has all record columns, with the values as bytes.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +38,34 @@ pub enum FieldSource {
         /// The number of records to look at (default: all).
         sample: Option<usize>,
     },
+    /// Like `Records`, but the user has fixed some of them.
+    Partial {
+        /// These fields.
+        chosen: PartialSchema,
+        /// The number of records to look at (default: all).
+        sample: Option<usize>,
+    },
+}
+
+impl FieldSource {
+    /// Returns the source for the user's fields, which may end with [`PartialSchema::rest`].
+    ///
+    /// # Errors
+    /// [`ValueSchemaError`].
+    pub fn new(fields: &Fields) -> Result<FieldSource, ValueSchemaError> {
+        match PartialSchema::new(fields)? {
+            Some(chosen) => Ok(FieldSource::Partial { chosen, sample: None }),
+            None => ValueSchema::new(fields).map(FieldSource::Chosen),
+        }
+    }
+
+    /// Like [`FieldSource::new`], for a DDL string such as `"delay long"` or `"delay long, ..."`.
+    ///
+    /// # Errors
+    /// [`ValueSchemaError`].
+    pub fn parse(text: &str) -> Result<FieldSource, ValueSchemaError> {
+        FieldSource::new(&parse_fields(text)?)
+    }
 }
 
 impl TableOptions {
@@ -48,7 +83,9 @@ impl TableOptions {
     /// Returns whether the types of this part must come from the records.
     pub fn infers(&self, part: Part) -> bool {
         match part {
-            Part::Value => matches!(self.fields, Some(FieldSource::Records { .. })),
+            Part::Value => {
+                matches!(self.fields, Some(FieldSource::Records { .. } | FieldSource::Partial { .. }))
+            }
             Part::Key => self.selects(part) && self.decoding.key_type.is_none(),
         }
     }
@@ -80,7 +117,9 @@ impl TableOptions {
             Some(FieldSource::Inferred(before)) => {
                 Some(before.schema(Coverage::Sample).allowing_new_fields())
             }
-            Some(FieldSource::Records { .. }) => Some(inferred.schema(coverage)),
+            Some(FieldSource::Records { .. } | FieldSource::Partial { .. }) => {
+                Some(inferred.schema(coverage))
+            }
         };
         let key = self
             .selects(Part::Key)
@@ -134,13 +173,17 @@ impl TableOptions {
         let wrapped = (is_plain && inferred.fields.0.keys().eq(["schema", "payload"])).then(|| {
             "the values look like those of Kafka Connect; the envelope `connect` or `debezium` reads their rows".to_owned()
         });
-        bad.into_iter().chain(wrapped).chain(inferred.mixed_warnings()).collect()
+        bad.into_iter()
+            .chain(wrapped)
+            .chain(inferred.absent_warnings())
+            .chain(inferred.mixed_warnings())
+            .collect()
     }
 
     /// Returns the number of records to infer the fields from; `None` for all.
     pub fn sample(&self) -> Option<usize> {
         match self.fields {
-            Some(FieldSource::Records { sample }) => sample,
+            Some(FieldSource::Records { sample } | FieldSource::Partial { sample, .. }) => sample,
             _ => None,
         }
     }

@@ -3,6 +3,7 @@
 use clap::Args;
 use headwater_arrow::{
     BadRows, Decoding, Definition, Encoding, FieldSource, Format, Schemas, TableOptions, ValueSchema,
+    ValueSchemaError,
 };
 use headwater_env::Disk;
 use headwater_registry::Registry;
@@ -80,12 +81,14 @@ impl FormatFlags {
             return Err(Failure::usage("`--value-schema` needs `--value-format`"));
         }
         let envelope = self.envelope.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
-        let (value, fields) =
-            encoding(self.value_format.or(envelope.and(Some(Format::Auto))), &self.value_schema, "")?;
-        let (key, key_type) = encoding(self.key_format, &self.key_schema, "key ")?;
-        let fields = value
-            .is_some()
-            .then(|| fields.map_or(FieldSource::Records { sample: None }, FieldSource::Chosen));
+        let (value, fields) = encoding(
+            self.value_format.or(envelope.and(Some(Format::Auto))),
+            &self.value_schema,
+            FieldSource::parse,
+        )?;
+        let (key, key_type) =
+            encoding(self.key_format, &self.key_schema, |text| ValueSchema::parse(&format!("key {text}")))?;
+        let fields = value.is_some().then(|| fields.unwrap_or(FieldSource::Records { sample: None }));
         let mut decoding =
             Decoding { value: value.unwrap_or_default(), key, key_type, envelope, ..Decoding::default() };
         let registry = match (decoding.uses_registry(), self.schema_registry.open(session)?) {
@@ -102,17 +105,17 @@ impl FormatFlags {
     }
 }
 
-/// Reads a schema: a file, or what `prefix` completes to a list of fields.
-fn encoding(
+/// Reads a schema: a file, or the types that `parse` reads.
+fn encoding<T>(
     format: Option<Format>,
     schema: &Option<String>,
-    prefix: &str,
-) -> Result<(Option<Encoding>, Option<ValueSchema>), Failure> {
+    parse: fn(&str) -> Result<T, ValueSchemaError>,
+) -> Result<(Option<Encoding>, Option<T>), Failure> {
     let (Some(format), Some(schema)) = (format, schema) else {
         return Ok((format.map(Encoding::from), None));
     };
     let definition = Definition::read(&Disk::REAL, format, schema).map_err(Failure::usage)?;
-    let fields = definition.is_none().then(|| ValueSchema::parse(&format!("{prefix}{schema}")));
+    let fields = definition.is_none().then(|| parse(schema));
     Ok((Some(Encoding { format, definition }), fields.transpose().map_err(Failure::usage)?))
 }
 

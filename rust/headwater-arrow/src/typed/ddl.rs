@@ -1,7 +1,7 @@
 //! Parses schemas in DDL form: `carrier string, delay long`.
 //!
 //! ```text
-//!  fields  =  field { "," field }
+//!  fields  =  field { "," field } [ "," "..." ]
 //!  field   =  name [":"] type [ "not" "null" ]
 //!  name    =  word | "`" anything "`"
 //!  type    =  word [ "(" number { "," number } ")" ] [ "[" … "]" ]
@@ -19,6 +19,7 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, TimeUnit};
 use headwater_error::{Explain, Explanation};
 
 use super::encoding;
+use super::partial::{PartialSchema, REST};
 use super::value_schema::DEPTH_MAX;
 
 /// A syntax error in the text of a schema.
@@ -39,7 +40,7 @@ impl Explain for DdlError {
 }
 
 /// Parses a list of fields, or a single `struct<…>` that contains them.
-pub(super) fn schema(text: &str) -> Result<Fields, DdlError> {
+pub(crate) fn schema(text: &str) -> Result<Fields, DdlError> {
     let mut reader = Reader { text, at: 0 };
     if reader.word().is_some_and(|word| word.eq_ignore_ascii_case("struct"))
         && reader.peek() == Some('<')
@@ -139,6 +140,14 @@ impl<'a> Reader<'a> {
     fn fields(&mut self, depth: usize, closing: Option<char>) -> Result<Fields, DdlError> {
         let mut fields: Vec<FieldRef> = Vec::new();
         while self.peek() != closing {
+            if self.rest().starts_with(REST) {
+                self.at += REST.len();
+                fields.push(Arc::new(PartialSchema::rest()));
+                return match self.peek() == closing {
+                    true => Ok(fields.into()),
+                    false => Err(self.error("expected no more fields after `...`")),
+                };
+            }
             let name = self.name()?;
             self.take(':');
             fields.push(Arc::new(self.field(&name, depth)?));

@@ -24,8 +24,8 @@ use super::{ValueSchema, column_of_field};
 use crate::extent::listed;
 use crate::source::Sources;
 use crate::{
-    BatchLimits, BytesLayout, Column, DecodeError, DecodeLimit, Decoding, Projection, RawRange, Scan,
-    ScanError, ScanPlan, TableOptions, Unread, decode_fetched,
+    BatchLimits, BytesLayout, Column, DecodeError, DecodeLimit, Decoding, FieldSource, Projection, RawRange,
+    Scan, ScanError, ScanPlan, TableOptions, Unread, decode_fetched,
 };
 
 /// The maximum number of fields, including nested ones. The keys of maps do not count.
@@ -200,7 +200,7 @@ impl Inferred {
             left -= rows;
         }
         for examiner in &mut parts {
-            if self.of(examiner.part).0.is_empty() {
+            if self.of(examiner.part).0.values().all(Shape::is_unseen) {
                 // Records outside a restricted scan may show which Protobuf message the topic holds.
                 examiner.resolver.add_subject(plan.whole_topic().is_none()).map_err(registry_failure)?;
                 self.merge(examiner.part, std::mem::take(&mut examiner.resolver.declared))?;
@@ -249,10 +249,14 @@ impl Inferred {
         table: &TableOptions,
         topic: &Arc<str>,
     ) -> Result<(Projection, Vec<Examiner>), InferError> {
+        match &table.fields {
+            Some(FieldSource::Partial { chosen, .. }) => self.fields.choose(&chosen.0),
+            _ => self.fields.choose(&Objects::default()),
+        }
         let (mut columns, mut parts) = (Vec::new(), Vec::new());
         for (part, column) in [(Part::Value, Column::Value), (Part::Key, Column::Key)] {
             if table.infers(part) {
-                let widens = table.bad_rows.is_none() && self.of(part).0.is_empty();
+                let widens = table.bad_rows.is_none() && self.of(part).0.values().all(Shape::is_unseen);
                 let reader = Reader::skimming(&table.decoding, part);
                 let mut resolver = Resolver::new(&table.decoding, (topic, part), &self.lineages, None, None);
                 reader.given().map(|writer| self.declare(part, writer, &mut resolver)).transpose()?;

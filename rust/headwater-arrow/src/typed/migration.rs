@@ -63,9 +63,11 @@ impl Migration {
     pub fn new(before: &Arc<Inferred>, after: &Inferred) -> Migration {
         let changes = |part| {
             let Some(lineage) = after.lineage(part) else { return Changes::new() };
-            let [old, new] = [&**before, after].map(|inferred| {
-                if part == Part::Key { &inferred.key } else { &inferred.fields }.fields(&DataType::Null)
-            });
+            let [mut old, new] = [&**before, after]
+                .map(|inferred| if part == Part::Key { &inferred.key } else { &inferred.fields }.clone());
+            // Another chosen type is not a new version.
+            old.choose(&new);
+            let [old, new] = [old, new].map(|fields| fields.fields(&DataType::Null));
             let names = match part {
                 Part::Key => vec![Column::Key.prefixed_name().to_owned()],
                 Part::Value => new.iter().map(|field| column_of_field(field.name())).collect(),

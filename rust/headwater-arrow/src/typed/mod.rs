@@ -32,6 +32,7 @@ mod migration;
 mod names;
 mod nested;
 mod numbers;
+mod partial;
 mod primitives;
 mod row;
 mod sample;
@@ -47,7 +48,7 @@ use std::sync::Arc;
 
 use arrow_schema::Fields;
 pub use ddl::DdlError;
-pub(crate) use ddl::map_of;
+pub(crate) use ddl::{map_of, schema as parse_fields};
 pub use filter::FieldFilter;
 pub use formats::{
     Ambiguity, Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, ExistingColumns, Format, Part,
@@ -62,6 +63,7 @@ pub(crate) use names::{
     ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, column_of_field, distinct_fields, field_of_column,
 };
 pub(crate) use numbers::Numbers;
+pub use partial::PartialSchema;
 pub(crate) use shape::Guard;
 pub(crate) use type_names::data_type as type_name;
 pub(crate) use value_decoder::{Decoded, Undecodable, ValueDecoder};

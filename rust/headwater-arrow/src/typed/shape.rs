@@ -34,6 +34,7 @@ use super::json::{Json, Malformed, Text, Value};
 use super::limit::DecodeLimit;
 use super::maps::Undeclared;
 use super::numbers::{Numbers, not_finite};
+use super::partial::Chosen;
 use super::primitives::date;
 use super::row::Problems;
 use super::time_zone::Zone;
@@ -68,6 +69,8 @@ pub(crate) enum Shape {
     /// A type that a schema declares.
     Declared(Scalar),
     Map(Box<Shape>),
+    /// A type that the user has fixed.
+    Chosen(Chosen),
 }
 
 /// The fields of objects, in the order in which they first appear.
@@ -359,7 +362,9 @@ impl Shape {
 
     pub(super) fn merge(self, other: Shape) -> Shape {
         match (self, other) {
+            (Shape::Chosen(chosen), _) => Shape::Chosen(Chosen { is_seen: true, ..chosen }),
             (Shape::Null, shape) | (shape, Shape::Null) => shape,
+            (known, other) if known.rejects(&other) => known,
             (Shape::Boolean, Shape::Boolean) => Shape::Boolean,
             (Shape::NotFinite, Shape::NotFinite) => Shape::NotFinite,
             (Shape::Number(one), Shape::Number(other)) => Shape::Number(one.and(other)),
@@ -405,6 +410,7 @@ impl Shape {
     fn admit<'a>(&mut self, datum: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
         match (&mut *self, datum) {
             (Shape::Object(fields), _) => fields.admit(datum, widens),
+            (Shape::Chosen(_), _) => None,
             (Shape::List(item), Datum::List(items)) => {
                 items.iter().map(|value| item.admit(value, widens)).fold(None, Option::or)
             }
@@ -413,7 +419,7 @@ impl Shape {
             }
             (_, Datum::Invalid(invalid)) if invalid.text.is_none() => datum.invalid(),
             (Shape::Mixed | Shape::Json | Shape::Declared(Scalar::Text), _) => None,
-            (_, Datum::Invalid(_)) if widens => {
+            (shape, Datum::Invalid(_)) if widens && !shape.has_chosen() => {
                 *self = Shape::Mixed;
                 None
             }
@@ -456,6 +462,10 @@ impl Shape {
             Shape::Json => {
                 result.scratch.clear();
                 return json.copy_to(&mut result.scratch).map(|()| None);
+            }
+            Shape::Chosen(chosen) => {
+                result.is_new |= !chosen.is_seen;
+                return json.value().map(|_| None);
             }
             _ if let Some(warnings) = result.new_fields.as_ref().filter(|_| self.is_empty()) => {
                 if !is_empty_value(&json.value()?) {
@@ -624,12 +634,17 @@ impl Shape {
     }
 
     fn field(&self, name: &str, null: &DataType) -> Field {
-        if *self == Shape::Json { json_field(name) } else { Field::new(name, self.data_type(null), true) }
+        match self {
+            Shape::Json => json_field(name),
+            Shape::Chosen(chosen) => Field::clone(&chosen.field).with_name(name),
+            _ => Field::new(name, self.data_type(null), true),
+        }
     }
 
     pub(super) fn data_type(&self, null: &DataType) -> DataType {
         match self {
             Shape::Null => null.clone(),
+            Shape::Chosen(chosen) => chosen.field.data_type().clone(),
             Shape::Boolean => DataType::Boolean,
             Shape::Declared(scalar) => scalar.data_type(),
             Shape::Map(value) => map_of(DataType::Utf8, value.field("value", null)),

@@ -7,6 +7,7 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 use headwater_error::{Explain, Explanation};
 
 use super::formats::Lineages;
+use super::partial::is_rest;
 use super::{DdlError, Guard, ddl, encoding, primitives, type_names};
 
 /// The maximum nesting depth of lists, structs and maps.
@@ -35,6 +36,9 @@ pub enum ValueSchemaError {
     /// The schema has no fields.
     #[error("{}", self.explain())]
     Empty,
+    /// The list of fields ends with `...`, but nothing can be inferred there.
+    #[error("{}", self.explain())]
+    Rest,
     /// A field name is used twice.
     #[error("the value schema names field `{name}` twice")]
     Twice {
@@ -63,6 +67,9 @@ impl Explain for ValueSchemaError {
             Self::Ddl(error) => error.explain(),
             Self::Empty => "the value schema has no fields"
                 .with_hint("expected at least one, as in \"carrier string, delay long\""),
+            Self::Rest => "`...` is not allowed here".with_hint(
+                "it can end the schema of values, and then also its structs, as in \"a struct<b long, ...>, ...\"",
+            ),
             Self::Type { name, data_type } => {
                 format!("field `{name}` has type {data_type}, which cannot be read from JSON")
                     .with_hint(primitives::EXPECTED)
@@ -139,6 +146,9 @@ fn nullable_fields(fields: &Fields, around: &str, depth: usize) -> Result<Fields
         .iter()
         .map(|field| {
             let name = path(around, field.name());
+            if is_rest(field) {
+                return Err(ValueSchemaError::Rest);
+            }
             if !names.insert(field.name()) {
                 return Err(ValueSchemaError::Twice { name });
             }

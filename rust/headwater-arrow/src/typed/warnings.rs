@@ -163,7 +163,7 @@ fn elements(column: &ArrayRef) -> &ArrayRef {
 }
 
 /// Returns whether two names differ only in case and separators, or in up to two neighboring characters.
-fn is_similar(one: &str, other: &str) -> bool {
+pub(super) fn is_similar(one: &str, other: &str) -> bool {
     let [one, other] = [one, other]
         .map(|name| Vec::from_iter(name.to_lowercase().chars().filter(|char| char.is_alphanumeric())));
     let start = one.iter().zip(&other).take_while(|(a, b)| a == b).count();

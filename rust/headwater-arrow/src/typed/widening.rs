@@ -192,6 +192,10 @@ impl Walk<'_> {
         let item = if let Shape::List(item) | Shape::Map(item) = published { item } else { published };
         let is_empty = |shape: &Shape| shape.as_object().is_some_and(|fields| fields.0.is_empty());
         match (&mut *shape, new) {
+            // No value changes a chosen type. The decoder reports those that do not fit it.
+            (known, new) if matches!(known, Shape::Chosen(_)) || known.rejects(&new) => {
+                *known = std::mem::replace(known, Shape::Null).merge(new);
+            }
             (_, Shape::Null) | (Shape::Json, _) => {}
             (_, new) if *published == Shape::Null => {
                 if self.table.is_full && new.inner().is_some() {
@@ -261,7 +265,7 @@ pub(super) fn clear_misfits(shape: &Shape, name: &str, datum: &mut Datum<'_>, pr
 /// `value_schema` are meant to convert values, such as a number to a time.
 fn holds(shape: &Shape, datum: &mut Datum<'_>, problems: &mut Problems) -> bool {
     match (shape, datum) {
-        (Shape::Json, _) | (_, Datum::Null | Datum::Json(_) | Datum::Invalid(_)) => true,
+        (Shape::Json | Shape::Chosen(_), _) | (_, Datum::Null | Datum::Json(_) | Datum::Invalid(_)) => true,
         (Shape::List(item), Datum::List(items)) => items.iter_mut().all(|value| holds(item, value, problems)),
         (Shape::Map(item), Datum::Map(entries)) => {
             entries.iter_mut().all(|(_, value)| holds(item, value, problems))

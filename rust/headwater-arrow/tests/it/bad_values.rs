@@ -126,3 +126,41 @@ fn many_new_fields_hide_no_bad_value_and_have_a_limit() {
         "{warnings:?}"
     );
 }
+
+/// Takes a partial schema, values, the resulting schema, and all warnings.
+fn partial(schema: &str, texts: &[&str], expected: &str, warnings: &str) {
+    let options = options(FieldSource::parse(schema).unwrap(), Some(BadRows::Column));
+    let table = scan(&values(texts), &options).unwrap();
+    assert_eq!((&*table.schema, &*table.warnings), (expected, warnings));
+}
+
+cases! { partial;
+    only_the_rest: "...", &[r#"{"a": 1}"#], "a long", "";
+    chosen_fields_come_first:
+        "b variant, c timestamp[ms], ...", &[r#"{"a": 1, "b": 2, "c": null}"#, r#"{"b": {}}"#],
+        "b variant, c timestamp[ms], a long", "";
+    inside_structs_lists_and_maps:
+        "a array<struct<x int, ...>>, m map<string, struct<x int, ...>>, ...",
+        &[r#"{"a": [{"y": 1, "x": 1}], "m": {"k": {"x": 1}, "l": {"z": true}}}"#],
+        "a array<struct<x: int, y: long>>, m map<string, struct<x: int, z: boolean>>", "";
+    other_values_do_not_replace_a_struct:
+        "a struct<x int, ...>, ...", &[r#"{"a": 1}"#, r#"{"a": [2]}"#, r#"{"a": {"x": 1, "y": 2}}"#],
+        "a struct<x: int, y: long>", "";
+    a_complete_struct_ignores_other_fields:
+        "a struct<x int>, ...", &[r#"{"a": {"x": 1, "y": 2}}"#], "a struct<x: int>", "";
+    misspelled:
+        "prce int, ...", &[r#"{"price": 1}"#], "prce int, price long",
+        "value_schema has the field `prce`, but the records so far do not; did you mean `price`?";
+}
+
+fn invalid_partial(schema: &str, reason: &str) {
+    let error = FieldSource::parse(schema).unwrap_err().to_string();
+    assert!(error.contains(reason), "{error}");
+}
+
+cases! { invalid_partial;
+    not_at_the_end: "..., a long", "no more fields after `...`";
+    only_inside: "a struct<b long, ...>", "`...` is not allowed here";
+    twice: "a long, a int, ...", "twice";
+    too_deep: &format!("{}b long, ...{}", "a struct<".repeat(40), ">, ...".repeat(40)), "`...` is not allowed here";
+}

@@ -14,7 +14,6 @@ use headwater_arrow::source::ClusterSources;
 use headwater_arrow::{
     BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource,
     FileFormat, Format, InferError, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
-    ValueSchema,
 };
 use headwater_client::{ClientError, ErrorCode, IsolationLevel};
 use hyper::body::Frame;
@@ -69,7 +68,7 @@ impl Parameters {
         let fields = match self.value_schema.as_deref() {
             None if format.is_none() => None,
             None | Some("infer") => Some(FieldSource::Records { sample: None }),
-            Some(schema) => Some(FieldSource::Chosen(ValueSchema::parse(schema).map_err(Error::invalid)?)),
+            Some(schema) => Some(FieldSource::parse(schema).map_err(Error::invalid)?),
         };
         if self.bad_rows.is_some() && fields.is_none() && decoding.key.is_none() {
             return Err(Error::invalid("`bad_rows` needs typed values").hint("add `value_format`"));

@@ -245,7 +245,9 @@ impl Plan {
             None => None,
             Some(FieldSource::Chosen(schema)) => Some(schema.clone().into()),
             Some(FieldSource::Inferred(inferred)) => Some(inferred.clone().into()),
-            Some(FieldSource::Records { .. }) => Some(self.inferred(py)?.clone().into()),
+            Some(FieldSource::Records { .. } | FieldSource::Partial { .. }) => {
+                Some(self.inferred(py)?.clone().into())
+            }
         })
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow_schema::Field;
 use headwater_arrow::{
     BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, InferError, Inferred, Part,
-    ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
+    PartialSchema, ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
 use headwater_error::Explain;
 use pyo3::exceptions::PyRuntimeWarning;
@@ -55,16 +55,14 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             }
             (None, ..) => None,
             (_, None, sample) => Some(FieldSource::Records { sample }),
-            (_, Some(_), Some(_)) => {
-                return Err(invalid_argument(
-                    py,
-                    "sample",
-                    &"has no effect with `value_schema`".explain().mentions("value_schema", None),
-                ));
-            }
-            (_, Some(schema), None) => Some(match schema.cast::<InferredSchema>() {
-                Ok(known) => known.get().source(),
-                Err(_) => FieldSource::Chosen(value_schema(&schema)?),
+            (_, Some(schema), sample) => Some(match value_schema(&schema)? {
+                FieldSource::Partial { chosen, .. } => FieldSource::Partial { chosen, sample },
+                fixed if sample.is_none() => fixed,
+                _ => {
+                    let problem =
+                        "has no effect with `value_schema`".explain().mentions("value_schema", None);
+                    return Err(invalid_argument(py, "sample", &problem));
+                }
             }),
         };
         let key_type = key_type.map(|given| {
@@ -153,22 +151,28 @@ pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
 }
 
 /// Reads a schema: a DDL string, a mapping of names to types, or any object with an Arrow schema.
-fn value_schema(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
+fn value_schema(given: &Bound<'_, PyAny>) -> PyResult<FieldSource> {
     let py = given.py();
-    let schema = if let Ok(text) = given.cast::<PyString>() {
-        ValueSchema::parse(text.to_str()?)
+    let schema = if let Ok(known) = given.cast::<InferredSchema>() {
+        Ok(known.get().source())
+    } else if let Ok(text) = given.cast::<PyString>() {
+        FieldSource::parse(text.to_str()?)
     } else if given.hasattr("__arrow_c_schema__")? {
-        ValueSchema::new(&capsule::schema_of(given)?.fields)
+        FieldSource::new(&capsule::schema_of(given)?.fields)
     } else if given.hasattr("items")? {
         let mut fields = Vec::new();
         for item in given.call_method0("items")?.try_iter()? {
             let (name, data_type): (Bound<'_, PyAny>, Bound<'_, PyAny>) = item?.extract()?;
+            if name.is(py.Ellipsis()) {
+                fields.push(PartialSchema::rest());
+                continue;
+            }
             let Ok(name) = name.extract::<String>() else {
                 return Err(misuse(py, &format!("value_schema expects names as str, got {name}")));
             };
             fields.push(field(&name, &data_type)?);
         }
-        ValueSchema::new(&fields.into())
+        FieldSource::new(&fields.into())
     } else {
         let kind = given.get_type().name()?;
         let expected =
@@ -259,6 +263,13 @@ impl InferredSchema {
     #[getter]
     fn names(&self) -> Vec<&str> {
         self.schema.fields().iter().map(|field| field.name().as_str()).collect()
+    }
+
+    fn _in_zone(&self, zone: &str) -> Self {
+        match &self.inferred {
+            Some(inferred) => Arc::new(inferred.in_zone(zone)).into(),
+            None => self.schema.clone().into(),
+        }
     }
 
     fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {

@@ -285,7 +285,11 @@ impl Place {
     pub(crate) fn repeat_fields(&self, fields: &mut Objects) {
         for Member { column, place, .. } in &self.members {
             let Some(shape) = fields.0.get_mut(column) else { continue };
-            if place.is_repeated && place.form == Form::Unknown && !matches!(shape, Shape::List(_)) {
+            if place.is_repeated
+                && place.form == Form::Unknown
+                && !matches!(shape, Shape::List(_))
+                && !shape.has_chosen()
+            {
                 *shape = Shape::List(Box::new(std::mem::replace(shape, Shape::Null)));
             }
             place.repeat_inside(shape);

@@ -17,7 +17,9 @@ impl Decoders {
         TableOptions { fields, decoding, .. }: &TableOptions,
         bad_rows: Option<BadRows>,
     ) -> Result<Self, Failure> {
-        if matches!(fields, Some(FieldSource::Chosen(_))) || decoding.key_type.is_some() {
+        if matches!(fields, Some(FieldSource::Chosen(_) | FieldSource::Partial { .. }))
+            || decoding.key_type.is_some()
+        {
             return Err(Failure::usage("for `consume`, a schema must be an `.avsc` or `.proto` file"));
         }
         let parts = [(Part::Key, decoding.key.is_some()), (Part::Value, fields.is_some())];
