@@ -218,7 +218,7 @@ def test_a_download_and_the_python_code_have_the_selected_range(console):
     assert table["id"].to_pylist() == [115, 117, 119]
     variables = {}
     exec(console.copy_as_python(), variables)
-    assert list(variables["records"]["offset"]) == [57, 58, 59]
+    assert list(variables["records"]["__offset"]) == [57, 58, 59]
 
 
 def test_avro_is_decoded(console, broker, topic):
