@@ -24,7 +24,7 @@ pub(crate) struct FormatFlags {
     #[arg(long, value_name = "FORMAT", group = "decoded")]
     value_format: Option<Format>,
     /// An `.avsc` or `.proto` file (`FILE#Message`); for a table also fields and types, such as `carrier string, delay
-    /// long` [default: from the registry and the records]
+    /// long`. With `, ...` at the end, the other fields are inferred [default: from the registry and the records]
     #[arg(long, value_name = "SCHEMA")]
     value_schema: Option<String>,
     /// Decode the keys, with the same formats
