@@ -105,6 +105,12 @@ def test_a_value_that_does_not_fit_leaves_its_column_alone(pipeline, sql):
     assert sql("select ok, __value_error, __value_raw from t where id = 1") == [(True, None, None)]
 
 
+def test_a_number_that_is_too_large_for_sqlite_makes_a_bad_row(pipeline, lite):
+    pipeline.send(*((None, {"id": at, "n": n}) for at, n in enumerate([1, 2**63, 2**63 - 1])))
+    assert pipeline.run(sink_of(pipeline, lite, key=["id"])).bad_rows == 1
+    assert lite("select n, __value_raw is null from t order by id") == [(1, 1), (None, 0), (2**63 - 1, 1)]
+
+
 def test_binary_values_stay_binary(pipeline, sql, lite):
     kind, value = ("blob", "x'00ff'") if isinstance(sql, SqliteFile) else ("bytea", r"'\x00ff'")
     sql(f"create table t (id int primary key, data {kind}, note text)")

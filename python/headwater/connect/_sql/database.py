@@ -208,6 +208,10 @@ class Database(ABC):
     def holds_numbers(self, kind: str) -> bool:
         """Returns whether a column of this type converts text to numbers."""
 
+    def is_too_large(self, value: object) -> bool:
+        """Returns whether a value is a number that no column of numbers can hold."""
+        return False
+
     def stored_number(self, text: str) -> str:
         """Returns the number that a `numeric` column stores for this one."""
         return text
@@ -316,11 +320,16 @@ class Sqlite(Database):
         # These are SQLite's rules of type affinity.
         return "int" in kind.lower() or not re.search("char|clob|text|blob|^$", kind.lower())
 
+    def is_too_large(self, value: object) -> bool:
+        if type(value) not in (int, Decimal):
+            return False
+        text = str(value)
+        return math.isinf(float(text)) or (text.lstrip("-").isdigit() and not -(2**63) <= int(text) < 2**63)
+
     def stored_number(self, text: str) -> str:
-        is_whole = text.lstrip("-").isdigit()
-        if math.isinf(float(text)) or (is_whole and not -(2**63) <= int(text) < 2**63):
+        if self.is_too_large(Decimal(text)):
             raise OverflowError(f"the number {text[:50]} is too large for SQLite")
-        return text if is_whole else repr(float(text)).removesuffix(".0")
+        return text if text.lstrip("-").isdigit() else repr(float(text)).removesuffix(".0")
 
     def column_type(self, kind: str) -> str:
         kinds = {"bigint": "bigint", "boolean": "boolean", "numeric": "numeric", "float8": "real", "bytea": "blob"}

@@ -161,7 +161,10 @@ class Table:
                 old = f"{quote(name)}::text::{column}"
                 self._database.execute(f"alter table {self._name} alter {quote(name)} type {column} using {old}")
                 self.types[name] = column
-            for key in [key for key, kind in kinds.items() if kind in unfit]:
+            holds_numbers = self._database.holds_numbers(column)
+            for key, kind in kinds.items():
+                if kind not in unfit and not (holds_numbers and self._database.is_too_large(rows[key].fields[name])):
+                    continue
                 value = document(rows[key].fields[name])[:_REASON_CHARS_MAX]
                 misfits.setdefault(key, {})[name] = f"field `{name}`: expected {column}, got {value}"
         return misfits
