@@ -33,6 +33,7 @@ def _from_pandas(frame: Any) -> Any:
         in_both = [name for name in named if name in frame.columns]
         if copies := [name for name in in_both if frame.index.get_level_values(name).equals(pd.Index(frame[name]))]:
             frame = frame.reset_index(copies, drop=True)
+        frame = _without_masks(frame)
         # By default, pyarrow leaves out an index of consecutive numbers, even if it has a name.
         table = pa.Table.from_pandas(frame, preserve_index=True if named else None)
     except (pa.ArrowException, ValueError, TypeError, OverflowError) as error:
@@ -46,6 +47,24 @@ def _from_pandas(frame: Any) -> Any:
             chunks = [chunk.dictionary.take(chunk.indices) for chunk in table[index].chunks]
             table = table.set_column(index, field.name, pa.chunked_array(chunks, field.type.value_type))
     return table
+
+
+def _without_masks(frame: Any) -> Any:
+    """Converts NumPy's masked arrays to lists. DuckDB returns them for lists with nulls, and pyarrow ignores masks."""
+    import numpy as np
+
+    def plain(value: Any) -> Any:
+        return [plain(item) for item in value.tolist()] if isinstance(value, np.ndarray) else value
+
+    def has_mask(value: Any) -> bool:
+        is_nested = isinstance(value, np.ndarray) and value.dtype == object
+        return isinstance(value, np.ma.MaskedArray) or (is_nested and any(map(has_mask, value)))
+
+    frame = frame.copy(deep=False)
+    for index, (_, column) in enumerate(frame.items()):
+        if column.dtype == object and any(map(has_mask, column)):
+            frame.isetitem(index, column.map(plain))
+    return frame
 
 
 def _without_objects(frame: Any) -> Any:

@@ -141,6 +141,9 @@ class Topic:
     def to_polars(self, **options: Any) -> polars.DataFrame:
         """Returns the topic as a `polars.DataFrame`, with the options and formats of `Topic.scan`.
 
+        Polars has no usable type for JSON, so a `variant` becomes JSON text, which `send_arrow` sends as a string. To
+        copy such fields to another topic, send the scan itself.
+
         Raises:
             MissingLibraryError: polars is not installed.
             CorruptRecordError: a value is bad, see `bad_rows`.

@@ -16,6 +16,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import duckdb
 import headwater
 import pandas as pd
 import polars as pl
@@ -692,6 +693,22 @@ def test_what_was_read_goes_to_a_topic_with_fewer_partitions(
             )
     send(broker, copy, getattr(headwater.Topic(topic, broker), method)(**options))
     assert records(broker, copy) == records(broker, topic)
+
+
+@pytest.mark.parametrize("method", ["to_arrow", "to_pandas", "to_polars"])
+def test_bad_rows_are_sent_as_they_were_read(broker: headwater.Broker, topic: str, method: str) -> None:
+    with headwater.Producer(broker) as producer:
+        for key, value in [(b"a", '{"a":1,"b":2}'), (b"\xff", '{"a": "x", "b": 3}'), (b"c", "garbage")]:
+            producer.produce(topic, value, key=key, partition=0)
+    options = {"value_format": "json", "value_schema": "a long, b long", "key_format": "string", "bad_rows": "column"}
+    send(broker, f"{topic}-copy", getattr(headwater.Topic(topic, broker), method)(**options))
+    assert records(broker, f"{topic}-copy") == records(broker, topic)
+
+
+def test_nulls_in_the_lists_of_duckdb_stay_null(broker: headwater.Broker, topic: str) -> None:
+    send(broker, topic, duckdb.sql("SELECT [1, null] a, [[true, null], [false]] b, [[1], null] c").df())
+    [record] = headwater.Topic(topic, broker).head()
+    assert record.value == b'{"a":[1,null],"b":[[true,null],[false]],"c":[[1],null]}'
 
 
 DAYS = pd.to_datetime(["2026-03-01"])

@@ -161,7 +161,10 @@ impl<S: RecordSink> Sender<'_, S> {
                 partition: readers.partition(row).map_err(wrong)?,
                 timestamp: readers.timestamp(row).map_err(wrong)?,
                 key: readers.key(row),
-                value: if needs_values { value.of(row, name).map_err(wrong)? } else { None },
+                value: match readers.bad_value(row) {
+                    None if needs_values => value.of(row, name).map_err(wrong)?,
+                    original => original,
+                },
                 headers: &headers,
                 token: None,
             };

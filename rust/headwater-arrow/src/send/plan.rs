@@ -15,7 +15,7 @@ use super::input::{index_level, unknown_extension};
 use super::json::{Json, JsonColumn, JsonRows};
 use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestamp};
 use crate::projection::{KEY_BYTES, TOMBSTONE};
-use crate::typed::field_of_column;
+use crate::typed::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, field_of_column};
 use crate::{Column, Schemas};
 
 /// How a value is encoded.
@@ -33,7 +33,7 @@ pub enum ValueFormat {
 /// Which columns are used for what. `None` means that there is none, except for `topic` and `value`.
 ///
 /// Without `value`, the columns `__key`, `__headers` and `__timestamp` of a scan are the defaults, `__tombstone` marks
-/// null values, and no column of the record becomes a field. A table with only the columns of records is sent as these
+/// null values, a bad row is sent as it was read, and no column of the record becomes a field. A table with only the columns of records is sent as these
 /// records. The partition has no default, because it belongs to the topic that was read.
 #[derive(Clone, Debug, Default)]
 pub struct SendColumns {
@@ -107,6 +107,9 @@ pub(super) struct SendPlan {
     partition: Option<SourceColumn>,
     timestamp: Option<SourceColumn>,
     tombstone: Option<SourceColumn>,
+    /// The bytes of the keys and the values that a scan could not decode. They replace the other columns of their row.
+    bad_keys: Option<SourceColumn>,
+    bad_values: Option<SourceColumn>,
     json: Json,
     format: ValueFormat,
     /// The topic of all rows; empty if a column names it.
@@ -141,9 +144,13 @@ impl SendPlan {
         let partition = of("partition", &columns.partition, is_partition, "an integer type")?;
         let moment = "a timestamp type, or int64 (milliseconds since the epoch)";
         let timestamp = of("timestamp", &columns.timestamp, is_timestamp, moment)?;
-        let tombstone = schema.fields().find(TOMBSTONE).filter(|_| columns.value.is_none());
-        let tombstone = tombstone.map(|(_, field)| field.name().clone());
-        let tombstone = of("value", &tombstone, |found| *found == DataType::Boolean, "a boolean type")?;
+        let of_scan = |name: &str| {
+            (columns.value.is_none() && schema.fields().find(name).is_some()).then(|| name.to_owned())
+        };
+        let tombstone =
+            of("value", &of_scan(TOMBSTONE), |found| *found == DataType::Boolean, "a boolean type")?;
+        let bad_keys = of("key", &of_scan(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
+        let bad_values = of("value", &of_scan(VALUE_RAW), is_bytes, BYTES)?;
         let used: Vec<usize> = [&topic, &key, &headers, &partition, &timestamp, &tombstone]
             .into_iter()
             .flatten()
@@ -157,7 +164,20 @@ impl SendPlan {
             avro::check(&new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
         }
         let (format, only_topic) = (columns.value_format.clone(), columns.topic.clone().unwrap_or_default());
-        Ok(Self { topic, key, value, headers, partition, timestamp, tombstone, json, format, only_topic })
+        Ok(Self {
+            topic,
+            key,
+            value,
+            headers,
+            partition,
+            timestamp,
+            tombstone,
+            bad_keys,
+            bad_values,
+            json,
+            format,
+            only_topic,
+        })
     }
 
     /// Returns the column readers for one batch.
@@ -174,6 +194,8 @@ impl SendPlan {
             topic: of(&self.topic, batch, BytesColumn::new)?.map(|(column, _)| column),
             key: of(&self.key, batch, BytesColumn::new)?.map(|(column, _)| column),
             value: self.value_column(batch)?,
+            bad_keys: of(&self.bad_keys, batch, BytesColumn::new)?.map(|(column, _)| column),
+            bad_values: of(&self.bad_values, batch, BytesColumn::new)?.map(|(column, _)| column),
             headers: headers.and_then(|(column, name)| Some((column?, name))),
             partition: of(&self.partition, batch, PartitionColumn::new)?,
             timestamp: of(&self.timestamp, batch, TimestampColumn::new)?,
@@ -229,6 +251,7 @@ fn value_plan(
         let field = schema.field(*index);
         !used.contains(index)
             && Column::from_prefixed_name(field.name()).is_none()
+            && ![KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW].contains(&field.name().as_str())
             && index_level(schema, field).is_none()
     };
     let indices: Vec<usize> = (0..schema.fields().len()).filter(is_sent).collect();
@@ -289,6 +312,8 @@ pub(super) struct Readers<'a> {
     topic: Option<BytesColumn>,
     key: Option<BytesColumn>,
     value: ValueColumn<'a>,
+    bad_keys: Option<BytesColumn>,
+    bad_values: Option<BytesColumn>,
     headers: Option<(HeadersColumn, String)>,
     partition: Option<(PartitionColumn, String)>,
     timestamp: Option<(TimestampColumn, String)>,
@@ -302,7 +327,13 @@ impl Readers<'_> {
 
     #[inline]
     pub(super) fn key(&self, row: usize) -> Option<&[u8]> {
-        self.key.as_ref()?.get(row)
+        self.bad_keys.as_ref().and_then(|keys| keys.get(row)).or_else(|| self.key.as_ref()?.get(row))
+    }
+
+    /// Returns the original value of a bad row.
+    #[inline]
+    pub(super) fn bad_value(&self, row: usize) -> Option<&[u8]> {
+        self.bad_values.as_ref()?.get(row)
     }
 
     #[inline]
