@@ -57,6 +57,14 @@ def test_a_consumer_reports_a_new_field_once(broker: headwater.Broker, topic: st
     assert ([pa.table(poll).to_pylist() for poll in polls], len(caught)) == ([[{"id": n}] for n in range(3)], 1)
 
 
+def test_an_inferred_string_holds_later_numbers_and_booleans(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, [{"request": {"limit": "10"}}])
+    guess = headwater.infer_schema(topic, broker)
+    fill(broker, topic, [{"request": {"limit": limit}} for limit in (100, True)])
+    table = broker.topics[topic].to_arrow(value_format="json", value_schema=guess, columns=["request.limit"])
+    assert sorted(table["request.limit"].to_pylist()) == ["10", "100", "true"]
+
+
 def test_a_table_equals_that_of_duckdb(broker: headwater.Broker, target: Target, topic: str, tmp_path: Path) -> None:
     values: list[Any] = [{"id": n, "amount": 20, "score": None} for n in range(1_200)]
     values += [{"id": 1_200, "amount": 20.5, "score": 2}, {"id": 1_201, "score": 10, "tags": [{"name": "x"}]}]
@@ -289,6 +297,15 @@ def test_an_export_remembers_a_partial_schema(broker: Any, topic: str, tmp_path:
         headwater.export(topic, broker, tmp_path, progress=False, **options)
     table = pa.table(headwater.scan(topic, broker, lake=tmp_path, columns=["__fields"])).sort_by("price")
     assert table == pa.table({"price": [1.0, 2.0], "new": [None, 3]})
+
+
+def test_an_exported_column_keeps_a_type_that_is_no_longer_fixed(broker: Any, topic: str, tmp_path: Path) -> None:
+    for n, schema in enumerate(["a int, s struct<x float, ...>, ...", "b double, ...", "b double, ..."]):
+        with headwater.Producer(broker) as producer:
+            producer.send_arrow(topic, pa.Table.from_pylist([{"a": n, "b": n, "s": {"x": n}}]))
+        headwater.export(topic, broker, tmp_path, value_schema=schema, progress=False)
+    table = pa.table(headwater.scan(topic, broker, lake=tmp_path, columns=["a", "s.x"])).sort_by("a")
+    assert table == pa.table({"a": pa.array(range(3), pa.int32()), "s.x": pa.array(range(3), pa.float32())})
 
 
 def test_another_fixed_type_changes_no_exported_value(broker: Any, topic: str, tmp_path: Path) -> None:

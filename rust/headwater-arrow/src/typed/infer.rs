@@ -249,9 +249,10 @@ impl Inferred {
         table: &TableOptions,
         topic: &Arc<str>,
     ) -> Result<(Projection, Vec<Examiner>), InferError> {
+        let is_published = self.published.is_some();
         match &table.fields {
-            Some(FieldSource::Partial { chosen, .. }) => self.fields.choose(&chosen.0),
-            _ => self.fields.choose(&Objects::default()),
+            Some(FieldSource::Partial { chosen, .. }) => self.fields.choose(&chosen.0, is_published),
+            _ => self.fields.choose(&Objects::default(), is_published),
         }
         let (mut columns, mut parts) = (Vec::new(), Vec::new());
         for (part, column) in [(Part::Value, Column::Value), (Part::Key, Column::Key)] {

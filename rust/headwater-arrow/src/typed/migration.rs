@@ -66,7 +66,7 @@ impl Migration {
             let [mut old, new] = [&**before, after]
                 .map(|inferred| if part == Part::Key { &inferred.key } else { &inferred.fields }.clone());
             // Another chosen type is not a new version.
-            old.choose(&new);
+            old.choose(&new, false);
             let [old, new] = [old, new].map(|fields| fields.fields(&DataType::Null));
             let names = match part {
                 Part::Key => vec![Column::Key.prefixed_name().to_owned()],

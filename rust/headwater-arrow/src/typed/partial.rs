@@ -104,23 +104,25 @@ impl From<Chosen> for (String, bool) {
 }
 
 impl Objects {
-    /// Fixes the fields that `other` has fixed, and no others. An earlier read may have had another schema.
-    pub(super) fn choose(&mut self, other: &Objects) {
+    /// Fixes the fields that `other` has fixed. An earlier read may have fixed others: they are inferred again, unless
+    /// a table has stored them (`is_published`).
+    pub(super) fn choose(&mut self, other: &Objects, is_published: bool) {
         self.0.retain(|name, shape| {
             if other.0.get(name).is_some_and(Shape::has_chosen) {
                 return true;
             }
             let is_absent = matches!(shape, Shape::Chosen(Chosen { is_seen: false, .. }));
-            shape.visit(&|shape| {
-                if matches!(shape, Shape::Chosen(_)) {
-                    *shape = Shape::Null;
-                }
+            shape.visit(&|shape| match shape {
+                // The schema no longer names the field, so its absence needs no warning.
+                Shape::Chosen(chosen) if is_published => chosen.is_seen = true,
+                Shape::Chosen(_) => *shape = Shape::Null,
+                _ => {}
             });
-            !is_absent
+            is_published || !is_absent
         });
         for (name, chosen) in other.0.iter().filter(|(_, shape)| shape.has_chosen()) {
             let known = self.0.entry(name.clone()).or_insert(Shape::Null);
-            *known = std::mem::replace(known, Shape::Null).choose(chosen);
+            *known = std::mem::replace(known, Shape::Null).choose(chosen, is_published);
         }
     }
 
@@ -172,7 +174,7 @@ impl Shape {
         !is_alike && self.has_chosen()
     }
 
-    fn choose(self, chosen: &Shape) -> Shape {
+    fn choose(self, chosen: &Shape, is_published: bool) -> Shape {
         match (self, chosen) {
             (Shape::Chosen(old), Shape::Chosen(new)) => {
                 Shape::Chosen(Chosen { field: new.field.clone(), ..old })
@@ -182,11 +184,11 @@ impl Shape {
                 Shape::Object(mut fields) | Shape::Undeclared(Undeclared { mut fields, .. }),
                 Shape::Object(new),
             ) => {
-                fields.choose(new);
+                fields.choose(new, is_published);
                 Shape::Object(fields)
             }
-            (Shape::List(item), Shape::List(new)) => Shape::List(Box::new(item.choose(new))),
-            (Shape::Map(item), Shape::Map(new)) => Shape::Map(Box::new(item.choose(new))),
+            (Shape::List(item), Shape::List(new)) => Shape::List(Box::new(item.choose(new, is_published))),
+            (Shape::Map(item), Shape::Map(new)) => Shape::Map(Box::new(item.choose(new, is_published))),
             _ => chosen.clone(),
         }
     }

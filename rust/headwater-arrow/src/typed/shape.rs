@@ -528,6 +528,10 @@ impl Shape {
         }
         result.is_new = true;
         let known = self.data_type(&DataType::Null);
+        // As in an exported table, text holds a later number or boolean, so that a running reader continues.
+        if merged == Shape::Mixed && known == DataType::Utf8 && result.new_fields.is_some() {
+            return Ok(None);
+        }
         // A `long` column accepts `11.0`, and rejects every number that it cannot hold by itself.
         let fits = !matches!(merged, Shape::Mixed | Shape::Json)
             && (known == DataType::Int64 || known == merged.data_type(&DataType::Null));
