@@ -142,7 +142,7 @@ run-fuzz-targets:
 	@RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path tools/fuzz/Cargo.toml
 # More seeds than those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
-	@HEADWATER_SEEDS=1..24 $(NEXTEST) --filterset 'binary(chaos) | test(survive_any_faults) | (package(headwater-copier) & test(recovery::))'
+	@HEADWATER_SEEDS=1..25 $(NEXTEST) --filterset 'binary(chaos) | test(acknowledged_changes_survive) | (package(headwater-copier) & test(recovery::))'
 run-year:
 	@$(NEXTEST) --run-ignored only nothing_grows_in_a_year
 run-slow:

@@ -22,8 +22,8 @@ from headwater.lake._files import read
 from headwater.lake._formats import Location, open_existing
 from headwater.lake._retention import report_missing
 from headwater.lake._selection import Bound, Selection
-from headwater.lake._table import DataFile, State, Table, warn
 from headwater.lake._source import ERROR_COLUMNS, Feed
+from headwater.lake._table import DataFile, State, Table, warn
 
 
 class _Rows(NamedTuple):

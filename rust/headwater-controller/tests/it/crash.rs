@@ -120,7 +120,7 @@ impl Acknowledged {
 
 #[test]
 fn acknowledged_changes_survive_power_cuts() {
-    for seed in sim::seeds(25) {
+    for seed in sim::seeds(8) {
         sim::run(seed, |env| async move {
             let mut env = env;
             let mut acknowledged = Acknowledged::default();
