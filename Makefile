@@ -129,7 +129,7 @@ run-kafka-messages:
 run-s3-bucket:
 	@PYTHONPATH=tests $(PY) -m support.with_s3 $(NEXTEST) --run-ignored only s3_conforms
 run-external:
-	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m "not slow and external"
+	@$(PYTEST) $(MOST_TESTS) --numprocesses 4 -m "not slow and external"
 run-network:
 	@tools/scripts/network-tests $(REPORT) -m "not slow"
 run-spark:
