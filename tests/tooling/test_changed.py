@@ -41,6 +41,8 @@ def repository():
         ("spark-connector/pyspark_headwater/options.py", "lint-python spark notebooks", "rust tests/sql/test_sql.py"),
         ("tests/support/abuse.py", "tests/budgets/test_budgets.py", "rust tests/sql/test_sql.py"),
         ("tests/sql/test_sql.py", "tests/sql/test_sql.py", "docs spark tests/docs/test_docs.py"),
+        ("tests/tooling/test_layers.py", "python", "external"),
+        ("tests/lake/test_lake_tables.py", "python external", "spark"),
         ("docs/guides/security.md", "docs tests/security/test_access_in_operation.py", "rust tests/sql/test_sql.py"),
         ("docs/configuration.md", "docs headwater-broker", "lint-rust headwater-cli"),
         ("deploy/monitoring/alerts.yml", "tests/metrics/test_alerts.py", "rust tests/sql/test_sql.py"),
