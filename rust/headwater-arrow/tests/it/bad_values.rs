@@ -118,8 +118,8 @@ cases! { new_field;
 fn many_new_fields_hide_no_bad_value_and_have_a_limit() {
     let new = String::from_iter((0..500).map(|n| format!(r#""new{n}": 1, "#)));
     let late = values(&[format!(r#"{{{new} "a": 7}}"#).as_str()]);
-    let table = scan(&late, &options(inferred_from(r#"{"a": "x"}"#), Some(BadRows::Column))).unwrap();
-    assert_eq!(table.rows[0]["__value_error"], "field `a`: expected string, got 7");
+    let table = scan(&late, &options(inferred_from(r#"{"a": true}"#), Some(BadRows::Column))).unwrap();
+    assert_eq!(table.rows[0]["__value_error"], "field `a`: expected boolean, got 7");
     let warnings = Vec::from_iter(table.warnings.lines());
     assert!(
         warnings.len() == 101 && warnings[100].starts_with("more than 100 fields are new"),
