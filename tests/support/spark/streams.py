@@ -32,7 +32,7 @@ class Stream:
         return [progress for progress in map(as_dict, query.recentProgress) if progress["numInputRows"]]
 
     def rows(self) -> DataFrame:
-        return self.spark.read.parquet(str(self.sink))
+        return self.spark.read.option("mergeSchema", "true").parquet(str(self.sink))
 
     def planned(self) -> list[int]:
         return batches(self.checkpoint / "offsets")
