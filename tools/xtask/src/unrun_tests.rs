@@ -1,4 +1,4 @@
-//! Finds unit tests that cargo would skip without a word.
+//! Finds unit tests that cargo would silently skip.
 //!
 //! Unit tests compile their crate a second time. So a crate without them has `test = false` in its manifest, which must
 //! go when it gets its first one.
