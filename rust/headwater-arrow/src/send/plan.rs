@@ -33,8 +33,9 @@ pub enum ValueFormat {
 /// Which columns are used for what. `None` means that there is none, except for `topic` and `value`.
 ///
 /// Without `value`, the columns `__key`, `__headers` and `__timestamp` of a scan are the defaults, `__tombstone` marks
-/// null values, a bad row is sent as it was read, and no column of the record becomes a field. A table with only the columns of records is sent as these
-/// records. The partition has no default, because it belongs to the topic that was read.
+/// null values, a bad row is sent as it was read, and no column of the record becomes a field. A table with only the
+/// columns of records is sent as these records. The partition has no default, because it belongs to the topic that was
+/// read.
 #[derive(Clone, Debug, Default)]
 pub struct SendColumns {
     /// The topic; `None`: each row's topic is in the column `__topic`, or with `value` also in `topic`.

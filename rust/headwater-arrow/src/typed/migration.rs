@@ -1,8 +1,8 @@
 //! Brings exported rows up to date when their schema gets a new version.
 //!
 //! The topic may no longer have their records. So a [`Migration`] compares the inference before and after the new
-//! version, and adds what a scan would now return: defaults, record types, and the list around a Protobuf field that has
-//! become repeated. Defaults go through the decoder's own columns, so both have the same conversions.
+//! version, and adds what a scan would now return: defaults, record types, and the list around a Protobuf field that
+//! has become repeated. Defaults go through the decoder's own columns, so both have the same conversions.
 //!
 //! Deliberately absent: other changes of type, which only [widen](super::widening) a column.
 
