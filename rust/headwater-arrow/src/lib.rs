@@ -20,47 +20,52 @@
 //! Deliberately absent: Python bindings (the readers fit `FFI_ArrowArrayStream` as they are) and access control for
 //! topics.
 
-mod batch_decoder;
-mod bound;
-mod columns;
-mod download;
-mod error;
-pub mod export;
-mod extent;
-mod import;
+pub mod exports;
+mod formats;
 mod interrupt;
-mod partition;
-mod plan;
-mod poll;
-mod projection;
-mod requested_types;
-mod retype;
-mod scan;
+mod scans;
 pub mod send;
-pub mod source;
-mod table;
-mod times;
-mod topic_state;
-mod typed;
+pub mod sources;
+mod tables;
+mod types;
+mod values;
 
-pub use batch_decoder::{BatchLimits, Decoder, Filled};
-pub use bound::{BoundError, OffsetBound, ScanBound};
-pub use download::{BytesAsText, Download, DownloadError, FileFormat};
-pub use error::{DecodeError, FilePosition, ScanError, SourceError};
-pub use extent::{Extent, PartitionExtent, accept};
+pub use exports::download::{BytesAsText, Download, DownloadError, FileFormat};
+pub use formats::cell::Cell;
+pub use formats::encode::TextEncoder;
+pub use formats::lineage::ExistingColumns;
+pub use formats::options::{Decoding, Definition, Encoding, Envelope, Format, Part};
+pub use formats::reader::has_schema_id;
+pub use formats::recognize::{Ambiguity, Recognized, Recognizer};
+pub use formats::rows::{DecodedRow, RowDecoder, RowError, SqlTypes};
+pub use formats::schemas::Schemas;
+pub use formats::text::TextDecoder;
 pub use headwater_client::checkpoint::{Loss, LossKind, OnDataLoss};
-pub use import::{ImportedStream, import_array};
 pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted};
-pub use plan::{Needs, ScanPlan};
-pub use poll::{RawRange, Unread, decode_fetched};
-pub use projection::{BytesLayout, Column, Projection, ProjectionError};
-pub use requested_types::{as_requested, cast_batch};
-pub use scan::Scan;
-pub use table::{FieldSource, TableOptions};
-pub use times::{parse_duration, parse_time};
-pub use typed::{
-    Ambiguity, BadRows, Cell, Coverage, DdlError, DecodeLimit, DecodedRow, Decoding, Definition, Encoding,
-    Envelope, ExistingColumns, FieldFilter, Format, InferError, Inference, Inferred, Part, PartialSchema,
-    Recognized, Recognizer, RowDecoder, RowError, Schemas, SqlTypes, TextDecoder, TextEncoder, ValueSchema,
-    ValueSchemaError, Warnings, first_record_type, has_schema_id, sql_type_of_text, wider_sql_type,
-};
+pub use scans::bound::{BoundError, OffsetBound, ScanBound};
+pub use scans::error::ScanError;
+pub use scans::extent::{Extent, PartitionExtent, accept};
+pub use scans::inference::{InferError, first_record_type};
+pub use scans::plan::ScanPlan;
+pub use scans::scan::Scan;
+pub use send::import::{ImportedStream, import_array};
+pub use sources::error::{FilePosition, SourceError};
+pub use sources::topic_state::Needs;
+pub use tables::BadRows;
+pub use tables::decoder::{BatchLimits, Decoder, Filled};
+pub use tables::error::DecodeError;
+pub use tables::inference::{Coverage, Inference, Inferred};
+pub use tables::options::{FieldSource, TableOptions};
+pub use tables::poll::{RawRange, Unread, decode_fetched};
+pub use tables::projection::{BytesLayout, Column, Projection, ProjectionError};
+pub use tables::requested_types::{as_requested, cast_batch};
+pub use tables::value_schema::ValueSchema;
+pub use types::ddl::DdlError;
+pub use types::fields::ValueSchemaError;
+pub use types::partial::PartialSchema;
+pub use types::warnings::Warnings;
+pub use types::widening::wider_sql_type;
+pub use values::filter::FieldFilter;
+pub use values::iso_times::sql_type_of_text;
+pub use values::limit::DecodeLimit;
+pub use values::times::{parse_duration, parse_time};

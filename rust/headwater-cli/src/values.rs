@@ -90,7 +90,7 @@ impl FormatFlags {
             encoding(self.key_format, &self.key_schema, |text| ValueSchema::parse(&format!("key {text}")))?;
         let fields = value.is_some().then(|| fields.unwrap_or(FieldSource::Records { sample: None }));
         let mut decoding =
-            Decoding { value: value.unwrap_or_default(), key, key_type, envelope, ..Decoding::default() };
+            Decoding { value: value.unwrap_or_default(), key, envelope, ..Decoding::default() };
         let registry = match (decoding.uses_registry(), self.schema_registry.open(session)?) {
             (false, Some(_)) => {
                 return Err(Failure::usage("`--schema-registry` needs a format with schemas")
@@ -101,7 +101,7 @@ impl FormatFlags {
             _ => None,
         };
         decoding.registry = registry.map(|registry| Schemas::new(registry, Handle::current()));
-        Ok(TableOptions { fields, decoding, ..TableOptions::default() })
+        Ok(TableOptions { fields, key_type, decoding, ..TableOptions::default() })
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::Array;
 use bytes::Bytes;
-use headwater_arrow::source::{AbortedTransaction, RawBatches};
+use headwater_arrow::sources::{AbortedTransaction, RawBatches};
 use headwater_arrow::{BatchLimits, BytesLayout, Decoder, Filled, Projection};
 
 use crate::{Feed, checksums};

@@ -3,6 +3,8 @@
 use arrow_schema::{ArrowError, DataType, TimeUnit};
 use headwater_error::{Explain, Explanation};
 
+use crate::formats::schemas::NotRegistered;
+
 /// The columns are not suitable: nothing was sent.
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
@@ -159,6 +161,12 @@ impl Explain for RowProblem {
             Self::NoSchema(reason) => reason.context("cannot be written as Avro"),
             _ => self.to_string().into(),
         }
+    }
+}
+
+impl From<NotRegistered> for RowProblem {
+    fn from(NotRegistered { subject, reason, is_outage }: NotRegistered) -> Self {
+        Self::NotRegistered { subject, reason, is_outage }
     }
 }
 

@@ -9,7 +9,7 @@ use headwater_client::RecordHeader;
 
 use super::bytes::{BytesColumn, is_bytes, is_text};
 use super::error::RowProblem;
-use crate::projection::header_fields;
+use crate::tables::projection::header_fields;
 
 /// Headers of all rows: row `r` has the pairs `offsets[r]..offsets[r + 1]`.
 pub(super) struct HeadersColumn {

@@ -11,8 +11,8 @@ use arrow_data::ArrayData;
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, SchemaRef};
 use serde_json::Value;
 
-use crate::retype::{fields_inside, map_fields};
-use crate::typed::encoding::{is_json, uuid_text};
+use crate::types::retype::{fields_inside, map_fields};
+use crate::values::encoding::{is_json, uuid_text};
 
 const UUID: &str = "arrow.uuid";
 const BOOL8: &str = "arrow.bool8";

@@ -27,9 +27,9 @@ use headwater_error::{Explain, Explanation};
 
 use super::bytes::{BytesColumn, has_duplicates, is_text};
 use super::error::RowProblem;
-use crate::retype::fields_inside;
-use crate::typed::compact_json;
-use crate::typed::encoding::{DAY, DAYS, is_json, nanos_of};
+use crate::types::retype::fields_inside;
+use crate::values::encoding::{DAY, DAYS, is_json, nanos_of};
+use crate::values::json::compact_json;
 
 /// arrow-json's own format, for the types without an encoder here.
 static PLAIN: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions::default);

@@ -17,6 +17,7 @@ mod avro;
 mod bytes;
 mod error;
 mod headers;
+pub(crate) mod import;
 mod input;
 pub(crate) mod json;
 mod numbers;

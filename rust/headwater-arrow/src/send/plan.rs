@@ -7,16 +7,17 @@ use arrow_array::{ArrayRef, RecordBatch, StructArray, new_empty_array};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use headwater_client::RecordHeader;
 
-use super::avro::{self, AvroRows};
+use super::avro;
+use super::avro::AvroRows;
 use super::bytes::{BytesColumn, is_bytes, is_text};
 use super::error::{PlanError, RowProblem};
 use super::headers::{HeadersColumn, is_headers};
 use super::input::{index_level, unknown_extension};
 use super::json::{Json, JsonColumn, JsonRows};
 use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestamp};
-use crate::projection::{KEY_BYTES, TOMBSTONE};
-use crate::typed::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, field_of_column};
-use crate::{Column, Schemas};
+use crate::formats::schemas::Schemas;
+use crate::tables::names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, field_of_column};
+use crate::tables::projection::{Column, KEY_BYTES, TOMBSTONE};
 
 /// How a value is encoded.
 #[derive(Clone, Debug, Default)]

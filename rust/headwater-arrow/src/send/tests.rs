@@ -14,7 +14,9 @@ use arrow_array::{
 use arrow_schema::ArrowError;
 use headwater_client::ProduceRecord;
 
-use super::{PlanError, RecordSink, RowProblem, SendColumns, SendError, ValueFormat, send};
+use super::error::{PlanError, RowProblem, SendError};
+use super::plan::{SendColumns, ValueFormat};
+use super::{RecordSink, send};
 
 /// A received record.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Crafted records and schemas stay within a small multiple of their limits.
 
 use bytes::Bytes;
-use headwater_arrow::source::{MemorySource, PartitionSource};
+use headwater_arrow::sources::{MemorySource, PartitionSource};
 use headwater_arrow::{BatchLimits, BytesAsText, Download, DownloadError, FileFormat, ScanPlan};
 use headwater_client::json::JsonRecord;
 use headwater_record::RecordHeader;

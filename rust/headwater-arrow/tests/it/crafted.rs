@@ -4,7 +4,7 @@
 
 use arrow_array::Array;
 use bytes::Bytes;
-use headwater_arrow::source::RawBatches;
+use headwater_arrow::sources::RawBatches;
 use headwater_arrow::{
     BadRows, BatchLimits, Coverage, DecodeLimit, Decoding, Definition, Encoding, Envelope, FieldSource,
     Format, Inferred, Part, RawRange, RowDecoder, TableOptions, TextDecoder, ValueSchema, decode_fetched,

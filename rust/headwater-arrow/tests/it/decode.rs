@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::{Array, RecordBatch};
 use bytes::Bytes;
-use headwater_arrow::source::{AbortedTransaction, RawBatches};
+use headwater_arrow::sources::{AbortedTransaction, RawBatches};
 use headwater_arrow::*;
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{BatchBuilder, BatchHeader, Compression, patch};

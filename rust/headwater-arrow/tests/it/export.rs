@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMicrosecondType;
 use arrow_array::{RecordBatch, RecordBatchReader};
 use bytes::Bytes;
-use headwater_arrow::export::*;
+use headwater_arrow::exports::*;
 use headwater_arrow::*;
 use headwater_env::sim::SimDisk;
 use headwater_env::{Disk, crashsafe};

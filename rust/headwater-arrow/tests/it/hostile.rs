@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_arrow::source::RawBatches;
+use headwater_arrow::sources::RawBatches;
 use headwater_arrow::*;
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,7 +1,7 @@
 //! Inferred schemas on generated values: a table holds every value, or says that it does not.
 
 use arrow_array::{Array, RecordBatch};
-use headwater_arrow::export::TableColumns;
+use headwater_arrow::exports::TableColumns;
 use headwater_arrow::*;
 use headwater_record::Compression;
 use proptest::collection::{btree_map, vec};

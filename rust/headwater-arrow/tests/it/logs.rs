@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use arrow_array::RecordBatch;
-use headwater_arrow::source::{LogSource, PartitionSource, ReadOnlySources, StoppedDirError};
+use headwater_arrow::sources::{LogSource, PartitionSource, ReadOnlySources, StoppedDirError};
 use headwater_arrow::*;
 use headwater_client::IsolationLevel;
 use headwater_env::{Env, OpenMode};

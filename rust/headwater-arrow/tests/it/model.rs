@@ -4,7 +4,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Int32Type, Int64Type, TimestampMillisecondType};
 use arrow_array::{Array, RecordBatch};
 use bytes::Bytes;
-use headwater_arrow::source::{MemorySource, PartitionSource};
+use headwater_arrow::sources::{MemorySource, PartitionSource};
 use headwater_record::{BatchBuilder, Compression, RecordHeader, patch};
 use proptest::collection::vec;
 use proptest::option;

@@ -6,7 +6,7 @@ use arrow_array::ffi_stream::{FFI_ArrowArrayStream, RecordBatchStreamReader};
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::ArrowError;
 use bytes::Bytes;
-use headwater_arrow::source::{Bounds, MemorySource, PartitionSource, RawBatches};
+use headwater_arrow::sources::{Bounds, MemorySource, PartitionSource, RawBatches};
 use headwater_arrow::*;
 use headwater_record::Compression;
 use proptest::collection::vec;

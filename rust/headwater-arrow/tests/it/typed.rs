@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Decimal128Type, Float64Type, Int32Type, Int64Type};
 use arrow_array::{Array, RecordBatch};
 use arrow_schema::{DataType, Field, TimeUnit};
-use headwater_arrow::source::PartitionSource;
+use headwater_arrow::sources::PartitionSource;
 use headwater_arrow::*;
 use headwater_record::Compression;
 use proptest::collection::{btree_map, vec};
@@ -525,7 +525,7 @@ fn errors_name_the_partition_of_a_value() {
     };
     let range = |number, texts: &[&str]| {
         let batches: Vec<Batch> = texts.iter().map(|text| batch(text)).collect();
-        let raw = source::RawBatches::new(partition("t", number, 5, &batches).0);
+        let raw = sources::RawBatches::new(partition("t", number, 5, &batches).0);
         RawRange { topic: "t".into(), partition: number, raw, range: 0..100 }
     };
     let projection = Projection::with_values(None, &schema(), BadRows::Fail, BytesLayout::Binary).unwrap();

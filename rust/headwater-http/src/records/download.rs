@@ -10,7 +10,7 @@ use axum::extract::{Path, Query};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER};
 use axum::http::{HeaderMap, HeaderName, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
-use headwater_arrow::source::ClusterSources;
+use headwater_arrow::sources::ClusterSources;
 use headwater_arrow::{
     BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource,
     FileFormat, Format, InferError, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
@@ -75,7 +75,7 @@ impl Parameters {
         }
         let columns =
             self.columns.as_ref().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
-        Ok(TableOptions { columns, fields, bad_rows: self.bad_rows, decoding })
+        Ok(TableOptions { columns, fields, key_type: None, bad_rows: self.bad_rows, decoding })
     }
 }
 

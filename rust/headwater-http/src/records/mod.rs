@@ -219,7 +219,7 @@ fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> Consumer
         client,
         isolation_level,
         default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64,
-        ..ConsumerConfig::from_pairs(headwater_arrow::source::SCAN_SETTINGS)
+        ..ConsumerConfig::from_pairs(headwater_arrow::sources::SCAN_SETTINGS)
             .expect("the settings of scans are valid")
     }
 }

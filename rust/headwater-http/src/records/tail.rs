@@ -11,7 +11,7 @@ use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
-use headwater_arrow::source::ClusterSources;
+use headwater_arrow::sources::ClusterSources;
 use headwater_arrow::{BadRows, Format, ScanBound};
 use headwater_client::{Consumer, ConsumerConfig, ErrorCode, FetchedPartition, IsolationLevel, PollLimits};
 use serde::Deserialize;

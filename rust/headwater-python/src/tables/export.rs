@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Date32Array, RecordBatch, StringArray};
-use headwater_arrow::export::{self, BadRecord, ExportError, FileRows};
+use headwater_arrow::exports::{self, BadRecord, ExportError, FileRows};
 use headwater_env::Disk;
 use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
@@ -32,7 +32,7 @@ fn run<T: Send>(
 /// The columns of a table.
 #[pyclass(frozen, eq, module = "headwater._headwater")]
 #[derive(PartialEq)]
-pub(crate) struct TableColumns(export::TableColumns);
+pub(crate) struct TableColumns(exports::TableColumns);
 
 #[pymethods]
 impl TableColumns {
@@ -40,11 +40,11 @@ impl TableColumns {
     #[pyo3(signature = (source=None))]
     fn new(py: Python<'_>, source: Option<&Bound<'_, PyAny>>) -> PyResult<Self> {
         if let Some(text) = source.and_then(|source| source.extract::<String>().ok()) {
-            let columns = export::TableColumns::from_text(&text);
+            let columns = exports::TableColumns::from_text(&text);
             return columns.map(Self).ok_or_else(|| misuse(py, "the stored columns are damaged"));
         }
         let fields = source.map(capsule::schema_of).transpose()?.map(|schema| schema.fields);
-        Ok(Self(export::TableColumns::new(fields.unwrap_or_default())))
+        Ok(Self(exports::TableColumns::new(fields.unwrap_or_default())))
     }
 
     #[getter]
@@ -77,7 +77,7 @@ impl TableColumns {
 
     /// Returns the same columns with metadata for the footer of a file.
     fn with_metadata(&self, metadata: HashMap<String, String>) -> Self {
-        Self(export::TableColumns(self.0.0.as_ref().clone().with_metadata(metadata).into()))
+        Self(exports::TableColumns(self.0.0.as_ref().clone().with_metadata(metadata).into()))
     }
 
     fn without_json(&self) -> Self {
@@ -86,7 +86,7 @@ impl TableColumns {
 
     fn without(&self, names: Vec<String>) -> Self {
         let kept = self.0.0.fields().iter().filter(|field| !names.contains(field.name()));
-        Self(export::TableColumns::new(Vec::from_iter(kept.cloned())))
+        Self(exports::TableColumns::new(Vec::from_iter(kept.cloned())))
     }
 
     fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
@@ -117,7 +117,7 @@ impl TableRows {
     }
 
     fn count_bad(&self) -> usize {
-        export::count_bad(&self.0)
+        exports::count_bad(&self.0)
     }
 
     #[pyo3(signature = (columns, constant=None))]
@@ -145,7 +145,7 @@ impl TableRows {
     }
 
     fn split_bad(&self, py: Python<'_>) -> PyResult<(Self, Vec<BadRecord<'_>>)> {
-        run(py, |_| export::split_bad(&self.0)).map(|(good, bad)| (Self(good), bad))
+        run(py, |_| exports::split_bad(&self.0)).map(|(good, bad)| (Self(good), bad))
     }
 
     #[staticmethod]
@@ -155,7 +155,7 @@ impl TableRows {
         column: &str,
     ) -> PyResult<Vec<(Option<i64>, Self)>> {
         let batches: Vec<_> = batches.iter().map(|rows| &rows.get().0).collect();
-        let days = run(py, |warnings| export::split_by_day(&batches, column, warnings))?;
+        let days = run(py, |warnings| exports::split_by_day(&batches, column, warnings))?;
         Ok(days.into_iter().map(|(day, rows)| (day, Self(rows))).collect())
     }
 
@@ -171,7 +171,7 @@ impl TableRows {
 
 /// What new schema versions change in the rows of a table.
 #[pyclass(frozen, module = "headwater._headwater")]
-pub(crate) struct Migration(export::Migration);
+pub(crate) struct Migration(exports::Migration);
 
 #[pymethods]
 impl Migration {
@@ -179,7 +179,7 @@ impl Migration {
     fn new(before: Option<&Inference>, after: Option<&Inference>) -> Self {
         let [before, after] =
             [before, after].map(|one| one.map(|one| one.0.inferred.clone()).unwrap_or_default());
-        Self(export::Migration::new(&before, &after))
+        Self(exports::Migration::new(&before, &after))
     }
 
     fn affects(&self, columns: &TableColumns) -> bool {
@@ -251,13 +251,13 @@ impl TableReader {
 
 /// A Parquet file being written.
 #[pyclass(frozen, module = "headwater._headwater")]
-pub(crate) struct TableFile(Mutex<export::TableFile>);
+pub(crate) struct TableFile(Mutex<exports::TableFile>);
 
 #[pymethods]
 impl TableFile {
     #[new]
     fn new(py: Python<'_>, path: PathBuf, columns: &TableColumns, zstd_level: i32) -> PyResult<Self> {
-        run(py, |_| export::TableFile::create(&Disk::REAL, &path, &columns.0, zstd_level))
+        run(py, |_| exports::TableFile::create(&Disk::REAL, &path, &columns.0, zstd_level))
             .map(Mutex::new)
             .map(Self)
     }
@@ -278,13 +278,13 @@ impl TableFile {
 /// Returns a Parquet file without rows that has `text` in its footer.
 #[pyfunction]
 pub(crate) fn manifest_file(py: Python<'_>, columns: &TableColumns, text: String) -> PyResult<Vec<u8>> {
-    run(py, |_| export::manifest_file(&columns.0, text))
+    run(py, |_| exports::manifest_file(&columns.0, text))
 }
 
 /// Returns the text in such a file.
 #[pyfunction]
 pub(crate) fn manifest_text(file: &[u8]) -> Option<String> {
-    export::manifest_text(file.to_vec())
+    exports::manifest_text(file.to_vec())
 }
 
 /// Exchanges two paths atomically, which Python's `os` cannot do.

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_arrow::source::{PartitionSource, RawBatches};
+use headwater_arrow::sources::{PartitionSource, RawBatches};
 use headwater_arrow::{BytesLayout, Interrupt, ScanError, SourceError};
 use headwater_client::{ClientError, FetchedPartition};
 use headwater_env::Disk;

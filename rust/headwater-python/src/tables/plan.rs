@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use headwater_arrow::source::Sources;
+use headwater_arrow::sources::Sources;
 use headwater_arrow::{
     BatchLimits, BytesLayout, Coverage, Extent, FieldSource, Inferred, Needs, Part, PartitionExtent,
     Projection, Recognizer, ScanBound, ScanPlan, TableOptions,
@@ -256,7 +256,7 @@ impl Plan {
         if self.table.infers(Part::Key) {
             return Ok(Some(Arc::new(self.inferred(py)?.of_keys()).into()));
         }
-        Ok(self.table.decoding.key_type.clone().map(InferredSchema::from))
+        Ok(self.table.key_type.clone().map(InferredSchema::from))
     }
 
     #[getter]
@@ -276,7 +276,7 @@ impl Plan {
         let mut recognizer = Recognizer::new(&self.table.decoding);
         inference::add_values(py, &mut recognizer, &records)?;
         if recognizer.is_empty() {
-            recognizer.add_inferred(self.inferred(py)?);
+            self.inferred(py)?.show_to(&mut recognizer);
         }
         Ok(Recognition::new(&recognizer, must_decode))
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_arrow::source::{BackupSource, Sources};
+use headwater_arrow::sources::{BackupSource, Sources};
 use headwater_arrow::{ScanBound, Schemas};
 use headwater_bucket::{At, Backup, Bucket, Error, IDENTITY_KEY, State, bucket_at};
 use headwater_client::IsolationLevel;

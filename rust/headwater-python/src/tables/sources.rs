@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_arrow::source::{
+use headwater_arrow::sources::{
     Cluster, ClusterSources, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources,
     StoppedDirError,
 };

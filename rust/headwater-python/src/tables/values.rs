@@ -71,13 +71,9 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             }
             ValueSchema::new(&vec![field("key", &given)?].into()).map_err(|error| error.into_py_err(py))
         });
-        let mut decoding = Decoding {
-            value: value.unwrap_or_default(),
-            key,
-            key_type: key_type.transpose()?,
-            envelope,
-            ..Decoding::default()
-        };
+        let key_type = key_type.transpose()?;
+        let mut decoding =
+            Decoding { value: value.unwrap_or_default(), key, envelope, ..Decoding::default() };
         if decoding.uses_registry() {
             decoding.registry = registry(self.schema_registry)?;
         } else if self.schema_registry.is_some() {
@@ -89,7 +85,7 @@ impl<'a, 'py> TableArguments<'a, 'py> {
                     .mentions("value_format", Some("auto")),
             ));
         }
-        Ok(TableOptions { columns: self.columns, fields, bad_rows, decoding })
+        Ok(TableOptions { columns: self.columns, fields, key_type, bad_rows, decoding })
     }
 }
 

@@ -11,9 +11,10 @@ use headwater_schema::avro::{Definition, Kind, Schema, Type};
 use serde_json::{Value, json};
 
 use super::encode::{encoder, plain};
+use crate::formats::avro::logical as avro_logical;
+use crate::formats::logical::Logical;
 use crate::send::bytes::{is_bytes, is_text};
 use crate::send::input::is_uuid;
-use crate::typed::formats::{Logical, avro_logical};
 
 /// Returns the schema for a column, as the version that follows `latest`. The error says why there is none.
 pub(super) fn schema(array: &ArrayRef, latest: Option<&Schema>) -> Result<Schema, Explanation> {

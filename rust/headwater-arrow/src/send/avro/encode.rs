@@ -10,10 +10,11 @@ use arrow_schema::{DataType, TimeUnit};
 use headwater_schema::avro::{Definition, Field, Kind, Schema, Type};
 use serde_json::Value;
 
+use crate::formats::avro::{branch_names, logical as avro_logical};
+use crate::formats::avro_values::{Defaults, write_bytes, write_long};
+use crate::formats::logical::Logical;
 use crate::send::bytes::{BytesColumn, has_duplicates, is_bytes, is_text};
-use crate::typed::encoding::{DAY, DAYS, nanos_of, uuid_bytes};
-use crate::typed::formats::avro_values::{Defaults, write_bytes, write_long};
-use crate::typed::formats::{Logical, avro_logical, branch_names};
+use crate::values::encoding::{DAY, DAYS, nanos_of, uuid_bytes};
 
 /// The maximum number of pairs of a column and a type that are compared. Nested unions multiply them.
 const STEPS_MAX: usize = 1 << 20;

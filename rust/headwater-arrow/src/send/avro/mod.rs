@@ -15,8 +15,7 @@ use headwater_error::Explanation;
 use headwater_schema::Schema;
 
 use super::error::RowProblem;
-use crate::Schemas;
-use crate::typed::formats::Version;
+use crate::formats::schemas::{Schemas, Version};
 
 /// Checks whether Avro has types for a column. The error is the reason.
 pub(super) fn check(array: &ArrayRef) -> Result<(), Explanation> {

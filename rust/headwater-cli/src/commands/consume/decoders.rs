@@ -14,11 +14,10 @@ pub(super) struct Decoders {
 
 impl Decoders {
     pub(super) fn new(
-        TableOptions { fields, decoding, .. }: &TableOptions,
+        TableOptions { fields, key_type, decoding, .. }: &TableOptions,
         bad_rows: Option<BadRows>,
     ) -> Result<Self, Failure> {
-        if matches!(fields, Some(FieldSource::Chosen(_) | FieldSource::Partial { .. }))
-            || decoding.key_type.is_some()
+        if matches!(fields, Some(FieldSource::Chosen(_) | FieldSource::Partial { .. })) || key_type.is_some()
         {
             return Err(Failure::usage("for `consume`, a schema must be an `.avsc` or `.proto` file"));
         }

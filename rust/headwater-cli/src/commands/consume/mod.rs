@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use decoders::Decoders;
-use headwater_arrow::source::ClusterSources;
+use headwater_arrow::sources::ClusterSources;
 use headwater_arrow::{
     BadRows, Extent, Interruption, LossKind, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError,
 };

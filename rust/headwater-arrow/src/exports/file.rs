@@ -1,0 +1,187 @@
+//! Writes the Parquet files of a table.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use arrow_schema::{DataType, Field, Schema};
+use headwater_env::{Disk, DiskFile, OpenMode};
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
+use parquet::arrow::{ArrowSchemaConverter, ArrowWriter, add_encoded_arrow_schema_to_metadata};
+use parquet::basic::{Compression, Encoding, LogicalType, ZstdLevel};
+use parquet::errors::ParquetError;
+use parquet::file::metadata::KeyValue;
+use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
+use parquet::schema::types::{ColumnPath, SchemaDescriptor, Type, TypePtr};
+
+use super::ExportError;
+use super::columns::TableColumns;
+use crate::tables::names::VALUE_RAW;
+use crate::tables::projection::Column;
+use crate::values::encoding::is_json;
+
+pub(super) const MANIFEST_KEY: &str = "headwater.table";
+const ROW_GROUP_ROWS_MAX: usize = 1 << 20;
+const ROW_GROUP_BYTES_MAX: usize = 128 << 20;
+/// A row group also ends at this size as Arrow. Repeated values take almost no space in the file, but readers expand them.
+const ROW_GROUP_ARROW_BYTES_MAX: usize = 256 << 20;
+
+/// A Parquet file being written. Its methods fail with [`ExportError::Write`].
+pub struct TableFile {
+    path: PathBuf,
+    writer: ArrowWriter<AppendFile>,
+    /// The size of the batches that have rows in the open row group.
+    arrow_bytes: usize,
+}
+
+impl TableFile {
+    /// Creates the file, which must not exist. Field ids in the metadata of the columns are written too.
+    pub fn create(
+        disk: &Disk,
+        path: &Path,
+        columns: &TableColumns,
+        zstd_level: i32,
+    ) -> Result<Self, ExportError> {
+        let properties = encodings(&columns.0, ZstdLevel::try_new(zstd_level)?)
+            .set_max_row_group_row_count(Some(ROW_GROUP_ROWS_MAX))
+            .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX));
+        let file = disk.open(path, OpenMode::CreateNew).map_err(|error| failed(path, error.into()))?;
+        let writer = writer(AppendFile { file, position: 0 }, columns, properties)?;
+        Ok(TableFile { path: path.to_owned(), writer, arrow_bytes: 0 })
+    }
+
+    /// Appends rows, and returns the estimated size of the file in bytes.
+    pub fn write(&mut self, batch: &RecordBatch) -> Result<usize, ExportError> {
+        self.writer.write(batch).map_err(|error| failed(&self.path, error))?;
+        if self.writer.in_progress_rows() <= batch.num_rows() {
+            self.arrow_bytes = 0;
+        }
+        let sizes = batch.columns().iter().flat_map(|column| column.to_data().get_slice_memory_size());
+        self.arrow_bytes += sizes.sum::<usize>();
+        if self.arrow_bytes >= ROW_GROUP_ARROW_BYTES_MAX {
+            self.end_row_group()?;
+        }
+        Ok(self.writer.bytes_written() + self.writer.in_progress_size())
+    }
+
+    /// Ends the row group, which frees its memory.
+    pub fn end_row_group(&mut self) -> Result<(), ExportError> {
+        self.writer.flush().map_err(|error| failed(&self.path, error))
+    }
+
+    /// Writes the footer and syncs the file. Returns its size in bytes.
+    pub fn finish(&mut self) -> Result<u64, ExportError> {
+        self.writer.finish().map_err(|error| failed(&self.path, error))?;
+        self.writer.inner().file.sync().map_err(|error| failed(&self.path, error.into()))?;
+        Ok(self.writer.inner().position)
+    }
+}
+
+/// Returns a Parquet file without rows that has `text` in its footer.
+///
+/// # Errors
+/// [`ExportError::Parquet`].
+pub fn manifest_file(columns: &TableColumns, text: String) -> Result<Vec<u8>, ExportError> {
+    let mut writer = writer(Vec::new(), columns, WriterProperties::builder())?;
+    writer.append_key_value_metadata(KeyValue::new(MANIFEST_KEY.to_owned(), text));
+    Ok(writer.into_inner()?)
+}
+
+fn writer<W: Write + Send>(
+    out: W,
+    columns: &TableColumns,
+    properties: WriterPropertiesBuilder,
+) -> Result<ArrowWriter<W>, ParquetError> {
+    let mut leaves = Vec::new();
+    columns.0.fields().iter().for_each(|field| find_json(field, &mut leaves));
+    let root = ArrowSchemaConverter::new().convert(&columns.0)?.root_schema_ptr();
+    let schema = SchemaDescriptor::new(with_json(&root, &mut leaves.into_iter())?);
+    // Polars follows the Arrow schema in the footer, and has no operations for Arrow's JSON type.
+    let mut properties = properties.build();
+    add_encoded_arrow_schema_to_metadata(&columns.without_json().0, &mut properties);
+    let options = ArrowWriterOptions::new()
+        .with_properties(properties)
+        .with_parquet_schema(schema)
+        .with_skip_arrow_metadata(true);
+    ArrowWriter::try_new_with_options(out, columns.0.clone(), options)
+}
+
+/// Appends for each Parquet column of a field whether it holds JSON.
+fn find_json(field: &Field, leaves: &mut Vec<bool>) {
+    match field.data_type() {
+        DataType::Struct(fields) => fields.iter().for_each(|field| find_json(field, leaves)),
+        DataType::List(item) | DataType::Map(item, _) => find_json(item, leaves),
+        _ => leaves.push(is_json(field)),
+    }
+}
+
+/// Gives these columns Parquet's JSON type. The library does so only with a feature that compiles all extension types.
+fn with_json(node: &TypePtr, leaves: &mut dyn Iterator<Item = bool>) -> Result<TypePtr, ParquetError> {
+    let info = node.get_basic_info();
+    Ok(Arc::new(if node.is_group() {
+        let fields = node.get_fields().iter().map(|field| with_json(field, leaves));
+        Type::GroupType { basic_info: info.clone(), fields: fields.collect::<Result<_, _>>()? }
+    } else if leaves.next() == Some(true) {
+        let column = Type::primitive_type_builder(info.name(), node.get_physical_type());
+        column.with_repetition(info.repetition()).with_logical_type(Some(LogicalType::Json)).build()?
+    } else {
+        Type::clone(node)
+    }))
+}
+
+/// Returns how the columns are stored.
+///
+/// Only columns that readers filter by have statistics: partition, offset, timestamp and typed columns. Offsets and
+/// timestamps increase almost steadily, so they are stored as deltas. Values rarely repeat, so they have no dictionary.
+/// Everything else uses the writer's defaults, for compatibility with older readers.
+pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBuilder {
+    let mut builder = WriterProperties::builder()
+        .set_created_by(concat!("headwater version ", env!("CARGO_PKG_VERSION")).to_owned())
+        .set_compression(Compression::ZSTD(level))
+        .set_statistics_enabled(EnabledStatistics::None);
+    let names = Column::ALL.map(|column| (column.name_in(schema), column));
+    for field in schema.fields() {
+        let path = ColumnPath::from(field.name().as_str());
+        let column = names.iter().find(|(name, _)| name == field.name()).map(|(_, column)| *column);
+        // The types matter, because a selection of fields alone can have the names of a raw table.
+        builder = match (column, field.data_type()) {
+            (Some(Column::Offset | Column::Timestamp), DataType::Int64 | DataType::Timestamp(..)) => builder
+                .set_column_statistics_enabled(path.clone(), EnabledStatistics::Page)
+                .set_column_dictionary_enabled(path.clone(), false)
+                .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED),
+            (Some(Column::Value), DataType::Binary) => builder.set_column_dictionary_enabled(path, false),
+            (Some(Column::Key | Column::Topic | Column::TimestampType), _) => builder,
+            _ if field.name() == VALUE_RAW => builder,
+            _ => builder.set_column_statistics_enabled(path, EnabledStatistics::Chunk),
+        };
+    }
+    builder
+}
+
+/// Keeps the kind of an I/O error, such as a full disk.
+fn failed(path: &Path, error: ParquetError) -> ExportError {
+    let source = match error {
+        ParquetError::External(inner) => inner.downcast().map_or_else(io::Error::other, |error| *error),
+        other => io::Error::other(other),
+    };
+    ExportError::Write { path: path.to_owned(), source }
+}
+
+/// Appends to a file of the environment's disk. The Parquet writer buffers small writes.
+struct AppendFile {
+    file: DiskFile,
+    position: u64,
+}
+
+impl Write for AppendFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_all_at(bytes, self.position)?;
+        self.position += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! Reads a Parquet file through a function that returns byte ranges, so the file can be on any store.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use bytes::Bytes;
+use parquet::DecodeResult;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::ArrowReaderOptions;
+use parquet::arrow::push_decoder::{ParquetPushDecoder, ParquetPushDecoderBuilder};
+use parquet::errors::ParquetError;
+use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataPushDecoder};
+
+use super::ExportError;
+use super::columns::TableColumns;
+use super::file::MANIFEST_KEY;
+
+/// The size of a batch, as far as the metadata of the file shows it.
+const BATCH_BYTES: i64 = 8 << 20;
+
+type ReadRange = dyn Fn(Range<u64>) -> Result<Bytes, ExportError> + Send;
+
+/// The rows of a file. Holds the selected columns of one row group in memory, still compressed.
+pub struct FileRows {
+    decoder: ParquetPushDecoder,
+    read: Box<ReadRange>,
+}
+
+impl FileRows {
+    /// Opens a file of `size` bytes, to read those of `columns` that it has, in batches of up to `rows_max` rows.
+    ///
+    /// # Errors
+    /// [`ExportError::Parquet`], and those of `read`.
+    pub fn open(
+        size: u64,
+        read: Box<ReadRange>,
+        columns: &TableColumns,
+        rows_max: usize,
+    ) -> Result<Self, ExportError> {
+        let footer = Arc::new(footer(size, &*read)?);
+        let schema = footer.file_metadata().schema_descr();
+        let fields = schema.root_schema().get_fields();
+        let selected = (0..fields.len()).filter(|at| columns.0.fields().find(fields[*at].name()).is_some());
+        let fitting = footer.row_groups().iter().map(|group| {
+            (BATCH_BYTES.saturating_mul(group.num_rows()) / group.total_byte_size().max(1)).max(1) as usize
+        });
+        // Other programs compact tables too, and store Arrow types such as views and dictionaries.
+        let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+        let decoder = ParquetPushDecoderBuilder::try_new_decoder_with_options(footer.clone(), options)?
+            .with_projection(ProjectionMask::roots(schema, selected))
+            .with_batch_size(fitting.fold(rows_max, usize::min));
+        Ok(FileRows { decoder: decoder.build()?, read })
+    }
+
+    /// Returns the next batch with the types of the file, or `None` at the end.
+    ///
+    /// # Errors
+    /// Those of [`FileRows::open`].
+    pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, ExportError> {
+        loop {
+            match self.decoder.try_decode()? {
+                DecodeResult::NeedsData(ranges) => {
+                    self.decoder.push_ranges(ranges.clone(), read_all(&*self.read, ranges)?)?
+                }
+                DecodeResult::Data(batch) => return Ok(Some(batch)),
+                DecodeResult::Finished => return Ok(None),
+            }
+        }
+    }
+}
+
+/// Returns the text in a file from [`manifest_file`](super::manifest_file); `None` if the file is something else.
+pub fn manifest_text(file: Vec<u8>) -> Option<String> {
+    let (size, file) = (file.len() as u64, Bytes::from(file));
+    let footer = footer(size, &move |range| Ok(file.slice(range.start as usize..range.end as usize))).ok()?;
+    footer.file_metadata().key_value_metadata()?.iter().find(|entry| entry.key == MANIFEST_KEY)?.value.clone()
+}
+
+fn footer(size: u64, read: &ReadRange) -> Result<ParquetMetaData, ExportError> {
+    let mut decoder =
+        ParquetMetaDataPushDecoder::try_new(size)?.with_page_index_policy(PageIndexPolicy::Skip);
+    loop {
+        match decoder.try_decode()? {
+            DecodeResult::NeedsData(ranges)
+                if ranges.iter().all(|range| range.start <= range.end && range.end <= size) =>
+            {
+                decoder.push_ranges(ranges.clone(), read_all(read, ranges)?)?;
+            }
+            DecodeResult::Data(footer) => return Ok(footer),
+            _ => return Err(ParquetError::EOF("the footer is damaged".to_owned()).into()),
+        }
+    }
+}
+
+fn read_all(read: &ReadRange, ranges: Vec<Range<u64>>) -> Result<Vec<Bytes>, ExportError> {
+    let read_whole = |range: Range<u64>| {
+        let bytes = read(range.clone())?;
+        let is_whole = range.start + bytes.len() as u64 == range.end;
+        if is_whole { Ok(bytes) } else { Err(ParquetError::EOF("the file is cut off".to_owned()).into()) }
+    };
+    ranges.into_iter().map(read_whole).collect()
+}

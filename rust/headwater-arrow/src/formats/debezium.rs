@@ -1,0 +1,277 @@
+//! Recognizes and flattens Debezium's change events.
+//!
+//! A flat event is the row after the change, or before a deletion, followed by the operation and its time. These two
+//! have the names that Debezium's `ExtractNewRecordState` gives them.
+//!
+//! An event that this transformation has already flattened gets the same form. It is marked by `__op` or `__deleted`.
+
+use std::sync::Arc;
+
+use super::connect::members;
+use super::model::{Identity, Kind, Model, Record};
+use crate::types::shape::{Objects, Shape};
+use crate::values::datum::{Datum, Names};
+use crate::values::json::Json;
+use crate::values::scalar::Scalar;
+
+const OPERATION: &str = "__op";
+const TIME: &str = "__source_ts_ms";
+const DELETED: &str = "__deleted";
+/// Either of these fields marks an event that is already flat.
+pub(super) const MARKERS: [&str; 2] = [OPERATION, DELETED];
+/// The fields that follow the row in a flat event.
+pub(super) const ADDED_FIELDS: [&str; 2] = [OPERATION, TIME];
+const EVENT_FIELDS: [&str; 4] = ["op", "before", "after", "source"];
+const ALL_FIELDS: [&str; 7] = ["op", "before", "after", "source", OPERATION, DELETED, TIME];
+pub(super) const TRUNCATE: &str = "t";
+pub(super) const NO_EVENT: &str = "not a Debezium change event: expected `op`, and a row in `before` or `after`, or a row with `__op` or `__deleted`";
+
+/// How clearly a value is a change event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    None,
+    /// It is a row with one of the [`MARKERS`].
+    Flat,
+    /// It has an operation and a row, as an application's own audit log may have.
+    Partial,
+    /// It also has a source, and the operation is one of Debezium's.
+    Complete,
+    /// Its record type also has the name that Debezium gives it.
+    Declared,
+}
+
+/// What a value or a schema has under one of [`ALL_FIELDS`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Field<'a> {
+    Absent,
+    Null,
+    Object,
+    /// Anything else, with its text if it comes from a value.
+    Other(Option<&'a str>),
+}
+
+impl Field<'_> {
+    fn is_operation(self) -> bool {
+        matches!(self, Field::Other(None | Some("r" | "c" | "u" | "d" | TRUNCATE)))
+    }
+
+    fn of_json(json: Option<&[u8]>) -> Field<'_> {
+        match json {
+            None => Field::Absent,
+            Some(b"null") => Field::Null,
+            Some([b'{', ..]) => Field::Object,
+            Some([b'"', text @ .., b'"'] | text) => {
+                Field::Other(Some(str::from_utf8(text).unwrap_or_default()))
+            }
+        }
+    }
+
+    fn of_shape(shape: Option<&Shape>) -> Field<'static> {
+        match shape {
+            None => Field::Absent,
+            Some(Shape::Null) => Field::Null,
+            Some(Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_)) => Field::Object,
+            Some(_) => Field::Other(None),
+        }
+    }
+
+    fn of_datum<'a>(datum: &'a Datum<'_>) -> Field<'a> {
+        match datum {
+            Datum::Null => Field::Null,
+            Datum::Record(..) => Field::Object,
+            Datum::Text(text) => Field::Other(Some(text)),
+            Datum::Boolean(value) => Field::Other(Some(if *value { "true" } else { "false" })),
+            _ => Field::Other(None),
+        }
+    }
+}
+
+impl Evidence {
+    pub(super) fn is_event(self) -> bool {
+        !matches!(self, Evidence::None | Evidence::Partial)
+    }
+
+    /// Examines a value; `None` if it is not a JSON object.
+    pub(super) fn of_json(text: &[u8]) -> Option<Evidence> {
+        Some(Evidence::of(members(text, ALL_FIELDS)?.0.map(Field::of_json), None))
+    }
+
+    pub(super) fn of_schema(fields: &Objects, record_type: Option<&str>) -> Evidence {
+        Evidence::of(ALL_FIELDS.map(|name| Field::of_shape(fields.0.get(name))), record_type)
+    }
+
+    fn of(fields: [Field<'_>; 7], record_type: Option<&str>) -> Evidence {
+        let [operation, before, after, source, flat_operation, deleted, _] = fields;
+        let is_flat =
+            flat_operation.is_operation() || matches!(deleted, Field::Other(None | Some("true" | "false")));
+        match Evidence::of_envelope([operation, before, after, source], record_type) {
+            Evidence::None | Evidence::Partial if is_flat => Evidence::Flat,
+            evidence => evidence,
+        }
+    }
+
+    fn of_envelope(
+        [operation, before, after, source]: [Field<'_>; 4],
+        record_type: Option<&str>,
+    ) -> Evidence {
+        let has_rows = match (before, after) {
+            (Field::Other(_), _) | (_, Field::Other(_)) => false,
+            (Field::Absent, Field::Absent) => {
+                operation == Field::Other(Some(TRUNCATE)) && source == Field::Object
+            }
+            _ => true,
+        };
+        if operation == Field::Absent || !has_rows {
+            Evidence::None
+        } else if !operation.is_operation() || source != Field::Object {
+            Evidence::Partial
+        } else if record_type.is_some_and(|name| name.ends_with(".Envelope")) {
+            Evidence::Declared
+        } else {
+            Evidence::Complete
+        }
+    }
+}
+
+/// Returns whether the row of an event is the one before the change. With `is_strict`, rejects an event that cannot be
+/// applied to a table.
+fn uses_before([operation, before, after]: [Field<'_>; 3], is_strict: bool) -> Result<bool, String> {
+    match operation {
+        Field::Other(Some("d")) if before == Field::Object => Ok(true),
+        Field::Other(Some("r" | "c" | "u")) if after == Field::Object => Ok(false),
+        _ if !is_strict => Ok(matches!(after, Field::Absent | Field::Null)),
+        Field::Other(Some(TRUNCATE)) => Ok(false),
+        Field::Other(Some(other)) if !matches!(other, "r" | "c" | "u" | "d") => {
+            Err(format!("unsupported change event `{other:.20}`"))
+        }
+        _ => Err(NO_EVENT.to_owned()),
+    }
+}
+
+/// Returns the operation of an event that is already flat. Without `__op`, an insert looks like an update.
+fn flat_operation([operation, deleted]: [Field<'_>; 2]) -> Result<&'static str, String> {
+    match (operation, deleted) {
+        (_, Field::Other(Some("true"))) => Ok("d"),
+        (Field::Other(Some(given)), _) => {
+            let known = ["r", "c", "u", "d", TRUNCATE].into_iter().find(|known| *known == given);
+            known.ok_or_else(|| format!("unsupported change event `{given:.20}`"))
+        }
+        _ => Ok("u"),
+    }
+}
+
+/// Returns whether a field of an event that is already flat belongs to its row. A sink only needs the operation.
+fn is_in_row(name: &str, is_for_sink: bool) -> bool {
+    !(ADDED_FIELDS.contains(&name) || is_for_sink && name == DELETED)
+}
+
+/// Returns the flat fields; `None` if the schema is not that of change events.
+pub(super) fn flat_record(model: &Model, evidence: Evidence, is_for_sink: bool) -> Option<Record> {
+    let event = model.record(&model.root)?;
+    let mut flat = if evidence == Evidence::Flat {
+        let kept = (0..event.names.len()).filter(|at| is_in_row(&event.names[*at], is_for_sink));
+        let identities = kept.clone().filter_map(|at| event.identities.get(at).cloned()).collect();
+        Record { identities, ..kept.map(|at| (event.names[at].clone(), event.types[at].clone())).collect() }
+    } else {
+        let field = |name| event.names.iter().position(|known| known == name);
+        let row = |name| model.record(&event.types[field(name)?]);
+        let before = field("op").and(row("before"))?;
+        row("after").filter(|after| after.names == before.names)?.clone()
+    };
+    // Protobuf numbers are the positions of the columns here, which shift when one is dropped. So only names count.
+    for (identity, name) in flat.identities.iter_mut().zip(flat.names.iter()) {
+        if identity.key != *name {
+            *identity = Identity::of(name);
+        }
+    }
+    Arc::make_mut(&mut flat.names).extend(ADDED_FIELDS.map(String::from));
+    flat.types.extend([Kind::Text.into(), Kind::Long.into()]);
+    flat.identities.extend(ADDED_FIELDS.map(Identity::of));
+    Some(flat)
+}
+
+pub(super) fn flat_shape(event: Shape, evidence: Evidence, is_for_sink: bool) -> Shape {
+    let Shape::Object(mut event) = event else { return Shape::Object(Default::default()) };
+    let mut row = if evidence == Evidence::Flat {
+        event.0.retain(|name, _| is_in_row(name, is_for_sink));
+        event
+    } else if let Some(Shape::Object(row)) = event.0.swap_remove("after") {
+        row
+    } else {
+        return Shape::Object(Default::default());
+    };
+    row.0.insert(OPERATION.to_owned(), Shape::Declared(Scalar::Text));
+    row.0.insert(TIME.to_owned(), Shape::Declared(Scalar::Long));
+    Shape::Object(row)
+}
+
+/// Gives an event that is already flat the fields of [`flat_record`].
+pub(super) fn reordered_datum<'a>(
+    event: Datum<'a>,
+    names: &'a Names,
+    is_for_sink: bool,
+) -> Result<Datum<'a>, String> {
+    let Datum::Record(own, values) = event else { return Ok(event) };
+    let field = |name| own.iter().position(|known| known == name).map_or(&Datum::Null, |at| &values[at]);
+    let operation = flat_operation(MARKERS.map(field).map(Field::of_datum))?;
+    let added = [Datum::Text(operation.into()), field(TIME).clone()];
+    let row = own.iter().zip(values).filter(|(name, _)| is_in_row(name, is_for_sink));
+    Ok(Datum::Record(names, row.map(|(_, value)| value).chain(added).collect()))
+}
+
+pub(super) fn flat_datum<'a>(
+    mut event: Datum<'a>,
+    names: &'a Names,
+    is_strict: bool,
+) -> Result<Datum<'a>, String> {
+    let [operation, before, after, mut source] = EVENT_FIELDS.map(|name| event.take(name));
+    let uses_before = uses_before([&operation, &before, &after].map(Field::of_datum), is_strict)?;
+    let mut row = match if uses_before { before } else { after } {
+        Datum::Record(_, row) => row.into_vec(),
+        _ => Vec::new(),
+    };
+    row.resize(names.len() - ADDED_FIELDS.len(), Datum::Null);
+    row.extend([operation, source.take("ts_ms")]);
+    Ok(Datum::Record(names, row.into()))
+}
+
+pub(super) fn flat_json(event: &[u8], is_strict: bool) -> Result<Vec<u8>, String> {
+    let (all, _) = members(event, ALL_FIELDS).ok_or(NO_EVENT)?;
+    let [operation, before, after, source, own_operation, deleted, time] = all;
+    if Evidence::of(all.map(Field::of_json), None) == Evidence::Flat {
+        let operation = format!("\"{}\"", flat_operation([own_operation, deleted].map(Field::of_json))?);
+        return Ok(json_event(&json_row(event, is_strict).ok_or(NO_EVENT)?, operation.as_bytes(), time));
+    }
+    if after.or(before).or(source).is_none() && Field::of_json(operation) != Field::Other(Some(TRUNCATE)) {
+        return Err(NO_EVENT.to_owned());
+    }
+    let uses_before = uses_before([operation, before, after].map(Field::of_json), is_strict)?;
+    let fields: &[u8] = match if uses_before { before } else { after } {
+        None | Some(b"null") => b"",
+        Some([b'{', fields @ .., b'}']) => fields.trim_ascii(),
+        Some(_) => return Err(NO_EVENT.to_owned()),
+    };
+    let time = source.and_then(|source| members(source, ["ts_ms"])?.0[0]);
+    Ok(json_event(fields, operation.ok_or(NO_EVENT)?, time))
+}
+
+/// Returns the row of an event that is already flat, without braces.
+fn json_row(event: &[u8], is_for_sink: bool) -> Option<Vec<u8>> {
+    let (mut json, mut fields) = (Json::new(event), Vec::new());
+    let mut more = json.open_object()?;
+    while more {
+        let start = json.position();
+        let (name, _) = (json.name().ok()?, json.value().ok()?);
+        if name.resolve().ok().is_none_or(|name| is_in_row(&name, is_for_sink)) {
+            fields.push(event[start..json.position()].trim_ascii());
+        }
+        more = json.more_fields().ok()?;
+    }
+    Some(fields.join(&b','))
+}
+
+fn json_event(fields: &[u8], operation: &[u8], time: Option<&[u8]>) -> Vec<u8> {
+    let comma: &[u8] = if fields.is_empty() { b"" } else { b"," };
+    let ([first, second], time) = (ADDED_FIELDS.map(str::as_bytes), time.unwrap_or(b"null"));
+    [b"{", fields, comma, b"\"", first, b"\":", operation, b",\"", second, b"\":", time, b"}"].concat()
+}

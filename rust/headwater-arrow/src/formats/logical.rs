@@ -1,0 +1,234 @@
+//! The logical types, which give a number or a record another meaning.
+
+use arrow_array::types::Date32Type;
+use arrow_cast::parse::string_to_datetime;
+use arrow_schema::TimeUnit;
+use chrono::{NaiveDate, Utc};
+
+use crate::values::datum::Datum;
+use crate::values::encoding::{DAYS, SECOND, nanos_of, unscaled, uuid_text};
+use crate::values::scalar::{PRECISION_MAX, Scalar};
+
+const DAY_MICROS: i64 = 86_400_000_000;
+/// Debezium stores PostgreSQL's infinite timestamps as counts of at least this size, in any unit.
+const INFINITE_COUNT_MIN: u64 = 9_223_372_036_825_200_000;
+/// The largest scale of a decimal that becomes text.
+const SCALE_MAX: u64 = 255;
+
+/// The meaning of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Logical {
+    Date,
+    Time(TimeUnit),
+    /// With `true`, an instant; otherwise a local time.
+    Timestamp(TimeUnit, bool),
+    Decimal {
+        precision: u64,
+        scale: i64,
+    },
+    /// A record of `scale` and `value`. No decimal type holds all such numbers, so they become text.
+    VariableDecimal,
+    Uuid,
+    /// A record that stands for its one field.
+    Wrapper,
+    /// Protobuf's `Struct`, `Value` and `ListValue`.
+    Json,
+    /// A list of records with a key and a value.
+    Entries,
+    /// A value that stays as it is, with the name of its type in PostgreSQL.
+    Sql(&'static str),
+}
+
+impl Logical {
+    /// Returns the meaning of a type name of Avro, Protobuf, Kafka Connect or Debezium, except decimals with parameters.
+    pub(super) fn named(name: &str) -> Option<Logical> {
+        use TimeUnit::{Microsecond, Millisecond, Nanosecond};
+        Some(match name {
+            "date" | "google.type.Date" | "org.apache.kafka.connect.data.Date" | "io.debezium.time.Date" => {
+                Logical::Date
+            }
+            "time-millis" | "org.apache.kafka.connect.data.Time" | "io.debezium.time.Time" => {
+                Logical::Time(Millisecond)
+            }
+            "time-micros" | "io.debezium.time.MicroTime" => Logical::Time(Microsecond),
+            "google.type.TimeOfDay" | "io.debezium.time.NanoTime" => Logical::Time(Nanosecond),
+            "timestamp-millis" | "org.apache.kafka.connect.data.Timestamp" => {
+                Logical::Timestamp(Millisecond, true)
+            }
+            "timestamp-micros" | "google.protobuf.Timestamp" | "io.debezium.time.ZonedTimestamp" => {
+                Logical::Timestamp(Microsecond, true)
+            }
+            "timestamp-nanos" => Logical::Timestamp(Nanosecond, true),
+            "local-timestamp-millis" | "io.debezium.time.Timestamp" => Logical::Timestamp(Millisecond, false),
+            "local-timestamp-micros" | "io.debezium.time.MicroTimestamp" => {
+                Logical::Timestamp(Microsecond, false)
+            }
+            "local-timestamp-nanos" | "io.debezium.time.NanoTimestamp" => {
+                Logical::Timestamp(Nanosecond, false)
+            }
+            "confluent.type.Decimal" | "io.debezium.data.VariableScaleDecimal" => Logical::VariableDecimal,
+            "google.protobuf.Struct" | "google.protobuf.Value" | "google.protobuf.ListValue" => Logical::Json,
+            "io.debezium.data.Uuid" => Logical::Sql("uuid"),
+            "io.debezium.data.Json" => Logical::Sql("jsonb"),
+            "io.debezium.time.ZonedTime" => Logical::Sql("timetz"),
+            "io.debezium.time.Interval" | "io.debezium.time.MicroDuration" => Logical::Sql("interval"),
+            "uuid" => Logical::Uuid,
+            _ => return None,
+        })
+    }
+
+    /// Returns the type of the column; `None` if it depends on the fields.
+    pub(super) fn scalar(self) -> Option<Scalar> {
+        Some(match self {
+            Logical::Date => Scalar::Date,
+            Logical::Time(_) => Scalar::Time,
+            Logical::Timestamp(unit, utc) => Scalar::Timestamp { nanos: unit == TimeUnit::Nanosecond, utc },
+            Logical::Decimal { precision, scale } => match (u8::try_from(precision), u8::try_from(scale)) {
+                (Ok(digits @ 1..=PRECISION_MAX), Ok(scale)) if scale <= digits => {
+                    Scalar::Decimal(digits, scale)
+                }
+                _ => Scalar::Text,
+            },
+            Logical::VariableDecimal | Logical::Uuid | Logical::Json => Scalar::Text,
+            Logical::Wrapper | Logical::Entries | Logical::Sql(_) => return None,
+        })
+    }
+
+    /// Returns what `datum` means, and may take it apart for that; `None` if it is not valid.
+    pub(super) fn apply<'a>(self, datum: &mut Datum<'a>) -> Option<Datum<'a>> {
+        Some(match (self, datum) {
+            (Logical::Date, &mut Datum::Integer(days)) if DAYS.contains(&days.into()) => {
+                Datum::Date(days as i32)
+            }
+            (Logical::Time(unit), Datum::Integer(count)) => {
+                micros(*count, unit).filter(|micros| (0..DAY_MICROS).contains(micros))?;
+                Datum::Time(*count, unit)
+            }
+            (Logical::Timestamp(unit, utc), &mut Datum::Integer(count)) => timestamp(count, unit, 0, utc)?,
+            // The text stays, so that a string column gets the stored offset and digits.
+            (Logical::Timestamp(..), Datum::Text(text)) => {
+                timestamp(string_to_datetime(&Utc, text).ok()?.timestamp(), TimeUnit::Second, 0, true)?;
+                Datum::Text(std::mem::take(text))
+            }
+            (Logical::Decimal { precision, scale }, Datum::Bytes(bytes)) => decimal(bytes, precision, scale)?,
+            (Logical::Uuid, Datum::Bytes(bytes)) => Datum::Text(uuid_text(bytes)?.into()),
+            (Logical::Sql(_), same) => std::mem::take(same),
+            (Logical::Entries, Datum::List(entries)) => {
+                let pairs = entries.iter_mut().map(|entry| match entry.take("key") {
+                    // Only a forged descriptor has such keys. Their text would double with each level.
+                    Datum::Record(..) | Datum::List(_) | Datum::Map(_) => None,
+                    key => Some((key, entry.take("value"))),
+                });
+                Datum::map(pairs.collect::<Option<_>>()?)
+            }
+            (Logical::Wrapper | Logical::Json, Datum::Record(names, fields)) => {
+                let set =
+                    names.iter().zip(fields).find(|(name, field)| !field.is_null() && *name != "null_value");
+                match set.map(|(_, field)| std::mem::take(field)).unwrap_or_default() {
+                    Datum::Text(text) if self == Logical::Json => Datum::Quoted(text),
+                    other => other,
+                }
+            }
+            (_, Datum::Record(_, fields)) => self.of_fields(fields)?,
+            (Logical::Uuid, same @ Datum::Text(_))
+            | (_, same @ (Datum::Null | Datum::Invalid(_) | Datum::Decimal(_))) => std::mem::take(same),
+            _ => return None,
+        })
+    }
+
+    /// Returns the text of a value that [`Logical::apply`] has rejected, such as `24:00:00` or `infinity`.
+    pub(super) fn exact_text(self, stored: &Datum<'_>) -> String {
+        let infinity = |count: i64| if count < 0 { "-infinity" } else { "infinity" }.to_owned();
+        let json = match (self, stored) {
+            (_, Datum::Text(text)) => return text.to_string(),
+            (Logical::Time(unit), &Datum::Integer(count)) => {
+                let nanos = i128::from(count.unsigned_abs()) * i128::from(nanos_of(unit));
+                let (sign, seconds) = (if count < 0 { "-" } else { "" }, nanos / SECOND);
+                let fraction = format!(".{:09}", nanos % SECOND);
+                let fraction = fraction.trim_end_matches("000").trim_end_matches('.');
+                return format!(
+                    "{sign}{:02}:{:02}:{:02}{fraction}",
+                    seconds / 3600,
+                    seconds / 60 % 60,
+                    seconds % 60
+                );
+            }
+            (Logical::Date, &Datum::Integer(days)) => match i32::try_from(days) {
+                Ok(i32::MIN | i32::MAX) => return infinity(days),
+                Ok(days) => Datum::Date(days).to_json(),
+                Err(_) => stored.to_json(),
+            },
+            (Logical::Timestamp(unit, utc), &Datum::Integer(count)) => match count.unsigned_abs() {
+                INFINITE_COUNT_MIN.. => return infinity(count),
+                _ => Datum::Timestamp { count, unit, nanos: 0, utc }.to_json(),
+            },
+            (Logical::Decimal { scale, .. }, Datum::Bytes(bytes)) => {
+                decimal(bytes, u64::MAX, scale).as_ref().unwrap_or(stored).to_json()
+            }
+            _ => stored.to_json(),
+        };
+        String::from_utf8_lossy(&json).trim_matches('"').to_owned()
+    }
+
+    fn of_fields(self, fields: &[Datum<'_>]) -> Option<Datum<'static>> {
+        use Datum::{Bytes, Integer};
+        let count = match (self, fields) {
+            (
+                Logical::VariableDecimal,
+                [Integer(scale), Bytes(bytes)] | [Bytes(bytes), _, Integer(scale)],
+            ) => {
+                return decimal(bytes, u64::MAX, *scale);
+            }
+            (Logical::Date, &[Integer(year), Integer(month), Integer(day)]) => {
+                let date = NaiveDate::from_ymd_opt(
+                    year.try_into().ok()?,
+                    month.try_into().ok()?,
+                    day.try_into().ok()?,
+                )?;
+                Date32Type::from_naive_date(date).into()
+            }
+            (
+                Logical::Time(_),
+                &[Integer(hours @ 0..24), Integer(minutes @ 0..60), Integer(seconds @ 0..60), Integer(nanos)],
+            ) => (((hours * 60 + minutes) * 60 + seconds) * 1_000_000_000).checked_add(nanos)?,
+            (Logical::Timestamp(unit, utc), &[Integer(seconds), Integer(nanos)]) => {
+                let count = micros(seconds, TimeUnit::Second)?.checked_add(nanos.div_euclid(1000))?;
+                return timestamp(count, unit, nanos.rem_euclid(1000) as u16, utc);
+            }
+            _ => return None,
+        };
+        self.apply(&mut Integer(count))
+    }
+}
+
+/// Returns a timestamp in the years 1 to 9999. Python cannot show other years.
+fn timestamp(count: i64, unit: TimeUnit, nanos: u16, utc: bool) -> Option<Datum<'static>> {
+    let day = micros(count, unit)?.div_euclid(DAY_MICROS);
+    let is_valid = DAYS.contains(&day.into()) && count.unsigned_abs() < INFINITE_COUNT_MIN;
+    is_valid.then_some(Datum::Timestamp { count, unit, nanos, utc })
+}
+
+fn micros(count: i64, unit: TimeUnit) -> Option<i64> {
+    match unit {
+        TimeUnit::Second => count.checked_mul(1_000_000),
+        TimeUnit::Millisecond => count.checked_mul(1000),
+        TimeUnit::Microsecond => Some(count),
+        TimeUnit::Nanosecond => Some(count.div_euclid(1000)),
+    }
+}
+
+fn decimal(bytes: &[u8], precision: u64, scale: i64) -> Option<Datum<'static>> {
+    let number = if bytes.is_empty() { "0".to_owned() } else { unscaled(bytes)?.to_string() };
+    let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
+    if digits.len() as u64 > precision || scale.unsigned_abs() > SCALE_MAX {
+        return None;
+    }
+    let places = scale.unsigned_abs() as usize;
+    if scale <= 0 {
+        let zeros = if digits == "0" { 0 } else { places };
+        return Some(Datum::Decimal(number + &"0".repeat(zeros)));
+    }
+    let mut text = format!("{sign}{digits:0>width$}", width = places + 1);
+    text.insert(text.len() - places, '.');
+    Some(Datum::Decimal(text))
+}

@@ -1,0 +1,262 @@
+//! The options that say how keys and values are encoded.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use headwater_env::{Disk, crashsafe};
+use headwater_error::{Explain, Explanation};
+use headwater_schema::prost_reflect::MessageDescriptor;
+use headwater_schema::{Format as Language, Import, Schema};
+
+use super::schemas::Schemas;
+use crate::types::warnings::Warnings;
+use crate::values::limit::DecodeLimit;
+
+/// The largest schema file.
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+/// How the records of a table are decoded. The default reads values as plain JSON, and leaves keys as bytes.
+#[derive(Clone, Debug, Default)]
+pub struct Decoding {
+    /// The encoding of the values.
+    pub value: Encoding,
+    /// The encoding of the keys, if they are decoded.
+    pub key: Option<Encoding>,
+    /// What surrounds the rows.
+    pub envelope: Option<Envelope>,
+    /// Where schema ids are looked up.
+    pub registry: Option<Schemas>,
+    /// Receives the warnings that arise while records are decoded.
+    pub warnings: Warnings,
+    /// The memory for decoding a record.
+    pub limit: DecodeLimit,
+}
+
+impl Decoding {
+    pub(super) fn encoding(&self, part: Part) -> Encoding {
+        if part == Part::Key { self.key.clone().unwrap_or_default() } else { self.value.clone() }
+    }
+
+    /// Returns whether each value may name its own record type. A given schema describes all of them.
+    pub fn values_name_types(&self) -> bool {
+        self.value.definition.is_none() && (self.value.format.has_schemas() || self.envelope.is_some())
+    }
+
+    /// Returns whether records may name schemas of a registry.
+    pub fn uses_registry(&self) -> bool {
+        self.key.iter().chain([&self.value]).any(|encoding| encoding.format.has_schemas())
+    }
+}
+
+/// The key or the value of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
+impl Part {
+    /// Returns `key` or `value`.
+    pub fn name(self) -> &'static str {
+        if self == Part::Key { "key" } else { "value" }
+    }
+
+    /// Returns the name of the header that may hold the schema id.
+    pub fn header(self) -> &'static str {
+        if self == Part::Key { "__key_schema_id" } else { "__value_schema_id" }
+    }
+}
+
+/// The encoding of keys or of values.
+#[derive(Clone, Debug, Default)]
+pub struct Encoding {
+    /// The format.
+    pub format: Format,
+    /// The schema of records that name none, or one that no registry knows.
+    pub definition: Option<Definition>,
+}
+
+impl From<Format> for Encoding {
+    fn from(format: Format) -> Encoding {
+        Encoding { format, definition: None }
+    }
+}
+
+/// The format of keys or values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Format {
+    /// JSON without a schema id.
+    #[default]
+    Json,
+    /// Avro.
+    Avro,
+    /// Protobuf.
+    Protobuf,
+    /// JSON with the id of a JSON Schema.
+    JsonSchema,
+    /// That of the schema which a record names, otherwise JSON.
+    Auto,
+    /// Text in UTF-8.
+    String,
+    /// An integer of 2 bytes. Numbers are big-endian, as Kafka's serializers write them.
+    Short,
+    /// An integer of 4 bytes.
+    Int,
+    /// An integer of 8 bytes.
+    Long,
+    /// A floating-point number of 4 bytes.
+    Float,
+    /// A floating-point number of 8 bytes.
+    Double,
+}
+
+impl Format {
+    /// Returns the name in options.
+    pub fn name(self) -> &'static str {
+        match self {
+            Format::Json => "json",
+            Format::Avro => "avro",
+            Format::Protobuf => "protobuf",
+            Format::JsonSchema => "json-schema",
+            Format::Auto => "auto",
+            Format::String => "string",
+            Format::Short => "short",
+            Format::Int => "int",
+            Format::Long => "long",
+            Format::Float => "float",
+            Format::Double => "double",
+        }
+    }
+
+    /// Returns whether records of this format may name a schema.
+    pub fn has_schemas(self) -> bool {
+        matches!(self, Format::Avro | Format::Protobuf | Format::JsonSchema | Format::Auto)
+    }
+
+    pub(super) fn of(schema: &Schema) -> Format {
+        match schema {
+            Schema::Avro(_) => Format::Avro,
+            Schema::Protobuf(_) => Format::Protobuf,
+            Schema::Json(_) => Format::JsonSchema,
+        }
+    }
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Format, String> {
+        use Format::{Auto, Avro, Double, Float, Int, Json, JsonSchema, Long, Protobuf, Short};
+        let all = [Json, Avro, Protobuf, JsonSchema, Auto, Format::String, Short, Int, Long, Float, Double];
+        let found = all.into_iter().find(|format| format.name() == name);
+        found.ok_or_else(|| {
+            let [names @ .., last] = all.map(|format| format!("{:?}", format.name()));
+            format!("expects {} or {last}, got {name:?}", names.join(", "))
+        })
+    }
+}
+
+/// What surrounds the rows of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Envelope {
+    /// Kafka Connect's `{"schema": …, "payload": …}`.
+    Connect,
+    /// Debezium's change event, which may be inside that of Kafka Connect.
+    Debezium,
+}
+
+impl Envelope {
+    /// Returns the name in options.
+    pub fn name(self) -> &'static str {
+        if self == Envelope::Connect { "connect" } else { "debezium" }
+    }
+}
+
+impl FromStr for Envelope {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Envelope, String> {
+        match name {
+            "connect" => Ok(Envelope::Connect),
+            "debezium" => Ok(Envelope::Debezium),
+            _ => Err(format!(r#"expects "connect" or "debezium", got {name:?}"#)),
+        }
+    }
+}
+
+/// An Avro or Protobuf schema that the user has given.
+#[derive(Clone, Debug)]
+pub struct Definition {
+    pub(super) schema: Arc<Schema>,
+    pub(super) message: Option<MessageDescriptor>,
+}
+
+impl Definition {
+    /// Reads the path or the text of an `.avsc` or `.proto` file. `#Name` after it chooses a Protobuf message. Returns
+    /// `None` for anything else, such as a list of columns.
+    ///
+    /// # Errors
+    /// The message for the user.
+    pub fn read(disk: &Disk, format: Format, given: &str) -> Result<Option<Definition>, Explanation> {
+        let is_name = |name: &str| name.chars().all(|char| char.is_alphanumeric() || "._".contains(char));
+        let named = given.rsplit_once('#').filter(|(_, name)| is_name(name));
+        let source = named.map_or(given, |(source, _)| source).trim();
+        let is_file = source.ends_with(".avsc") || source.ends_with(".proto");
+        let (language, needed) = match source {
+            _ if source.ends_with(".avsc")
+                || source.starts_with(['{', '[', '"']) && format != Format::Json =>
+            {
+                (Language::Avro, Format::Avro)
+            }
+            _ if is_file || source.contains('{') && format != Format::Json => {
+                (Language::Protobuf, Format::Protobuf)
+            }
+            _ => return Ok(None),
+        };
+        if ![needed, Format::Auto].contains(&format) {
+            return Err(
+                format!("this schema needs the format `{}`, not `{}`", needed.name(), format.name()).into()
+            );
+        }
+        let (mut text, mut imports) = (source.to_owned(), Vec::new());
+        if is_file {
+            text = read_text(disk, Path::new(source))
+                .map_err(|error| format!("cannot read `{source}`: {error}"))?;
+            add_imports(disk, Path::new(source), &text, &mut HashSet::new(), &mut imports);
+        }
+        let schema = Schema::parse(language, &text, &imports).map_err(|error| error.explain())?;
+        let message =
+            named.map(|(_, name)| message(&schema, name).ok_or(format!("there is no message `{name}`")));
+        Ok(Some(Definition { message: message.transpose()?, schema: Arc::new(schema) }))
+    }
+}
+
+fn message(schema: &Schema, name: &str) -> Option<MessageDescriptor> {
+    let Schema::Protobuf(schema) = schema else { return None };
+    let (pool, package) = (schema.file.parent_pool(), schema.file.package_name());
+    pool.get_message_by_name(name).or_else(|| pool.get_message_by_name(&format!("{package}.{name}")))
+}
+
+fn read_text(disk: &Disk, path: &Path) -> std::io::Result<String> {
+    let bytes = crashsafe::read_file(disk, path, FILE_BYTES_MAX)?;
+    String::from_utf8(bytes).map_err(std::io::Error::other)
+}
+
+/// Adds the files that `text` imports from the directory of `root` or one above it. The parser reports missing ones.
+fn add_imports(disk: &Disk, root: &Path, text: &str, seen: &mut HashSet<String>, imports: &mut Vec<Import>) {
+    let statements = text.split([';', '\n']).filter(|statement| statement.trim_start().starts_with("import"));
+    for name in statements.filter_map(|statement| statement.split(['"', '\'']).nth(1)) {
+        if seen.insert(name.to_owned())
+            && let Some(text) =
+                root.ancestors().skip(1).find_map(|above| read_text(disk, &above.join(name)).ok())
+        {
+            add_imports(disk, root, &text, seen, imports);
+            imports.push(Import { name: name.to_owned(), text });
+        }
+    }
+}

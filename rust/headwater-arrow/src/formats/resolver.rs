@@ -1,0 +1,315 @@
+//! Reads the subject of a topic, and finds the columns of each writer in its [`Lineage`].
+//!
+//! Inference builds the lineage and stores it in the schema, so decoding with an inferred schema needs no subject.
+//! Decoding with a chosen schema builds the lineage itself, and keeps it in the registry's cache between polls.
+//! A sink also builds it, and may store it with its position.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use arrow_schema::Fields;
+use headwater_error::{Explain, Explanation};
+use headwater_registry::SchemaId;
+use headwater_schema::Schema;
+use headwater_schema::prost_reflect::MessageDescriptor;
+
+use super::conversion::Conversion;
+use super::lineage::{ExistingColumns, Lineage, Lineages, Origin};
+use super::model::Read;
+use super::options::{Decoding, Format, Part};
+use super::reader::{FIELD_BYTES, Reader};
+use super::rows::declared_fields;
+use super::schemas::Version;
+use super::sql_types::SqlField;
+use super::text::may_be_number;
+use super::writer::{Output, Writer};
+use crate::types::guard::Guard;
+use crate::types::shape::Objects;
+
+/// The maximum number of writers whose conversions are kept.
+const WRITERS_MAX: usize = 1024;
+
+/// How the records of one writer become rows.
+pub(crate) struct Resolved {
+    writer: Arc<Writer>,
+    /// The writer's fields under their column names; `None` if there are too many.
+    pub(crate) fields: Option<Objects>,
+    pub(crate) conversion: Conversion,
+    /// The columns that the guard rejects, with the reasons.
+    pub(crate) misfits: Vec<(String, String)>,
+}
+
+/// Resolves the writers of the keys or the values of one topic. Its calls block.
+pub(crate) struct Resolver {
+    decoding: Decoding,
+    output: Output,
+    pub(crate) topic: Arc<str>,
+    pub(crate) subject: String,
+    pub(crate) lineage: Lineage,
+    /// The fields that the user has chosen, and the lineage under their names.
+    chosen: Option<(Fields, Lineage)>,
+    /// For a sink, the columns that its table had at the start, and those of its rows since.
+    pub(super) existing: ExistingColumns,
+    guard: Option<Guard>,
+    /// The record types whose subject was read.
+    looked_up: HashSet<Option<String>>,
+    resolved: Vec<Resolved>,
+    resolved_bytes: usize,
+    /// Whether these are keys in the format `auto`, and none has shown yet that they have schemas.
+    may_be_numbers: bool,
+    /// The fields of all versions and writers since inference has last taken them.
+    pub(crate) declared: Objects,
+}
+
+impl Resolver {
+    /// Continues the topic's lineage in `known`. Without one, a decoder's columns get the names of its `fields`.
+    pub(crate) fn new(
+        decoding: &Decoding,
+        (topic, part): (&Arc<str>, Part),
+        known: &Lineages,
+        fields: Option<&Fields>,
+        guard: Option<Guard>,
+    ) -> Resolver {
+        let subject = format!("{topic}-{}", part.name());
+        let (output, known) = (Output::new(decoding, part, true), known.get(&subject));
+        let cached = || fields.and(decoding.registry.as_ref())?.lineage(&subject, output.flattens);
+        Resolver {
+            lineage: known.cloned().or_else(cached).unwrap_or_default(),
+            chosen: fields.filter(|_| known.is_none()).map(|fields| (fields.clone(), Lineage::default())),
+            decoding: decoding.clone(),
+            topic: topic.clone(),
+            output,
+            subject,
+            existing: ExistingColumns::default(),
+            guard,
+            looked_up: HashSet::new(),
+            resolved: Vec::new(),
+            resolved_bytes: 0,
+            may_be_numbers: part == Part::Key
+                && decoding.envelope.is_none()
+                && decoding
+                    .key
+                    .as_ref()
+                    .is_some_and(|key| key.format == Format::Auto && key.definition.is_none()),
+            declared: Objects::default(),
+        }
+    }
+
+    pub(super) fn for_sink(decoding: &Decoding, topic: &Arc<str>, output: Output) -> Resolver {
+        Resolver { output, ..Resolver::new(decoding, (topic, output.part), &Lineages::new(), None, None) }
+    }
+
+    /// Returns why a prepared key is bad if it may be a `long` that only looks like a record with a schema id. Fails if
+    /// the registry does.
+    #[inline]
+    pub(crate) fn ambiguity(
+        &mut self,
+        reader: &Reader,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Result<Option<Explanation>, Explanation> {
+        if self.may_be_numbers
+            && header.is_none()
+            && let Some(id) = reader.schema_number(bytes, header)
+            && reader.schema(SchemaId::Number(id)).is_some()
+            && let Some(registry) = &self.decoding.registry
+        {
+            self.may_be_numbers = bytes.len() == size_of::<i64>() && !registry.has_id(&self.subject, id)?;
+            return Ok(self.may_be_numbers.then(may_be_number));
+        }
+        Ok(None)
+    }
+
+    /// Returns the index of a writer for [`Resolver::get`], and whether it is new. Fails if the registry does.
+    #[inline]
+    pub(crate) fn resolve(&mut self, writer: &Arc<Writer>) -> Result<(usize, bool), Explanation> {
+        match self.find(writer) {
+            Some(index) => Ok((index, false)),
+            None => self.add(writer).map(|()| (self.resolved.len() - 1, true)),
+        }
+    }
+
+    /// Returns the index of a writer that is already resolved.
+    #[inline]
+    pub(super) fn find(&self, writer: &Arc<Writer>) -> Option<usize> {
+        self.resolved.iter().rposition(|known| Arc::ptr_eq(&known.writer, writer))
+    }
+
+    /// Returns the conversion of a writer's records, or why they are bad.
+    #[inline]
+    pub(crate) fn conversion(&self, index: usize) -> Read<&Conversion> {
+        let Resolved { writer, fields, conversion, .. } = self.get(index);
+        // Fields can still be read by name from a schema that is too large for inference.
+        if fields.is_none() && (self.guard.is_some() || writer.fields.is_some()) {
+            return Err("its schema has too many fields");
+        }
+        Ok(conversion)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, index: usize) -> &Resolved {
+        &self.resolved[index]
+    }
+
+    /// Returns whether any version has the chosen field at this path.
+    pub(crate) fn has_column(&self, path: &[&str]) -> bool {
+        self.chosen.as_ref().is_some_and(|(_, lineage)| lineage.has_column(path))
+    }
+
+    #[cold]
+    fn add(&mut self, writer: &Arc<Writer>) -> Result<(), Explanation> {
+        // JSON has no renames or defaults, so only inference needs its other versions.
+        let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.has_identities());
+        let is_new = needs_subject && !self.lineage.has_version(writer);
+        // A schema with too many fields never enters the lineage, so it is always new.
+        if is_new && self.output.is_for_sink && writer.fields.is_some() {
+            // A sink outlives changes of its subject, which can also bring defaults for the writers that it knows.
+            (self.looked_up, self.resolved, self.resolved_bytes) = Default::default();
+        }
+        let old_count = self.lineage.column_count(self.output.part);
+        if is_new && self.looked_up.insert(writer.model.type_names.first().cloned()) {
+            self.add_versions(&self.versions_of(writer)?, writer.model.type_names.first());
+        }
+        let mut added = self.lineage.add(writer, Origin::Record);
+        report(&mut self.lineage, &self.decoding);
+        if let Some((fields, named)) = &mut self.chosen {
+            if let Some(registry) = self.decoding.registry.as_ref().filter(|_| is_new) {
+                registry.keep_lineage(&self.subject, self.output.flattens, self.lineage.clone());
+            }
+            named.clone_from(&self.lineage);
+            named.name_as(fields);
+            added = named.add(writer, Origin::Record);
+            report(named, &self.decoding);
+        } else if self.output.is_for_sink && writer.has_identities() {
+            added = self.add_to_table(writer, old_count);
+        }
+        let (fields, conversion) =
+            added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
+        let misfits = self
+            .guard
+            .iter()
+            .zip(&fields)
+            .flat_map(|(guard, fields)| guard.misfits(fields, &self.decoding.warnings))
+            .collect();
+        if self.resolved.len() >= WRITERS_MAX || self.resolved_bytes > self.output.limit.schemas() {
+            (self.resolved, self.resolved_bytes) = Default::default();
+        }
+        let field_count = fields.as_ref().map_or(0, Objects::count) + conversion.size();
+        self.resolved_bytes += writer.memory_bytes + FIELD_BYTES * field_count;
+        self.declare(fields.clone());
+        self.resolved.push(Resolved { writer: writer.clone(), fields, conversion, misfits });
+        Ok(())
+    }
+
+    /// Adds a writer again, under the names that the columns have in a sink's table.
+    fn add_to_table(&mut self, writer: &Writer, old_count: usize) -> Option<(Objects, Conversion)> {
+        self.lineage.fit_to(&self.existing, self.output.part, old_count);
+        let (shapes, conversion) = self.lineage.add(writer, Origin::Record)?;
+        let fields = declared_fields(writer, &conversion);
+        fields.iter().for_each(|field| self.existing.insert(field.column));
+        for SqlField { column, written_as, .. } in fields {
+            if let Some(name) = written_as.filter(|name| self.existing.has_other(name, column)) {
+                self.decoding.warnings.add(format!(
+                    "the field `{name}` is stored in `{column}`, because the column `{name}` has another field"
+                ));
+            }
+        }
+        Some((shapes, conversion))
+    }
+
+    fn declare(&mut self, fields: Option<Objects>) {
+        // Inference fails beyond this limit, and a decoder does not need more.
+        if self.declared.count() <= crate::types::shape::FIELDS_MAX {
+            self.declared.merge(fields.unwrap_or_default());
+        }
+    }
+
+    /// Returns the subject that has the writer's record type, under any of Confluent's three naming strategies.
+    fn versions_of(&self, writer: &Writer) -> Result<Vec<Version>, Explanation> {
+        let name = writer.model.type_names.first();
+        let by_type = name.into_iter().flat_map(|name| [format!("{}-{name}", self.topic), name.clone()]);
+        for subject in Vec::from_iter([self.subject.clone()].into_iter().chain(by_type)) {
+            let versions = self.versions(&subject)?;
+            let mut writers = versions.iter().rev().filter_map(|version| self.compile(version, name));
+            if writers.any(|version| version.record_types == writer.record_types) {
+                return Ok(versions);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Adds the subject of a topic whose records have named no schema. If a Protobuf file has several messages that
+    /// could be the records, this adds nothing, unless it `may_guess` the first one.
+    pub(crate) fn add_subject(&mut self, may_guess: bool) -> Result<(), Explanation> {
+        let versions = self.versions(&self.subject)?;
+        let messages = versions.last().map(|(_, schema)| outer_messages(schema)).unwrap_or_default();
+        if may_guess || messages.len() <= 1 {
+            self.add_versions(&versions, messages.first());
+        }
+        Ok(())
+    }
+
+    /// Returns the versions of a subject that have the expected format.
+    fn versions(&self, subject: &str) -> Result<Vec<Version>, Explanation> {
+        let expected = self.decoding.encoding(self.output.part).format;
+        let Some(registry) = self.decoding.registry.as_ref().filter(|_| expected.has_schemas()) else {
+            return Ok(Vec::new());
+        };
+        let mut versions = match registry.versions(subject, self.output.limit)? {
+            Err(error) if error.status() == 403 => {
+                self.decoding.warnings.add(format!(
+                    "the columns come only from the records, because the subject `{subject}` cannot be read: {error}"
+                ));
+                Vec::new()
+            }
+            other => other.map_err(|error| {
+                error.context(&format!("cannot get subject `{subject}` from the registry"))
+            })?,
+        };
+        versions.retain(|(_, schema)| expected == Format::Auto || expected == Format::of(schema));
+        Ok(versions)
+    }
+
+    fn add_versions(&mut self, versions: &[Version], message: Option<&String>) {
+        // The first pass chooses the names, and the second collects the fields under these names.
+        let first = if self.lineage.is_empty() { Origin::NewSubject } else { Origin::KnownSubject };
+        for origin in [first, Origin::Record] {
+            let mut earlier = BTreeSet::new();
+            for version in versions {
+                let Some(writer) = self.compile(version, message) else { continue };
+                self.lineage.follow_move(&writer.model.type_names, &earlier);
+                earlier.extend(writer.model.type_names.iter().cloned());
+                let added = self.lineage.add(&writer, origin);
+                report(&mut self.lineage, &self.decoding);
+                self.declare(added.filter(|_| origin == Origin::Record).map(|(fields, _)| fields));
+            }
+        }
+    }
+
+    /// Returns the writer of a version; `None` if it lacks the Protobuf `message`, or the envelope.
+    fn compile(&self, (id, schema): &Version, message: Option<&String>) -> Option<Writer> {
+        let message = match &**schema {
+            Schema::Protobuf(schema) => schema.file.parent_pool().get_message_by_name(message?),
+            _ => None,
+        };
+        Writer::of_schema(schema, message, format!("schema {id}"), self.output).ok()
+    }
+}
+
+fn report(lineage: &mut Lineage, decoding: &Decoding) {
+    for warning in std::mem::take(&mut lineage.warnings) {
+        decoding.warnings.add(warning);
+    }
+}
+
+/// Returns the full names of the top-level messages of a Protobuf file that are not the type of another one's field.
+fn outer_messages(schema: &Schema) -> Vec<String> {
+    let Schema::Protobuf(schema) = schema else { return Vec::new() };
+    let name = |message: &MessageDescriptor| message.full_name().to_owned();
+    let mut inner = HashSet::new();
+    for message in schema.file.parent_pool().all_messages() {
+        let types = message.fields().filter_map(|field| field.kind().as_message().map(name));
+        inner.extend(types.filter(|used| used != message.full_name()));
+    }
+    schema.file.messages().map(|message| name(&message)).filter(|name| !inner.contains(name)).collect()
+}

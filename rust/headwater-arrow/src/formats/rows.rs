@@ -1,0 +1,250 @@
+//! Decodes single records to rows for sinks.
+//!
+//! A sink has the same [`Reader`] and [`Resolver`] as a table, so its rows get the same names and defaults. Only the
+//! last step differs: values become [`Cell`]s instead of columns. So their types never depend on the other records of a
+//! batch, and a sink needs no Arrow library.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use headwater_error::Explanation;
+
+use super::cell::{Cell, apply_database_types, quote_strings};
+use super::conversion::Conversion;
+use super::debezium::{ADDED_FIELDS, Evidence, MARKERS};
+use super::lineage::ExistingColumns;
+use super::model::Progress;
+use super::options::{Decoding, Envelope, Part};
+use super::reader::Reader;
+use super::resolver::Resolver;
+use super::sql_types::{SqlField, sql_fields, sql_type};
+use super::writer::{Content, Output, Writer};
+use super::{connect, debezium};
+
+/// What Debezium writes in place of a large value that an update has not changed.
+const UNAVAILABLE: &str = "__debezium_unavailable_value";
+
+/// The names of the fields that a schema declares, each with the name of its type in PostgreSQL.
+pub type SqlTypes = Arc<[(String, String)]>;
+
+/// A decoded key or value.
+#[derive(Default)]
+pub struct DecodedRow {
+    /// The fields. A key that has none is one field with an empty name.
+    pub fields: Vec<(String, Cell)>,
+    /// The declared types. Consecutive rows of the same schema share them.
+    pub types: SqlTypes,
+    /// The operation of a change event.
+    pub operation: Option<String>,
+    /// The fields that are null because the event leaves them out.
+    pub unchanged: Vec<String>,
+    /// The full name of the record type.
+    pub record_type: Option<String>,
+    /// The envelope that a value seems to have, although the user has chosen none.
+    pub unopened_envelope: Option<Envelope>,
+}
+
+/// Why a record has no row.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RowError {
+    /// The record is bad, for this reason.
+    Bad(String),
+    /// The registry has failed, which says nothing about the record.
+    Registry(Explanation),
+    /// [`RowDecoder::try_decode`] would have to wait for the registry.
+    WouldBlock,
+}
+
+impl<T: Into<String>> From<T> for RowError {
+    fn from(reason: T) -> RowError {
+        RowError::Bad(reason.into())
+    }
+}
+
+/// Decodes the keys or the values of a topic.
+pub struct RowDecoder {
+    reader: Reader,
+    resolver: Resolver,
+    output: Output,
+    /// The writer of the last row that had one, and its types.
+    last: Option<(Arc<Writer>, SqlTypes)>,
+    no_types: SqlTypes,
+}
+
+impl RowDecoder {
+    /// Creates a decoder. Without an envelope, values are change events if their schema is Debezium's envelope, or
+    /// if they are flattened events.
+    pub fn new(decoding: &Decoding, topic: &str, part: Part) -> RowDecoder {
+        let output = Output::for_sink(decoding, part);
+        RowDecoder {
+            reader: Reader::with_output(decoding, output),
+            resolver: Resolver::for_sink(decoding, &topic.into(), output),
+            output,
+            last: None,
+            no_types: SqlTypes::default(),
+        }
+    }
+
+    /// Returns which fields fill which columns so far, as text for [`RowDecoder::resume`].
+    pub fn lineage(&self) -> String {
+        serde_json::to_string(&self.resolver.lineage).unwrap_or_default()
+    }
+
+    /// Continues a table, before the first record is decoded. A field keeps its column in the stored `lineage`. If the
+    /// table lacks that column, the field takes one that has any of its other names.
+    ///
+    /// # Errors
+    /// The lineage is damaged.
+    pub fn resume(&mut self, lineage: Option<&str>, columns: ExistingColumns) -> serde_json::Result<()> {
+        self.resolver.lineage = lineage.map(serde_json::from_str).transpose()?.unwrap_or_default();
+        self.resolver.existing = columns;
+        Ok(())
+    }
+
+    /// Returns the row of a record. `header` is the one that [`Part::header`] names. Blocking.
+    ///
+    /// # Errors
+    /// [`RowError`].
+    pub fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<DecodedRow, RowError> {
+        self.reader.prepare(bytes, header).map_err(RowError::Registry)?;
+        self.read(bytes, header, true)
+    }
+
+    /// Like [`RowDecoder::decode`], but never waits.
+    ///
+    /// # Errors
+    /// [`RowError`].
+    pub fn try_decode(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<DecodedRow, RowError> {
+        if self.reader.missing(bytes, header).is_some() {
+            return Err(RowError::WouldBlock);
+        }
+        self.read(bytes, header, false)
+    }
+
+    fn read(&mut self, bytes: &[u8], header: Option<&[u8]>, may_block: bool) -> Result<DecodedRow, RowError> {
+        let RowDecoder { reader, resolver, output, last, no_types } = self;
+        let (content, writer) = reader.read(bytes, header)?;
+        let mut is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
+        let reports_envelope = output.detects_events && !is_event;
+        let mut row = DecodedRow { types: no_types.clone(), ..DecodedRow::default() };
+        row.record_type = writer.and_then(|writer| writer.record_type(&content)).map(str::to_owned);
+        let progress = &mut Progress::within(output.limit);
+        let cell = match (content, writer) {
+            (Content::Json(text), _) => {
+                let cell = Cell::of_json(&text, progress).map_err(|reason| {
+                    if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
+                })?;
+                if reports_envelope && is_flat_event(&text, &cell) {
+                    is_event = true;
+                    drop(cell);
+                    Cell::of_json(&debezium::flat_json(&text, true)?, &mut Progress::within(output.limit))?
+                } else {
+                    row.unopened_envelope = reports_envelope.then(|| envelope_of(&text, &cell)).flatten();
+                    cell
+                }
+            }
+            (Content::Datum { mut datum, .. }, Some(writer)) => {
+                if !may_block && resolver.find(writer).is_none() {
+                    return Err(RowError::WouldBlock);
+                }
+                let (index, is_new) = resolver.resolve(writer).map_err(RowError::Registry)?;
+                let conversion = resolver.conversion(index)?;
+                last.take_if(|(last, _)| is_new || !Arc::ptr_eq(last, writer));
+                row.types = last.get_or_insert_with(|| (writer.clone(), types(writer, conversion))).1.clone();
+                row.unopened_envelope =
+                    (reports_envelope && writer.evidence >= Evidence::Complete).then_some(Envelope::Debezium);
+                apply_database_types(&writer.model, &writer.row, &mut datum, progress)?;
+                quote_strings(&writer.model, &writer.row, &mut datum);
+                conversion.apply(&mut datum, bytes.len(), output.limit)?;
+                Cell::of_datum(&datum, progress)?
+            }
+            (Content::Datum { .. }, None) => Cell::Null,
+        };
+        row.fields = fields(cell, output.part)?;
+        if is_event {
+            let record = writer.and_then(|writer| writer.model.fields(&writer.row));
+            row.finish_event(record.map_or(row.fields.len(), |record| record.names.len()))?;
+        }
+        Ok(row)
+    }
+}
+
+impl DecodedRow {
+    /// Takes the operation and the placeholders out of a flat event. Defaults follow its first `own_count` fields.
+    fn finish_event(&mut self, own_count: usize) -> Result<(), RowError> {
+        let added = own_count.saturating_sub(ADDED_FIELDS.len())..own_count;
+        self.fields.get(added.clone()).ok_or(debezium::NO_EVENT)?;
+        let added = self.fields.drain(added).next();
+        let Some((_, Cell::Text(operation))) = added else { return Err(debezium::NO_EVENT.into()) };
+        if operation == debezium::TRUNCATE {
+            self.fields.clear();
+        }
+        self.operation = Some(operation);
+        for (name, value) in self.fields.iter_mut().filter(|(_, value)| is_placeholder(value)) {
+            *value = Cell::Null;
+            self.unchanged.push(name.clone());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the fields of a row. A reader returns a key as the one field `key`.
+fn fields(mut cell: Cell, part: Part) -> Result<Vec<(String, Cell)>, &'static str> {
+    match (part, if part == Part::Key { cell.take(part.name()) } else { cell }) {
+        (_, Cell::Object(fields)) => Ok(fields),
+        (Part::Key, single) => Ok(vec![(String::new(), single)]),
+        (Part::Value, Cell::Null) => Err("expected an object, got null"),
+        (Part::Value, _) => Err("expected an object"),
+    }
+}
+
+/// Describes the [`DecodedRow::fields`] of a writer's records.
+pub(super) fn declared_fields<'a>(writer: &'a Writer, conversion: &'a Conversion) -> Vec<SqlField<'a>> {
+    let model = &writer.model;
+    if writer.output.part == Part::Key {
+        let inner = if let Conversion::Record { fields, .. } = conversion { &fields[0] } else { conversion };
+        let single =
+            || vec![SqlField { column: "", written_as: None, sql_type: sql_type(model, &model.root, inner) }];
+        return sql_fields(model, &model.root, inner).unwrap_or_else(single);
+    }
+    let mut fields = sql_fields(model, &writer.row, conversion).unwrap_or_default();
+    fields.retain(|field| !(writer.output.flattens && ADDED_FIELDS.contains(&field.column)));
+    fields
+}
+
+fn types(writer: &Writer, conversion: &Conversion) -> SqlTypes {
+    let fields = declared_fields(writer, conversion).into_iter();
+    fields.filter_map(|field| Some((field.column.to_owned(), field.sql_type?))).collect()
+}
+
+/// Returns the envelope of a JSON value. Its `cell` saves parsing most values again.
+fn envelope_of(text: &[u8], cell: &Cell) -> Option<Envelope> {
+    let event = |text| Evidence::of_json(text)?.is_event().then_some(Envelope::Debezium);
+    match (connect::split(text), cell) {
+        (Some((_, payload)), _) => event(payload).or(Some(Envelope::Connect)),
+        (None, Cell::Object(fields)) if fields.iter().any(|(name, _)| name == "op") => event(text),
+        _ => None,
+    }
+}
+
+fn is_flat_event(text: &[u8], cell: &Cell) -> bool {
+    matches!(cell, Cell::Object(fields) if fields.iter().any(|(name, _)| MARKERS.contains(&name.as_str())))
+        && Evidence::of_json(text) == Some(Evidence::Flat)
+}
+
+fn is_placeholder(cell: &Cell) -> bool {
+    match cell {
+        // Without a schema, bytes are base64.
+        Cell::Text(text) => {
+            text == UNAVAILABLE || text.starts_with("X19k") && *text == STANDARD.encode(UNAVAILABLE)
+        }
+        Cell::Bytes(bytes) => bytes == UNAVAILABLE.as_bytes(),
+        Cell::List(items) if items.len() == 1 => is_placeholder(&items[0]),
+        Cell::List(items) => {
+            let is_byte = |(item, byte): (&Cell, u8)| *item == Cell::Integer(byte.into());
+            items.len() == UNAVAILABLE.len() && items.iter().zip(UNAVAILABLE.bytes()).all(is_byte)
+        }
+        _ => false,
+    }
+}

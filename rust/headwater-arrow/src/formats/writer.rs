@@ -1,0 +1,239 @@
+//! A schema that has written records, prepared for decoding them.
+
+use std::borrow::Cow;
+
+use headwater_schema::prost_reflect::MessageDescriptor;
+use headwater_schema::{Schema, json_memory};
+
+use super::debezium::Evidence;
+use super::model::{Identity, Kind, Model, Progress, Record, Type};
+use super::options::{Decoding, Envelope, Part};
+use super::record_type::RecordTypes;
+use super::{avro, connect, debezium, json_schema, protobuf, record_type};
+use crate::types::shape::{Objects, Shape};
+use crate::values::datum::{Datum, Names};
+use crate::values::json::Json;
+use crate::values::limit::{DecodeLimit, TOO_LARGE};
+
+/// A decoded key or value.
+pub(crate) enum Content<'a> {
+    /// Text that is not checked yet.
+    Json(Cow<'a, [u8]>),
+    Datum {
+        datum: Datum<'a>,
+        has_invalid: bool,
+    },
+}
+
+/// The form in which a reader wants its contents.
+#[derive(Clone, Copy)]
+pub(super) struct Output {
+    pub(super) part: Part,
+    /// Whether change events are flattened.
+    pub(super) flattens: bool,
+    /// Whether they are also flattened if their schema declares them, because the user has chosen no envelope.
+    pub(super) detects_events: bool,
+    /// Whether the rows become cells. Such a change event must have the row that its operation needs.
+    pub(super) is_for_sink: bool,
+    /// Whether contents must have fields. A key, or a value that is not a record, then becomes one field.
+    pub(super) is_row: bool,
+    pub(super) limit: DecodeLimit,
+}
+
+impl Output {
+    pub(super) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Output {
+        Output {
+            part,
+            flattens: part == Part::Value && decoding.envelope == Some(Envelope::Debezium),
+            detects_events: false,
+            is_for_sink: false,
+            is_row,
+            limit: decoding.limit,
+        }
+    }
+
+    pub(super) fn for_sink(decoding: &Decoding, part: Part) -> Output {
+        let detects_events = part == Part::Value && decoding.envelope.is_none();
+        Output { detects_events, is_for_sink: true, ..Output::new(decoding, part, true) }
+    }
+
+    pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {
+        Ok(Content::Json(if self.flattens {
+            debezium::flat_json(text, self.is_for_sink)?.into()
+        } else if wraps && self.is_row {
+            let mut json = Json::new(text);
+            let value = json.value().and_then(|value| json.end().map(|()| value.source()));
+            let text = value.map_err(|malformed| format!("not JSON: {malformed}"))?;
+            [b"{\"", self.part.name().as_bytes(), b"\":", text, b"}"].concat().into()
+        } else {
+            text.into()
+        }))
+    }
+}
+
+enum Codec {
+    Avro,
+    Protobuf(protobuf::Layout),
+    Connect,
+    Json,
+}
+
+pub(crate) struct Writer {
+    /// The fields of its rows; `None` if there are too many.
+    pub(crate) fields: Option<Objects>,
+    pub(crate) record_types: RecordTypes,
+    /// Names the schema in messages.
+    label: String,
+    codec: Codec,
+    pub(super) model: Model,
+    /// The type of its rows: the root, unless it is flattened or wrapped.
+    pub(super) row: Type,
+    /// Whether its records are change events.
+    pub(super) evidence: Evidence,
+    /// Whether the schema comes from the registry.
+    pub(super) is_registered: bool,
+    /// An estimate of its memory, for the caches that hold it.
+    pub(super) memory_bytes: usize,
+    pub(super) output: Output,
+    /// The names of the row if it is flattened or wrapped.
+    names: Option<Names>,
+}
+
+impl Writer {
+    pub(super) fn of_schema(
+        schema: &Schema,
+        message: Option<MessageDescriptor>,
+        label: String,
+        output: Output,
+    ) -> Result<Writer, String> {
+        let record_types = record_type::of_schema(schema, message.as_ref());
+        let (codec, model) = match schema {
+            Schema::Avro(schema) => (Codec::Avro, avro::model(schema)),
+            Schema::Protobuf(_) => {
+                let (model, layout) =
+                    protobuf::model(&message.ok_or_else(|| format!("{label} has no such message"))?);
+                (Codec::Protobuf(layout), model)
+            }
+            Schema::Json(schema) => {
+                return Writer::new(
+                    Codec::Json,
+                    Some(json_schema::shape(schema)),
+                    Model::default(),
+                    record_types,
+                    label,
+                    output,
+                );
+            }
+        };
+        Writer::new(codec, model.shape(), model, record_types, label, output)
+    }
+
+    pub(super) fn of_connect(schema: &[u8], output: Output) -> Result<Writer, String> {
+        let memory_bytes = json_memory(schema);
+        if memory_bytes > output.limit.schemas() {
+            return Err(TOO_LARGE.to_owned());
+        }
+        let model = connect::model(schema).ok_or("the field `schema` is not a schema of Kafka Connect")?;
+        Writer::new(
+            Codec::Connect,
+            model.shape(),
+            model,
+            record_type::of_connect(schema),
+            "its Kafka Connect schema".to_owned(),
+            output,
+        )
+        .map(|writer| Writer { memory_bytes, ..writer })
+    }
+
+    fn new(
+        codec: Codec,
+        mut shape: Option<Shape>,
+        mut model: Model,
+        record_types: RecordTypes,
+        label: String,
+        mut output: Output,
+    ) -> Result<Writer, String> {
+        let evidence = match (&shape, &record_types[..]) {
+            (Some(Shape::Object(fields)), [name]) => Evidence::of_schema(fields, name.as_deref()),
+            _ => Evidence::None,
+        };
+        let is_for_sink = output.is_for_sink;
+        let flat_record = || debezium::flat_record(&model, evidence, is_for_sink);
+        output.flattens |= output.detects_events
+            && matches!(evidence, Evidence::Declared | Evidence::Flat)
+            && flat_record().is_some();
+        let (mut row, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
+        if output.flattens {
+            shape = shape.map(|shape| debezium::flat_shape(shape, evidence, is_for_sink));
+            row = if is_json { None } else { Some(flat_record().ok_or(debezium::NO_EVENT)?) };
+        }
+        let fields = match (output.part, shape) {
+            (Part::Value, Some(Shape::Object(fields))) => Some(fields),
+            (Part::Value, Some(Shape::Null)) => Some(Objects::default()),
+            (Part::Value, None) => None,
+            (_, shape) => {
+                let record = [(name.clone(), model.root.clone())].into_iter().collect();
+                row = output.is_row.then(|| Record { identities: vec![Identity::of(&name)], ..record });
+                shape.map(|shape| vec![(name, shape)].into())
+            }
+        };
+        let names = row.as_ref().map(|row| row.names.clone());
+        let row = match row {
+            Some(record) => {
+                model.records.push(record);
+                Kind::Record(model.records.len() - 1).into()
+            }
+            None => model.root.clone(),
+        };
+        Ok(Writer {
+            fields,
+            record_types,
+            label,
+            codec,
+            model,
+            row,
+            evidence,
+            is_registered: false,
+            memory_bytes: 0,
+            output,
+            names,
+        })
+    }
+
+    /// Returns a name that tells this writer from the other versions and messages of its subject.
+    pub(super) fn version(&self) -> String {
+        format!("{} {}", self.label, self.model.type_names.first().map_or("", |name| name))
+    }
+
+    /// Returns whether its fields can be renamed or have defaults.
+    pub(super) fn has_identities(&self) -> bool {
+        matches!(self.codec, Codec::Avro | Codec::Protobuf(_))
+    }
+
+    /// Returns whether the schema alone decides the columns, so that inference does not have to decode the records.
+    pub(super) fn declares_all(&self) -> bool {
+        self.has_identities() && !self.model.has_database_times
+    }
+
+    pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
+        let mut progress = Progress::new(&self.model, bytes, self.output.limit);
+        let datum = match &self.codec {
+            Codec::Avro => avro::decode(&self.model, &self.model.root, bytes, &mut progress),
+            Codec::Protobuf(layout) => protobuf::decode(&self.model, layout, bytes, &mut progress),
+            Codec::Connect => connect::decode(&self.model, bytes, &mut progress),
+            Codec::Json => return self.output.json(bytes, self.names.is_some()),
+        };
+        let datum = datum.map_err(|reason| format!("cannot be decoded with {}: {reason}", self.label))?;
+        let datum = match &self.names {
+            None => datum,
+            Some(names) if self.output.flattens && self.evidence == Evidence::Flat => {
+                debezium::reordered_datum(datum, names, self.output.is_for_sink)?
+            }
+            Some(names) if self.output.flattens => {
+                debezium::flat_datum(datum, names, self.output.is_for_sink)?
+            }
+            Some(names) => Datum::Record(names, [datum].into()),
+        };
+        Ok(Content::Datum { has_invalid: progress.has_invalid && datum.invalid().is_some(), datum })
+    }
+}

@@ -1,0 +1,99 @@
+//! The errors of a scan. Errors of a partition contain its name.
+
+use std::sync::Arc;
+
+use arrow_schema::ArrowError;
+use headwater_client::checkpoint::{Loss, NotReached, OnDataLoss};
+use headwater_error::{Explain, Explanation};
+
+use crate::interrupt::Interruption;
+use crate::sources::PartitionSource;
+use crate::sources::error::SourceError;
+use crate::tables::error::DecodeError;
+use crate::types::warnings::listed;
+
+/// Why a scan ended early. Arrow readers get it as `ArrowError::ExternalError`.
+#[derive(Debug, thiserror::Error)]
+pub enum ScanError {
+    /// A batch could not be decoded.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    /// A partition could not be read.
+    #[error("{}", self.explain())]
+    Source {
+        /// The topic.
+        topic: Arc<str>,
+        /// The partition.
+        partition: i32,
+        /// Why.
+        source: SourceError,
+    },
+    /// A backup could not be read. Its errors name the partition themselves.
+    #[error(transparent)]
+    Backup(headwater_bucket::Error),
+    /// The topic lacks records that the scan needs: change its bounds, or accept the loss.
+    #[error("{}", listed(losses, ", "))]
+    DataLoss {
+        /// What is missing.
+        losses: Vec<Loss>,
+        /// The narrowest option that accepts it.
+        accepted_by: OnDataLoss,
+    },
+    /// A mirror or a backup has not reached the bounds.
+    #[error(transparent)]
+    NotReached(#[from] NotReached),
+    /// The topic is no longer the one whose extent the plan has.
+    #[error("topic {topic} was recreated after the scan began")]
+    Recreated {
+        /// The topic.
+        topic: Arc<str>,
+    },
+    /// The start of the plan lies after its end.
+    #[error("the start is after the end")]
+    Reversed,
+    /// The error of an [`OpenSources`](crate::scans::inference::OpenSources), which its author can downcast.
+    #[error(transparent)]
+    Open(Box<dyn std::error::Error + Send + Sync>),
+    /// The plan names partitions that the topic does not have.
+    #[error("topic {topic} does not have the requested partitions {partitions:?}")]
+    UnknownPartitions {
+        /// The topic.
+        topic: Arc<str>,
+        /// Their numbers.
+        partitions: Vec<i32>,
+    },
+    /// The scan was interrupted.
+    #[error(transparent)]
+    Interrupted(#[from] Interruption),
+}
+
+impl Explain for ScanError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Decode(error) => error.explain(),
+            Self::Source { topic, partition, source } => source.context(&format!("{topic}-{partition}")),
+            Self::Backup(error) => error.explain(),
+            _ => self.to_string().into(),
+        }
+    }
+}
+
+impl ScanError {
+    /// Adds the name of the partition to the error of its source.
+    pub fn source(of: &dyn PartitionSource, source: SourceError) -> ScanError {
+        match source {
+            SourceError::Interrupted(reason) => ScanError::Interrupted(reason),
+            SourceError::Backup(error) => ScanError::Backup(error),
+            source => ScanError::Source { topic: of.topic().clone(), partition: of.partition(), source },
+        }
+    }
+}
+
+impl From<ScanError> for ArrowError {
+    fn from(error: ScanError) -> ArrowError {
+        match error {
+            ScanError::Decode(DecodeError::Arrow(error)) => error,
+            other => ArrowError::ExternalError(Box::new(other)),
+        }
+    }
+}

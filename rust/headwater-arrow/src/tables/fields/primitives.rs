@@ -1,0 +1,510 @@
+//! Columns of primitive types, and the JSON values that each type accepts.
+//!
+//! | type | accepts |
+//! |---|---|
+//! | integers | numbers in range without a fraction, also `11.0` and `1.1e1` |
+//! | `float`, `double` | numbers, `NaN`, `Infinity` and `-Infinity`; the last three also as strings, like Spark |
+//! | `decimal` | numbers and strings with numbers, rounded to the scale; with scale 0, only integers; the forms of [`encoding`] |
+//! | `boolean` | `true`, `false` |
+//! | `string` | strings; anything else as its JSON text, like Spark |
+//! | `binary` | base64 strings, like Spark |
+//! | `timestamp` | ISO-8601 strings, also without seconds; without a time zone, in the column's; with one, only if the column has one, like Spark; numbers, see [`encoding`] |
+//! | `date` | `YYYY-MM-DD`; days since 1970 |
+//! | `time` | `HH:MM:SS` with an optional fraction |
+//! | `duration` | ISO-8601 strings with hours, minutes and seconds; integers in the unit of the type |
+//! | `variant` | anything, as its JSON text |
+
+use std::sync::Arc;
+
+use arrow_array::types::{
+    ArrowPrimitiveType, ArrowTimestampType, Date32Type, Decimal32Type, Decimal64Type, Decimal128Type,
+    Decimal256Type, DecimalType, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
+    Time64NanosecondType, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType,
+    TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+};
+use arrow_array::{ArrayRef, BinaryArray, BooleanArray, NullArray, PrimitiveArray, StringArray};
+use arrow_buffer::{BooleanBufferBuilder, Buffer, NullBuffer, ScalarBuffer};
+use arrow_cast::cast;
+use arrow_cast::parse::{Parser, parse_decimal};
+use arrow_schema::{ArrowError, DataType, Field, TimeUnit};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::row::RowState;
+use super::{Column, Offsets, Values, nullable};
+use crate::types::type_names;
+use crate::values::datum::Datum;
+use crate::values::encoding;
+use crate::values::iso_times::date;
+use crate::values::json::{Json, Text, Value, float, mismatch, shown};
+use crate::values::numbers::{integer, is_number, is_whole};
+use crate::values::time_zone::Zone;
+
+/// Creates the column for a type without nested fields.
+pub(crate) fn leaf(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
+    let data_type = field.data_type();
+    Ok(match data_type {
+        DataType::Null => nullable(Nulls(0)),
+        DataType::Boolean => nullable(Booleans(BooleanBufferBuilder::new(0))),
+        DataType::Int8 => whole::<Int8Type>(data_type),
+        DataType::Int16 => whole::<Int16Type>(data_type),
+        DataType::Int32 => whole::<Int32Type>(data_type),
+        DataType::Int64 => whole::<Int64Type>(data_type),
+        DataType::UInt8 => whole::<UInt8Type>(data_type),
+        DataType::UInt16 => whole::<UInt16Type>(data_type),
+        DataType::UInt32 => whole::<UInt32Type>(data_type),
+        DataType::UInt64 => whole::<UInt64Type>(data_type),
+        DataType::Float32 => {
+            primitive::<Float32Type>(data_type, |value| float(value, |double| double as f32))
+        }
+        DataType::Float64 => primitive::<Float64Type>(data_type, |value| float(value, |double| double)),
+        DataType::Decimal32(precision, scale) => decimal::<Decimal32Type>(field, *precision, *scale),
+        DataType::Decimal64(precision, scale) => decimal::<Decimal64Type>(field, *precision, *scale),
+        DataType::Decimal128(precision, scale) => decimal::<Decimal128Type>(field, *precision, *scale),
+        DataType::Decimal256(precision, scale) => decimal::<Decimal256Type>(field, *precision, *scale),
+        DataType::Date32 => primitive::<Date32Type>(data_type, |value| match value {
+            Value::Text(text) => date(&text.resolve().ok()?),
+            Value::Word(word) => encoding::date(word),
+            Value::Nested(_) => None,
+        }),
+        &DataType::Time32(unit) => {
+            primitive::<Int32Type>(data_type, move |value| time_of_day(value, unit)?.try_into().ok())
+        }
+        &DataType::Time64(unit) => primitive::<Int64Type>(data_type, move |value| time_of_day(value, unit)),
+        &DataType::Duration(unit) => primitive::<Int64Type>(data_type, move |value| duration(value, unit)),
+        DataType::Timestamp(unit, zone) => {
+            let zone = Zone::parse(zone.as_deref())?;
+            match unit {
+                TimeUnit::Second => time::<TimestampSecondType>(field, zone),
+                TimeUnit::Millisecond => time::<TimestampMillisecondType>(field, zone),
+                TimeUnit::Microsecond => time::<TimestampMicrosecondType>(field, zone),
+                TimeUnit::Nanosecond => time::<TimestampNanosecondType>(field, zone),
+            }
+        }
+        DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => {
+            nullable(Strings { is_json: encoding::is_json(field), ..Strings::new(data_type) })
+        }
+        DataType::Binary | DataType::LargeBinary | DataType::BinaryView => nullable(Bytes::new(data_type)),
+        other => return Err(ArrowError::SchemaError(format!("{other} cannot be read from JSON"))),
+    })
+}
+
+/// Numbers and times: one native value per row.
+struct Primitive<P: ArrowPrimitiveType, F> {
+    data_type: DataType,
+    read: F,
+    /// Returns how to declare a type that accepts a rejected value, if one might.
+    advice: fn(&Value<'_>) -> Option<&'static str>,
+    /// The declared unit of numbers in a timestamp column, in nanoseconds.
+    number_unit: Option<i128>,
+    values: Vec<P::Native>,
+}
+
+fn primitive<P: ArrowPrimitiveType>(
+    data_type: &DataType,
+    read: impl Fn(&Value<'_>) -> Option<P::Native> + Send + 'static,
+) -> Box<dyn Column> {
+    nullable(Primitive::<P, _> {
+        data_type: data_type.clone(),
+        read,
+        advice: |_| None,
+        number_unit: None,
+        values: Vec::new(),
+    })
+}
+
+fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> Box<dyn Column> {
+    primitive::<P>(data_type, |value| match value {
+        Value::Word(word) => integer(word),
+        _ => None,
+    })
+}
+
+fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Box<dyn Column> {
+    // `1234` is valid base64 too, so the text alone cannot tell the encoding.
+    let is_base64 = encoding::of(field) == Some(encoding::BASE64);
+    let read = move |value: &Value<'_>| {
+        let text = match value {
+            Value::Word(word) => str::from_utf8(word).ok().filter(|_| is_number(word))?.into(),
+            Value::Text(text) if is_base64 => encoding::decimal(&text.resolve().ok()?, scale.into())?.into(),
+            Value::Text(text) => text.resolve().ok()?,
+            Value::Nested(object) => encoding::scaled_decimal(object)?.into(),
+        };
+        let number = parse_decimal::<P>(&text, precision, scale).ok()?;
+        (scale > 0 || is_whole(text.trim_ascii().as_bytes())).then_some(number)
+    };
+    let advice = |value: &Value<'_>| {
+        let is_padded = matches!(value, Value::Text(text) if text.plain()?.ends_with(b"="));
+        is_padded.then_some(" (for the decimals of Kafka Connect, add `[base64]` to the type)")
+    };
+    nullable(Primitive::<P, _> {
+        data_type: field.data_type().clone(),
+        read,
+        advice,
+        number_unit: None,
+        values: Vec::new(),
+    })
+}
+
+fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
+    /// Shorter strings of digits are more likely a year or a date than a time since 1970.
+    const DIGITS_MIN: usize = "YYYYMMDD".len() + 1;
+    let number_unit = encoding::of(field).and_then(encoding::unit_nanos);
+    let column_unit = encoding::unit_nanos(encoding::unit_name(P::UNIT));
+    let read = move |value: &Value<'_>| {
+        let text = match value {
+            Value::Word(number) => {
+                return encoding::time(number, number_unit)?.div_euclid(column_unit?).try_into().ok();
+            }
+            Value::Text(text) => text.resolve().ok()?,
+            Value::Nested(_) => return None,
+        };
+        let Some(time) = zone.time(&text) else {
+            let nanos = encoding::time(text.as_bytes(), number_unit).filter(|_| text.len() >= DIGITS_MIN)?;
+            return nanos.div_euclid(column_unit?).try_into().ok();
+        };
+        match P::UNIT {
+            TimeUnit::Second => Some(time.timestamp()),
+            TimeUnit::Millisecond => Some(time.timestamp_millis()),
+            TimeUnit::Microsecond => Some(time.timestamp_micros()),
+            TimeUnit::Nanosecond => time.timestamp_nanos_opt(),
+        }
+    };
+    let advice: fn(&Value<'_>) -> _ = match number_unit {
+        Some(_) => |_| None,
+        None => |value| {
+            matches!(value, Value::Word(word) if is_number(word))
+                .then_some(" (name the unit of the number in the type, as in `timestamp[ms, UTC]`)")
+        },
+    };
+    nullable(Primitive::<P, _> {
+        data_type: field.data_type().clone(),
+        read,
+        advice,
+        number_unit,
+        values: Vec::new(),
+    })
+}
+
+fn time_of_day(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
+    let Value::Text(text) = value else { return None };
+    let nanos = Time64NanosecondType::parse(&text.resolve().ok().filter(|text| text.contains(':'))?)?;
+    Some(nanos / encoding::nanos_of(unit))
+}
+
+fn duration(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
+    let nanos = match value {
+        Value::Text(text) => text.resolve().ok()?.parse::<jiff::SignedDuration>().ok()?.as_nanos(),
+        other => return integer(other.source()),
+    };
+    let length = i128::from(encoding::nanos_of(unit));
+    (nanos % length == 0).then(|| (nanos / length).try_into().ok())?
+}
+
+/// Returns a decoded value in the type of the column, if that needs no detour through text.
+#[inline]
+fn native<P: ArrowPrimitiveType>(
+    datum: &Datum<'_>,
+    data_type: &DataType,
+    state: &mut RowState,
+) -> Option<P::Native> {
+    let same = |value: &dyn std::any::Any| value.downcast_ref().copied();
+    match (datum, data_type) {
+        (Datum::Integer(value), DataType::Int64) => same(value),
+        (Datum::Integer(value), DataType::Int32) => same(&i32::try_from(*value).ok()?),
+        (Datum::Float(value), DataType::Float32) => same(value),
+        (Datum::Float(value), DataType::Float64) => same(&f64::from(*value)),
+        (Datum::Double(value), DataType::Float64) => same(value),
+        (Datum::Date(value), DataType::Date32) => same(value),
+        (&Datum::Time(count, from), DataType::Time64(to)) => same(&in_unit(count, 0, from, *to, state)?),
+        (&Datum::Timestamp { count, unit, nanos, utc }, DataType::Timestamp(to, zone))
+            if utc == zone.is_some() =>
+        {
+            same(&in_unit(count, nanos, unit, *to, state)?)
+        }
+        _ => None,
+    }
+}
+
+/// Converts a count, which has further `nanos`, to another unit.
+fn in_unit(count: i64, nanos: u16, from: TimeUnit, to: TimeUnit, state: &mut RowState) -> Option<i64> {
+    let (from, to, nanos) = (encoding::nanos_of(from), encoding::nanos_of(to), i64::from(nanos));
+    if from >= to {
+        state.is_rounded |= nanos % to != 0;
+        return count.checked_mul(from / to)?.checked_add(nanos / to);
+    }
+    state.is_rounded |= nanos != 0 || count % (to / from) != 0;
+    Some(count.div_euclid(to / from))
+}
+
+/// Returns the stored number of a date, a time or a decimal for a column of numbers, even if it is out of range.
+fn stored(datum: &Datum<'_>, data_type: &DataType) -> Option<Datum<'static>> {
+    match datum {
+        Datum::Invalid(invalid) if data_type.is_numeric() || matches!(data_type, DataType::Duration(_)) => {
+            let (json, text) = (str::from_utf8(&invalid.json).ok()?, invalid.text.as_deref()?);
+            if !data_type.is_numeric() {
+                return Some(Datum::Text(text.to_owned().into()));
+            }
+            [json, text]
+                .into_iter()
+                .find(|form| is_number(form.as_bytes()))
+                .map(|number| Datum::Decimal(number.into()))
+        }
+        _ if !data_type.is_integer() => None,
+        Datum::Date(days) => Some(Datum::Integer((*days).into())),
+        Datum::Time(count, _) | Datum::Timestamp { count, .. } => Some(Datum::Integer(*count)),
+        _ => None,
+    }
+}
+
+/// Returns whether a column drops digits of a value that it reads through text.
+fn is_rounded(datum: &Datum<'_>, data_type: &DataType) -> bool {
+    let places = |text: &str| {
+        let fraction =
+            text.split_once('.').and_then(|(_, rest)| rest.split(|char: char| !char.is_ascii_digit()).next());
+        fraction.unwrap_or_default().trim_end_matches('0').len()
+    };
+    match (datum, data_type) {
+        (&Datum::Integer(value), DataType::Float64) => value as f64 as i128 != i128::from(value),
+        (&Datum::Integer(value), DataType::Float32) => value as f32 as i128 != i128::from(value),
+        (Datum::Decimal(digits), DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale)) => {
+            places(digits) > *scale as usize
+        }
+        (Datum::Timestamp { nanos, .. }, DataType::Int64) => *nanos != 0,
+        _ => false,
+    }
+}
+
+impl<P, F> Values for Primitive<P, F>
+where
+    P: ArrowPrimitiveType,
+    F: Fn(&Value<'_>) -> Option<P::Native> + Send,
+{
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let Some(value) = native::<P>(datum, &self.data_type, state) else {
+            self.convert(stored(datum, &self.data_type).as_ref().unwrap_or(datum), state)?;
+            state.is_rounded |= is_rounded(datum, &self.data_type);
+            return Ok(());
+        };
+        self.values.push(value);
+        Ok(())
+    }
+
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
+        let value = json.value()?;
+        match (self.read)(&value) {
+            Some(value) => self.values.push(value),
+            None => {
+                let advice = (self.advice)(&value).unwrap_or_default();
+                return Err(mismatch(&type_names::data_type(&self.data_type), &value) + advice);
+            }
+        }
+        if let DataType::Timestamp(unit, _) | DataType::Time32(unit) | DataType::Time64(unit) = self.data_type
+        {
+            let time = if let [b'"', text @ .., b'"'] = value.source() { text } else { value.source() };
+            state.is_rounded |= encoding::loses_digits(time, self.number_unit, encoding::nanos_of(unit));
+        }
+        Ok(())
+    }
+
+    fn skip(&mut self) {
+        self.values.push(P::Native::default());
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.values.truncate(len);
+    }
+
+    fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+        let values = ScalarBuffer::from(take(&mut self.values));
+        let array = PrimitiveArray::<P>::try_new(values, nulls)?;
+        if !PrimitiveArray::<P>::is_compatible(&self.data_type) {
+            // Times of day and durations are collected as integers.
+            return cast(&array, &self.data_type);
+        }
+        Ok(Arc::new(array.with_data_type(self.data_type.clone())))
+    }
+}
+
+/// Returns the values and reserves the same capacity for the next batch.
+fn take<T>(values: &mut Vec<T>) -> Vec<T> {
+    let next = Vec::with_capacity(values.len());
+    std::mem::replace(values, next)
+}
+
+/// The number of rows of a field that was always null.
+struct Nulls(usize);
+
+impl Values for Nulls {
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
+        Err(mismatch("null", &json.value()?))
+    }
+
+    fn skip(&mut self) {
+        self.0 += 1;
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.0 = self.0.min(len);
+    }
+
+    fn finish(&mut self, _: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+        Ok(Arc::new(NullArray::new(std::mem::take(&mut self.0))))
+    }
+}
+
+struct Booleans(BooleanBufferBuilder);
+
+impl Values for Booleans {
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let Datum::Boolean(value) = datum else { return self.convert(datum, state) };
+        self.0.append(*value);
+        Ok(())
+    }
+
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
+        let value = json.value()?;
+        match value {
+            Value::Word(b"true") => self.0.append(true),
+            Value::Word(b"false") => self.0.append(false),
+            _ => return Err(mismatch("boolean", &value)),
+        }
+        Ok(())
+    }
+
+    fn skip(&mut self) {
+        self.0.append(false);
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.0.truncate(len);
+    }
+
+    fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+        Ok(Arc::new(BooleanArray::new(self.0.finish(), nulls)))
+    }
+}
+
+/// Strings, stored in one buffer. Converted to views or large strings at the end.
+pub(crate) struct Strings {
+    data_type: DataType,
+    /// Whether the column holds JSON text, in which strings keep their quotes.
+    is_json: bool,
+    text: String,
+    offsets: Offsets<i32>,
+}
+
+impl Strings {
+    pub(crate) fn new(data_type: &DataType) -> Strings {
+        Strings { data_type: data_type.clone(), is_json: false, text: String::new(), offsets: Offsets::new() }
+    }
+
+    pub(crate) fn push(&mut self, text: Text<'_>) -> Result<(), String> {
+        text.resolve_to(&mut self.text)?;
+        self.offsets.add(self.text.len())
+    }
+
+    pub(crate) fn push_str(&mut self, text: &str) -> Result<(), String> {
+        self.text.push_str(text);
+        self.offsets.add(self.text.len())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.offsets.len()
+    }
+
+    /// Returns the strings, starting with row `start`.
+    pub(crate) fn texts_from(&self, start: usize) -> impl Iterator<Item = &str> {
+        self.offsets.ranges_from(start).map(|range| &self.text[range])
+    }
+}
+
+impl Values for Strings {
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let text: &str = match datum {
+            Datum::Text(text) if !self.is_json => text,
+            Datum::Quoted(text) => &serde_json::Value::from(&**text).to_string(),
+            Datum::Invalid(invalid) if !self.is_json => invalid.text.as_ref().ok_or(&invalid.reason)?,
+            _ => {
+                let json = datum.to_json();
+                return state.add_bytes(json.len()).and_then(|()| self.read(&mut Json::new(&json), state));
+            }
+        };
+        state.add_bytes(text.len()).and_then(|()| self.push_str(text))
+    }
+
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
+        if self.is_json || !json.at_text() {
+            json.copy_to(&mut self.text)?;
+            return self.offsets.add(self.text.len());
+        }
+        let value = json.value()?;
+        let Value::Text(text) = value else { return Err(mismatch("string", &value)) };
+        self.push(text).map_err(|reason| format!("{reason} in {}", shown(&value)))
+    }
+
+    fn skip(&mut self) {
+        self.offsets.skip();
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.text.truncate(self.offsets.truncate(len));
+    }
+
+    fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+        let next = String::with_capacity(self.text.len());
+        let text = std::mem::replace(&mut self.text, next);
+        let offsets = self.offsets.finish();
+        let array = StringArray::try_new(offsets, Buffer::from(text.into_bytes()), nulls)?;
+        cast(&array, &self.data_type)
+    }
+}
+
+/// Base64 strings, decoded to bytes.
+struct Bytes {
+    data_type: DataType,
+    bytes: Vec<u8>,
+    offsets: Offsets<i32>,
+}
+
+impl Bytes {
+    fn new(data_type: &DataType) -> Bytes {
+        Bytes { data_type: data_type.clone(), bytes: Vec::new(), offsets: Offsets::new() }
+    }
+}
+
+impl Values for Bytes {
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let bytes = match datum {
+            Datum::Bytes(bytes) => bytes,
+            Datum::Text(text) => text.as_bytes(),
+            _ => return self.convert(datum, state),
+        };
+        state.add_bytes(bytes.len())?;
+        self.bytes.extend_from_slice(bytes);
+        self.offsets.add(self.bytes.len())
+    }
+
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
+        let value = json.value()?;
+        let Value::Text(text) = value else { return Err(mismatch("binary", &value)) };
+        if STANDARD.decode_vec(&*text.resolve()?, &mut self.bytes).is_err() {
+            return Err(format!("{}, which is not base64", mismatch("binary", &value)));
+        }
+        self.offsets.add(self.bytes.len())
+    }
+
+    fn skip(&mut self) {
+        self.offsets.skip();
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.bytes.truncate(self.offsets.truncate(len));
+    }
+
+    fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+        let offsets = self.offsets.finish();
+        let array = BinaryArray::try_new(offsets, Buffer::from(take(&mut self.bytes)), nulls)?;
+        cast(&array, &self.data_type)
+    }
+}

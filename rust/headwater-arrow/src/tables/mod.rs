@@ -1,0 +1,93 @@
+//! Decodes keys and values into typed columns, one Arrow column per field.
+//!
+//! ```text
+//!  "carrier string, delay long" ──┐
+//!  an Arrow schema ───────────────┼─> ValueSchema ── chosen fields ──> TypedValues ──> ValueDecoder
+//!  the records (infer) ───────────┘                                                     value bytes ─> columns
+//!                                                                                                   └> errors
+//! ```
+//!
+//! Each value is read once, from [`json`] text into a [`row`] of [`columns`]. The reader can find the end of any value,
+//! so a value that does not match its type only makes its own field null, and fields that are not selected are skipped.
+//! [`primitives`] lists what each type accepts. `arrow-json` is not used for reading: it stops at the first invalid
+//! value of a batch, and supports neither `NaN` nor unpaired surrogates, which other writers produce.
+//!
+//! Avro, Protobuf and envelopes fill the same columns through [`formats`].
+//!
+//! A decoded record can be far larger than its bytes, so each step has a [`limit`].
+//!
+//! Deliberately absent: writing (see [`crate::send`]).
+
+pub(crate) mod decoder;
+pub(crate) mod error;
+pub(crate) mod fields;
+pub(crate) mod inference;
+pub(crate) mod names;
+pub(crate) mod options;
+pub(crate) mod poll;
+pub(crate) mod projection;
+pub(crate) mod records;
+pub(crate) mod requested_types;
+pub(crate) mod sample;
+pub(crate) mod value_decoder;
+pub(crate) mod value_schema;
+
+use std::sync::Arc;
+
+use arrow_schema::Fields;
+use value_schema::ValueSchema;
+
+use crate::formats::lineage::Lineages;
+use crate::formats::options::Decoding;
+use crate::types::guard::Guard;
+
+/// How to handle a value that is not a JSON object, or has fields that do not match their types.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BadRows {
+    /// The scan fails with an error that contains topic, partition and offset.
+    #[default]
+    Fail,
+    /// Fields that do not match are null, or all fields if the value is not a JSON object. The column `__value_error`
+    /// contains the reason, and `__value_raw` the bytes of the value; both are null for valid rows.
+    Column,
+}
+
+impl std::str::FromStr for BadRows {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        serde_json::from_value(name.into())
+            .map_err(|_| format!(r#"expects "fail" or "column", got {name:?}"#))
+    }
+}
+
+/// The fields of the values to decode, or the one field of the keys.
+#[derive(Clone, Debug)]
+pub(crate) struct TypedValues {
+    /// The fields, named as in the JSON objects.
+    pub(crate) fields: Fields,
+    pub(crate) bad_rows: BadRows,
+    pub(crate) guard: Option<Guard>,
+    /// `None` if the user has chosen the fields.
+    pub(crate) lineages: Option<Arc<Lineages>>,
+    pub(crate) decoding: Decoding,
+    /// Whether the default columns include `__type`.
+    pub(crate) has_several_types: bool,
+    /// The only record type that inference found, if other records may follow.
+    pub(crate) only_type: Option<String>,
+}
+
+impl TypedValues {
+    pub(crate) fn new(schema: &ValueSchema, bad_rows: BadRows, decoding: Decoding) -> TypedValues {
+        TypedValues {
+            fields: schema.fields().clone(),
+            bad_rows,
+            guard: schema.guard.clone(),
+            lineages: schema.lineages.clone(),
+            decoding,
+            has_several_types: false,
+            only_type: None,
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The options that choose the columns of a table. Scans, polls and exports share them.
+
+use std::sync::Arc;
+
+use arrow_schema::Fields;
+
+use super::inference::{Coverage, Inferred};
+use super::names::{ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW};
+use super::projection::{BytesLayout, Projection, ProjectionError, optional_column};
+use super::value_schema::ValueSchema;
+use super::{BadRows, TypedValues};
+use crate::formats::options::{Decoding, Part};
+use crate::types::ddl::schema as parse_fields;
+use crate::types::fields::ValueSchemaError;
+use crate::types::partial::PartialSchema;
+
+/// The columns of a table. The default has all record columns, with the values as bytes.
+#[derive(Clone, Debug, Default)]
+pub struct TableOptions {
+    /// The names of the columns, in order (default: all).
+    pub columns: Option<Vec<String>>,
+    /// The fields of the values (default: the values are not decoded).
+    pub fields: Option<FieldSource>,
+    /// The type of decoded keys, as a field `key` (default: inferred).
+    pub key_type: Option<ValueSchema>,
+    /// How to handle bad values (default: [`BadRows::Column`] if inference has seen one, otherwise [`BadRows::Fail`]).
+    pub bad_rows: Option<BadRows>,
+    /// The formats of keys and values.
+    pub decoding: Decoding,
+}
+
+/// Where the fields of the values come from.
+#[derive(Clone, Debug)]
+pub enum FieldSource {
+    /// The user has chosen them. Other fields are ignored.
+    Chosen(ValueSchema),
+    /// They were inferred from other records. Values that do not fit are bad, and new fields cause a warning.
+    Inferred(Arc<Inferred>),
+    /// They must be inferred from the records.
+    Records {
+        /// The number of records to look at (default: all).
+        sample: Option<usize>,
+    },
+    /// Like `Records`, but the user has fixed some of them.
+    Partial {
+        /// These fields.
+        chosen: PartialSchema,
+        /// The number of records to look at (default: all).
+        sample: Option<usize>,
+    },
+}
+
+impl FieldSource {
+    /// Returns the source for the user's fields, which may end with [`PartialSchema::rest`].
+    ///
+    /// # Errors
+    /// [`ValueSchemaError`].
+    pub fn new(fields: &Fields) -> Result<FieldSource, ValueSchemaError> {
+        match PartialSchema::new(fields)? {
+            Some(chosen) => Ok(FieldSource::Partial { chosen, sample: None }),
+            None => ValueSchema::new(fields).map(FieldSource::Chosen),
+        }
+    }
+
+    /// Like [`FieldSource::new`], for a DDL string such as `"delay long"` or `"delay long, ..."`.
+    ///
+    /// # Errors
+    /// [`ValueSchemaError`].
+    pub fn parse(text: &str) -> Result<FieldSource, ValueSchemaError> {
+        FieldSource::new(&parse_fields(text)?)
+    }
+}
+
+impl TableOptions {
+    /// Returns the columns; `None` if the fields must be inferred first.
+    ///
+    /// # Errors
+    /// [`ProjectionError`].
+    pub fn known(&self) -> Result<Option<Projection>, ProjectionError> {
+        if self.selects(Part::Value) && self.infers(Part::Value) || self.infers(Part::Key) {
+            return Ok(None);
+        }
+        self.inferred(&Inferred::default(), Coverage::Sample).map(Some)
+    }
+
+    /// Returns whether the types of this part must come from the records.
+    pub fn infers(&self, part: Part) -> bool {
+        match part {
+            Part::Value => {
+                matches!(self.fields, Some(FieldSource::Records { .. } | FieldSource::Partial { .. }))
+            }
+            Part::Key => self.selects(part) && self.key_type.is_none(),
+        }
+    }
+
+    /// Returns whether a selected column comes from decoding this part.
+    fn selects(&self, part: Part) -> bool {
+        let is_decoded = if part == Part::Key { self.decoding.key.is_some() } else { self.fields.is_some() };
+        is_decoded
+            && self.names().is_none_or(|names| names.iter().any(|name| self.part_of(name) == Some(part)))
+    }
+
+    fn part_of(&self, name: &str) -> Option<Part> {
+        if self.decoding.key.is_some()
+            && (["__key", KEY_ERROR, KEY_RAW].contains(&name) || name.starts_with("__key."))
+        {
+            return Some(Part::Key);
+        }
+        optional_column(name).is_none().then_some(Part::Value)
+    }
+
+    /// Returns the columns for inferred fields.
+    ///
+    /// # Errors
+    /// [`ProjectionError`].
+    pub fn inferred(&self, inferred: &Inferred, coverage: Coverage) -> Result<Projection, ProjectionError> {
+        let values = match &self.fields {
+            None => None,
+            Some(FieldSource::Chosen(schema)) => Some(schema.clone()),
+            Some(FieldSource::Inferred(before)) => {
+                Some(before.schema(Coverage::Sample).allowing_new_fields())
+            }
+            Some(FieldSource::Records { .. } | FieldSource::Partial { .. }) => {
+                Some(inferred.schema(coverage))
+            }
+        };
+        let key = self
+            .selects(Part::Key)
+            .then(|| self.key_type.clone().unwrap_or_else(|| inferred.of_keys().schema(coverage)));
+        let has_seen_bad = values.iter().chain(&key).any(|schema| schema.has_seen_bad);
+        let by_records = if has_seen_bad { BadRows::Column } else { BadRows::Fail };
+        let (bad_rows, mut names) = (self.bad_rows.unwrap_or(by_records), self.names());
+        // A bad field is null, so a table that has fields must also show which rows are bad.
+        if let Some(names) = names.as_mut().filter(|_| bad_rows == BadRows::Column) {
+            for (part, reports) in
+                [(Part::Value, [VALUE_ERROR, VALUE_RAW]), (Part::Key, [KEY_ERROR, KEY_RAW])]
+            {
+                let shows =
+                    |name: &&str| reports.contains(name) || part == Part::Value && *name == ALL_FIELDS;
+                if self.selects(part) && !names.iter().any(shows) {
+                    names.extend(reports);
+                }
+            }
+        }
+        let typed = |schema| TypedValues::new(&schema, bad_rows, self.decoding.clone());
+        let seen = if let Some(FieldSource::Inferred(before)) = &self.fields { before } else { inferred };
+        let has_several_types = seen.record_types.len() > 1;
+        let values = values.map(|schema: ValueSchema| {
+            let only_type =
+                seen.record_types.first().filter(|_| !has_several_types && schema.guard.is_some()).cloned();
+            TypedValues { has_several_types, only_type, ..typed(schema) }
+        });
+        Projection::decoded(names.as_deref(), key.map(typed), values, BytesLayout::Binary)
+    }
+
+    /// Returns what the user must know about a table with inferred fields, as sentences.
+    pub fn warnings(&self, inferred: &Inferred) -> Vec<String> {
+        let Decoding { key, envelope, .. } = &self.decoding;
+        let is_plain = !self.decoding.uses_registry() && key.is_none() && envelope.is_none();
+        let bad = (inferred.bad > 0 && self.bad_rows.is_none()).then(|| {
+            let what = if is_plain {
+                "values that are not valid JSON objects"
+            } else {
+                "records that cannot be decoded"
+            };
+            let keys = if key.is_some() {
+                format!(" (`{KEY_ERROR}` and `{KEY_RAW}` for keys)")
+            } else {
+                String::new()
+            };
+            format!(
+                "{what}: {}; the column `{VALUE_ERROR}` has the reason, and `{VALUE_RAW}` the value{keys}{}",
+                inferred.bad, inferred.first_bad
+            )
+        });
+        let wrapped = (is_plain && inferred.fields.0.keys().eq(["schema", "payload"])).then(|| {
+            "the values look like those of Kafka Connect; the envelope `connect` or `debezium` reads their rows".to_owned()
+        });
+        bad.into_iter()
+            .chain(wrapped)
+            .chain(inferred.absent_warnings())
+            .chain(inferred.mixed_warnings())
+            .collect()
+    }
+
+    /// Returns the number of records to infer the fields from; `None` for all.
+    pub fn sample(&self) -> Option<usize> {
+        match self.fields {
+            Some(FieldSource::Records { sample } | FieldSource::Partial { sample, .. }) => sample,
+            _ => None,
+        }
+    }
+
+    /// Returns how inference with [`TableOptions::sample`] covers the records of a bounded read.
+    pub fn coverage(&self) -> Coverage {
+        if self.sample().is_some() { Coverage::Sample } else { Coverage::All }
+    }
+
+    fn names(&self) -> Option<Vec<&str>> {
+        self.columns.as_ref().map(|columns| columns.iter().map(String::as_str).collect())
+    }
+}

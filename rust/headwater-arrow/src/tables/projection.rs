@@ -1,0 +1,468 @@
+//! The columns of a topic and their projection.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
+use headwater_error::{Explain, Explanation};
+
+use super::names::{ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, column_of_field};
+use super::requested_types::as_requested;
+use super::value_schema::ValueSchema;
+use super::{BadRows, TypedValues};
+use crate::formats::options::{Decoding, Part};
+
+/// One column of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Column {
+    /// `key`: binary, null for a record without a key.
+    Key,
+    /// `value`: binary, null for a tombstone.
+    Value,
+    /// `topic`: string.
+    Topic,
+    /// `partition`: int32.
+    Partition,
+    /// `offset`: int64.
+    Offset,
+    /// `timestamp`: timestamp(ms, UTC), or in microseconds if requested. A record without a timestamp has -1 ms, as in
+    /// Kafka.
+    Timestamp,
+    /// `timestamp_type`: int32, 0 for CreateTime and 1 for LogAppendTime.
+    TimestampType,
+    /// `headers`: list of (`key` string, `value` binary), with order and duplicates preserved; empty, not null, without
+    /// headers. Invalid UTF-8 in a key is replaced.
+    Headers,
+}
+
+impl Column {
+    /// Every column, in the order of the full schema.
+    pub const ALL: [Column; 8] = [
+        Column::Key,
+        Column::Value,
+        Column::Topic,
+        Column::Partition,
+        Column::Offset,
+        Column::Timestamp,
+        Column::TimestampType,
+        Column::Headers,
+    ];
+
+    /// Returns the name in a raw table.
+    pub fn name(self) -> &'static str {
+        self.prefixed_name().trim_start_matches('_')
+    }
+
+    /// Returns the name in a table with decoded keys or values.
+    pub const fn prefixed_name(self) -> &'static str {
+        match self {
+            Column::Key => "__key",
+            Column::Value => "__value",
+            Column::Topic => "__topic",
+            Column::Partition => "__partition",
+            Column::Offset => "__offset",
+            Column::Timestamp => "__timestamp",
+            Column::TimestampType => "__timestamp_type",
+            Column::Headers => "__headers",
+        }
+    }
+
+    /// Returns the column that has this name in a decoded table.
+    pub(crate) fn from_prefixed_name(name: &str) -> Option<Column> {
+        Column::ALL.into_iter().find(|column| column.prefixed_name() == name)
+    }
+
+    /// Returns the name in a table with this schema, which counts as decoded if it has a prefixed name.
+    pub(crate) fn name_in(self, schema: &Schema) -> &'static str {
+        let is_decoded =
+            schema.fields().iter().any(|field| Column::from_prefixed_name(field.name()).is_some());
+        if is_decoded { self.prefixed_name() } else { self.name() }
+    }
+
+    fn field(self, layout: BytesLayout) -> Field {
+        let (data_type, nullable) = match self {
+            Column::Key | Column::Value => (layout.data_type(), true),
+            Column::Topic => (DataType::Utf8, false),
+            Column::Partition | Column::TimestampType => (DataType::Int32, false),
+            Column::Offset => (DataType::Int64, false),
+            Column::Timestamp => (DataType::Timestamp(TimeUnit::Millisecond, Some("UTC".into())), false),
+            Column::Headers => (DataType::List(Arc::new(header_field())), false),
+        };
+        Field::new(self.name(), data_type, nullable)
+    }
+}
+
+/// Returns the element field of the header list. It has Parquet's standard name, so exported files need no renaming.
+pub(crate) fn header_field() -> Field {
+    Field::new("element", DataType::Struct(header_fields()), false)
+}
+
+pub(crate) fn header_fields() -> Fields {
+    Fields::from(vec![Field::new("key", DataType::Utf8, false), Field::new("value", DataType::Binary, true)])
+}
+
+/// The memory layout of keys and values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BytesLayout {
+    /// `Binary`: copied into one buffer; supported by all readers.
+    #[default]
+    Binary,
+    /// `BinaryView`: points into the fetched or mapped bytes, which stay in memory as long as the array does.
+    View,
+}
+
+impl BytesLayout {
+    fn data_type(self) -> DataType {
+        match self {
+            BytesLayout::Binary => DataType::Binary,
+            BytesLayout::View => DataType::BinaryView,
+        }
+    }
+}
+
+/// One column of the batches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Slot {
+    /// A column that every record has.
+    Record(Column),
+    /// A decoded field by index, and the indexes that lead to a field nested in it.
+    Field(Part, usize, Vec<usize>),
+    /// The errors of the fields in the row.
+    Error(Part),
+    /// The bytes of a key or value that has errors.
+    Raw(Part),
+    /// Whether the value is null.
+    Tombstone,
+    /// The id of the value's schema.
+    SchemaId,
+    /// The full name of the value's record type.
+    Type,
+}
+
+pub(crate) const TYPE: &str = "__type";
+pub(crate) const TOMBSTONE: &str = "__tombstone";
+/// The bytes of the key, also if `__key` is decoded.
+pub(crate) const KEY_BYTES: &str = "__key_bytes";
+
+/// The columns that a table has only if they are selected by name.
+static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 4] = [
+    (KEY_BYTES, Slot::Record(Column::Key), DataType::Binary),
+    (TOMBSTONE, Slot::Tombstone, DataType::Boolean),
+    ("__schema_id", Slot::SchemaId, DataType::Int32),
+    (TYPE, Slot::Type, DataType::Utf8),
+];
+
+/// Returns a column that can be selected in any table: an optional one, or one of the record by its prefixed name.
+pub(crate) fn optional_column(name: &str) -> Option<(Slot, Field)> {
+    if let Some(column) = Column::from_prefixed_name(name) {
+        return Some((Slot::Record(column), column.field(BytesLayout::Binary).with_name(name)));
+    }
+    let (_, slot, data_type) = OPTIONAL_COLUMNS.iter().find(|(known, ..)| *known == name)?;
+    Some((slot.clone(), Field::new(name, data_type.clone(), *slot != Slot::Tombstone)))
+}
+
+/// The selected columns, in order.
+#[derive(Clone, Debug)]
+pub struct Projection {
+    slots: Arc<[Slot]>,
+    layout: BytesLayout,
+    typed: Option<Arc<TypedValues>>,
+    key: Option<Arc<TypedValues>>,
+    schema: SchemaRef,
+}
+
+impl Projection {
+    /// Selects all columns.
+    pub fn all(layout: BytesLayout) -> Projection {
+        Projection::of_records(&Column::ALL, layout)
+    }
+
+    /// Selects distinct columns.
+    pub(crate) fn of_records(columns: &[Column], layout: BytesLayout) -> Projection {
+        let empty =
+            Projection { slots: [].into(), layout, typed: None, key: None, schema: Schema::empty().into() };
+        empty.with_slots(columns.iter().map(|column| (Slot::Record(*column), column.field(layout))))
+    }
+
+    /// Selects these columns.
+    ///
+    /// # Errors
+    /// [`ProjectionError::Twice`] for a duplicate column. An empty selection is allowed: its batches only have a row
+    /// count.
+    pub fn new(columns: &[Column], layout: BytesLayout) -> Result<Projection, ProjectionError> {
+        Projection::from_names(columns.iter().map(|column| column.name()), layout)
+    }
+
+    /// Selects the columns with these names.
+    ///
+    /// # Errors
+    /// [`ProjectionError`] with the column name.
+    pub fn from_names<'a>(
+        names: impl IntoIterator<Item = &'a str>,
+        layout: BytesLayout,
+    ) -> Result<Projection, ProjectionError> {
+        let known = Projection::all(layout);
+        known.choose(names, |name| vec![name])
+    }
+
+    /// Selects columns of a decoded table (default: all). `__fields` stands for one column per field of `values` and,
+    /// for [`BadRows::Column`], `__value_error` and `__value_raw` after them. Only selected fields are decoded, except
+    /// that those two columns alone cover all fields.
+    ///
+    /// # Errors
+    /// [`ProjectionError`] with the column name.
+    pub fn with_values(
+        names: Option<&[&str]>,
+        values: &ValueSchema,
+        bad_rows: BadRows,
+        layout: BytesLayout,
+    ) -> Result<Projection, ProjectionError> {
+        Projection::decoded(
+            names,
+            None,
+            Some(TypedValues::new(values, bad_rows, Decoding::default())),
+            layout,
+        )
+    }
+
+    /// Like [`Projection::with_values`], but the keys may be decoded too.
+    pub(crate) fn decoded(
+        names: Option<&[&str]>,
+        key: Option<TypedValues>,
+        values: Option<TypedValues>,
+        layout: BytesLayout,
+    ) -> Result<Projection, ProjectionError> {
+        let slots_of = |column| match (column, &key, &values) {
+            (Column::Key, Some(typed), _) => decoded_slots(Part::Key, typed),
+            (Column::Value, _, Some(typed)) => decoded_slots(Part::Value, typed),
+            (_, None, None) => vec![(Slot::Record(column), column.field(layout))],
+            _ => vec![(Slot::Record(column), column.field(layout).with_name(column.prefixed_name()))],
+        };
+        let mut in_place = slots_of(Column::Value);
+        in_place.retain(|(slot, _)| *slot != Slot::Type || !names.is_some_and(|names| names.contains(&TYPE)));
+        let mut columns = Column::ALL;
+        // The user's fields come first.
+        columns.sort_by_key(|column| values.is_none() || *column != Column::Value);
+        let all = Projection::all(layout).with_slots(columns.into_iter().flat_map(slots_of));
+        let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), ..all };
+        let Some(names) = names else { return Ok(all) };
+        let chosen = all.choose(names.iter().copied(), |name| match name {
+            ALL_FIELDS => in_place.iter().map(|(_, field)| field.name().as_str()).collect(),
+            _ => vec![name],
+        })?;
+        Ok(if names.contains(&ALL_FIELDS) { chosen } else { chosen.without_unused_fields() })
+    }
+
+    /// Returns the column with this name, or the nested field with this path, such as `address.city`.
+    fn find(&self, name: &str) -> Option<(Slot, Field)> {
+        let Some((path, field)) = find_nested(self.schema.fields(), name) else {
+            return optional_column(name);
+        };
+        let mut slot = self.slots[path[0]].clone();
+        if let Slot::Field(_, _, nested) = &mut slot {
+            nested.extend(&path[1..]);
+        }
+        Some((slot, field.clone().with_name(name)))
+    }
+
+    /// Selects columns of this projection by name. `meaning` maps a name to the columns it stands for.
+    fn choose<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a str>,
+        meaning: impl Fn(&'a str) -> Vec<&'a str>,
+    ) -> Result<Projection, ProjectionError> {
+        let mut chosen = Vec::new();
+        let mut seen = HashSet::new();
+        for name in names.into_iter().flat_map(meaning) {
+            let Some(found) = self.find(name) else {
+                let expected: Vec<&str> = self.names().collect();
+                return Err(ProjectionError::Unknown {
+                    name: name.to_owned(),
+                    expected: expected.join(", "),
+                });
+            };
+            if !seen.insert(name) {
+                return Err(ProjectionError::Twice { name: name.to_owned() });
+            }
+            if matches!(found.0, Slot::SchemaId | Slot::Type) && self.typed.is_none() {
+                return Err(ProjectionError::NeedsFormat { name: name.to_owned() });
+            }
+            chosen.push(found);
+        }
+        Ok(self.with_slots(chosen).laid_out(self.layout))
+    }
+
+    /// Removes the fields that no column contains, unless only their errors are selected.
+    fn without_unused_fields(self) -> Projection {
+        let Some(typed) = &self.typed else { return self };
+        let shown = |slot: &Slot| matches!(slot, Slot::Field(Part::Value, ..));
+        let has_errors =
+            self.slots.iter().any(|slot| matches!(slot, Slot::Error(Part::Value) | Slot::Raw(Part::Value)));
+        if !self.slots.iter().any(shown) {
+            if has_errors {
+                return self;
+            }
+            // Without fields, a bad value is no reason to fail.
+            let typed = self.names_schemas().then(|| {
+                let (fields, bad_rows) = (Fields::empty(), BadRows::Column);
+                Arc::new(TypedValues { fields, bad_rows, guard: None, ..TypedValues::clone(typed) })
+            });
+            return Projection { typed, ..self };
+        }
+        let (mut slots, mut used) = (self.slots.to_vec(), indexmap::IndexSet::new());
+        for slot in &mut slots {
+            if let Slot::Field(Part::Value, index, _) = slot {
+                *index = used.insert_full(*index).0;
+            }
+        }
+        let fields: Fields = used.into_iter().map(|index| typed.fields[index].clone()).collect();
+        let guard = typed.guard.as_ref().map(|guard| guard.only(&fields));
+        let typed = TypedValues { fields, guard, ..TypedValues::clone(typed) };
+        Projection { slots: slots.into(), typed: Some(Arc::new(typed)), ..self }
+    }
+
+    /// Returns this projection with the types of `requested`: views if its key or value is a `BinaryView`, then the
+    /// types that [`as_requested`](crate::tables::requested_types::as_requested) supports.
+    pub fn with_requested(&self, requested: &Schema) -> Projection {
+        let wants_views = |field: &FieldRef| {
+            field.data_type() == &DataType::BinaryView
+                && self.schema.fields().find(field.name()).is_some_and(|(index, _)| {
+                    matches!(self.slots[index], Slot::Record(Column::Key | Column::Value))
+                })
+        };
+        let views = requested.fields().iter().any(wants_views);
+        let layout = if views { BytesLayout::View } else { BytesLayout::Binary };
+        let natural = self.laid_out(layout);
+        Projection { schema: as_requested(&natural.schema, requested), ..natural }
+    }
+
+    /// Returns the same columns in another layout.
+    fn laid_out(&self, layout: BytesLayout) -> Projection {
+        let slots = self.slots.iter().zip(self.schema.fields()).map(|(slot, field)| match slot {
+            Slot::Record(column) => (slot.clone(), column.field(layout).with_name(field.name())),
+            _ => (slot.clone(), field.as_ref().clone()),
+        });
+        Projection { layout, ..self.with_slots(slots) }
+    }
+
+    /// Adds the columns from which a record can be copied, under their prefixed names.
+    pub fn with_records(&self) -> Projection {
+        let names = [KEY_BYTES, "__value", "__partition", "__offset", "__headers"].into_iter();
+        let added =
+            names.filter(|name| self.schema.fields().find(name).is_none()).filter_map(optional_column);
+        let own =
+            self.slots.iter().cloned().zip(self.schema.fields().iter().map(|field| Field::clone(field)));
+        self.with_slots(own.chain(added))
+    }
+
+    fn with_slots(&self, slots: impl IntoIterator<Item = (Slot, Field)>) -> Projection {
+        let (slots, fields): (Vec<Slot>, Vec<Field>) = slots.into_iter().unzip();
+        Projection { slots: slots.into(), schema: Arc::new(Schema::new(fields)), ..self.clone() }
+    }
+
+    /// Returns the column names, in order.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.schema.fields().iter().map(|field| field.name().as_str())
+    }
+
+    pub(crate) fn slots(&self) -> &[Slot] {
+        &self.slots
+    }
+
+    /// Returns whether `column` is selected as it is in the record.
+    pub fn contains(&self, column: Column) -> bool {
+        self.slots.contains(&Slot::Record(column))
+    }
+
+    /// Returns whether `__schema_id` or `__type` is selected.
+    pub(crate) fn names_schemas(&self) -> bool {
+        self.slots.iter().any(|slot| matches!(slot, Slot::SchemaId | Slot::Type))
+    }
+
+    /// Returns how to decode the keys or values, if a column needs it.
+    pub(crate) fn typed(&self, part: Part) -> Option<&TypedValues> {
+        if part == Part::Key { self.key.as_deref() } else { self.typed.as_deref() }
+    }
+
+    /// Returns the layout of keys and values.
+    pub fn layout(&self) -> BytesLayout {
+        self.layout
+    }
+
+    /// Returns the schema of the batches.
+    pub fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+}
+
+/// Returns the columns that replace the bytes of the keys or values.
+fn decoded_slots(part: Part, typed: &TypedValues) -> Vec<(Slot, Field)> {
+    let (names, error, raw) = match part {
+        Part::Key => (vec![Column::Key.prefixed_name().to_owned()], KEY_ERROR, KEY_RAW),
+        Part::Value => {
+            (typed.fields.iter().map(|field| column_of_field(field.name())).collect(), VALUE_ERROR, VALUE_RAW)
+        }
+    };
+    let mut slots = Vec::new();
+    for (index, (field, name)) in typed.fields.iter().zip(names).enumerate() {
+        let field = Field::clone(field).with_name(name);
+        slots.push((Slot::Field(part, index, Vec::new()), field));
+    }
+    slots.extend(optional_column(TYPE).filter(|_| typed.has_several_types));
+    if typed.bad_rows == BadRows::Column {
+        slots.push((Slot::Error(part), Field::new(error, DataType::Utf8, true)));
+        slots.push((Slot::Raw(part), Field::new(raw, DataType::Binary, true)));
+    }
+    slots
+}
+
+/// Returns the field at `path` and the indexes that lead to it. A name that contains a dot wins over a nested field.
+fn find_nested<'a>(fields: &'a Fields, path: &str) -> Option<(Vec<usize>, &'a Field)> {
+    if let Some((index, field)) = fields.find(path) {
+        return Some((vec![index], field));
+    }
+    fields.iter().enumerate().find_map(|(index, field)| {
+        let DataType::Struct(inside) = field.data_type() else { return None };
+        let (rest, found) = find_nested(inside, path.strip_prefix(field.name())?.strip_prefix('.')?)?;
+        Some(([vec![index], rest].concat(), found))
+    })
+}
+
+/// Why a selection of columns is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProjectionError {
+    /// There is no such column.
+    #[error("{}", self.explain())]
+    Unknown {
+        /// The requested name.
+        name: String,
+        /// The available names.
+        expected: String,
+    },
+    /// The column exists only if the values are decoded.
+    #[error("{}", self.explain())]
+    NeedsFormat {
+        /// Its name.
+        name: String,
+    },
+    /// The column is selected more than once.
+    #[error("column `{name}` is named twice")]
+    Twice {
+        /// Its name.
+        name: String,
+    },
+}
+
+impl Explain for ProjectionError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Unknown { name, expected } => {
+                format!("unknown column `{name}`").with_hint(&format!("available columns: {expected}"))
+            }
+            Self::NeedsFormat { name } => format!("column `{name}` needs decoded values")
+                .with_hint("use `value_format=\"auto\"`")
+                .mentions("value_format", Some("auto")),
+            _ => self.to_string().into(),
+        }
+    }
+}

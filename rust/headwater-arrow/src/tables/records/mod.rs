@@ -1,0 +1,339 @@
+//! The columns of a `RecordBatch` under construction.
+
+mod binary;
+mod constants;
+mod headers;
+
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::{
+    ArrayRef, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions, TimestampMillisecondArray,
+};
+use arrow_buffer::Buffer;
+use arrow_schema::ArrowError;
+use binary::BinaryColumn;
+use constants::{Constants, Run};
+use headers::HeadersColumn;
+use headwater_record::{RecordView, TopicPartition};
+
+use super::error::DecodeError;
+use super::projection::{BytesLayout, Column, Projection, Slot};
+use super::requested_types::cast_column;
+use super::value_decoder::{Decoded, Undecodable, ValueDecoder};
+use crate::formats::options::Part;
+
+/// The buffer that contains a record's bytes, for columns that point into it.
+#[derive(Clone, Copy)]
+pub(crate) struct Block {
+    /// Index of the buffer in the batch under construction.
+    pub(crate) index: u32,
+    /// Address of its first byte.
+    pub(crate) address: usize,
+}
+
+/// The columns of one batch under construction.
+pub(crate) struct Columns {
+    projection: Projection,
+    rows: usize,
+    bytes: usize,
+    key: Option<BinaryColumn>,
+    value: Option<BinaryColumn>,
+    typed: Option<ValueDecoder>,
+    typed_key: Option<ValueDecoder>,
+    // Also collected when values are decoded, for the error message of a bad value.
+    offsets: Option<Vec<i64>>,
+    timestamps: Option<Vec<i64>>,
+    headers: Option<HeadersColumn>,
+    runs: Vec<Run>,
+    blocks: Vec<Buffer>,
+    constants: Constants,
+    /// Its last `rows` records are not taken yet.
+    rest: Option<Collected>,
+}
+
+impl Columns {
+    pub(crate) fn new(projection: Projection) -> Columns {
+        let layout = projection.layout();
+        let is_selected = |column| projection.contains(column);
+        let parts = [Part::Key, Part::Value];
+        let [typed_key, typed] = parts
+            .map(|part| Some(ValueDecoder::new(projection.typed(part)?, part, projection.names_schemas())));
+        let has_ids = parts
+            .iter()
+            .filter_map(|part| projection.typed(*part))
+            .any(|typed| typed.decoding.uses_registry());
+        let needs_values = typed.is_some() || projection.slots().contains(&Slot::Tombstone);
+        Columns {
+            rows: 0,
+            bytes: 0,
+            key: (is_selected(Column::Key) || typed_key.is_some()).then(|| BinaryColumn::new(layout)),
+            value: (is_selected(Column::Value) || needs_values).then(|| BinaryColumn::new(layout)),
+            offsets: (is_selected(Column::Offset) || typed.is_some() || typed_key.is_some()).then(Vec::new),
+            typed,
+            typed_key,
+            timestamps: is_selected(Column::Timestamp).then(Vec::new),
+            headers: (is_selected(Column::Headers) || has_ids).then(HeadersColumn::default),
+            runs: Vec::new(),
+            blocks: Vec::new(),
+            constants: Constants::default(),
+            rest: None,
+            projection,
+        }
+    }
+
+    pub(crate) fn projection(&self) -> &Projection {
+        &self.projection
+    }
+
+    pub(crate) fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// Returns the size of keys, values and headers so far.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether keys or values point into the buffers they were read from.
+    pub(crate) fn wants_blocks(&self) -> bool {
+        self.projection.layout() == BytesLayout::View && (self.key.is_some() || self.value.is_some())
+    }
+
+    /// Adds `buffer` to the buffers that the columns point into.
+    pub(crate) fn add_block(&mut self, buffer: Buffer) -> Block {
+        let block = Block { index: self.blocks.len() as u32, address: buffer.as_ptr() as usize };
+        self.blocks.push(buffer);
+        block
+    }
+
+    /// Reserves space for `rows` more records with a total of at most `bytes`.
+    pub(crate) fn reserve(&mut self, rows: usize, bytes: usize) {
+        if let Some(key) = &mut self.key {
+            // Keys are usually short; reserving `bytes` for them as well would double the memory.
+            key.reserve(rows, 0);
+        }
+        if let Some(value) = &mut self.value {
+            value.reserve(rows, bytes);
+        }
+        if let Some(offsets) = &mut self.offsets {
+            offsets.reserve(rows);
+        }
+        if let Some(timestamps) = &mut self.timestamps {
+            timestamps.reserve(rows);
+        }
+    }
+
+    /// Returns the number of bytes that `record` adds.
+    #[inline(always)]
+    pub(crate) fn size_of(&self, record: &RecordView<'_>) -> usize {
+        let mut size = 0;
+        if self.key.is_some() {
+            size += record.key.map_or(0, <[u8]>::len);
+        }
+        if self.value.is_some() {
+            size += record.value.map_or(0, <[u8]>::len);
+        }
+        if self.headers.is_some() && !record.headers.is_empty() {
+            size += headers::size_of(record.headers);
+        }
+        size
+    }
+
+    /// Appends `records`, whose total size according to [`Columns::size_of`] is `size`.
+    ///
+    /// Loops over each column separately: such a short loop keeps its state in registers, while one loop over all
+    /// columns took three times as long.
+    pub(crate) fn append(&mut self, records: &[RecordView<'_>], size: usize, block: Option<Block>) {
+        if let Some(key) = &mut self.key {
+            key.append(records.iter().map(|record| record.key), block);
+        }
+        if let Some(value) = &mut self.value {
+            value.append(records.iter().map(|record| record.value), block);
+        }
+        if let Some(offsets) = &mut self.offsets {
+            offsets.extend(records.iter().map(|record| record.offset));
+        }
+        if let Some(timestamps) = &mut self.timestamps {
+            timestamps.extend(records.iter().map(|record| record.timestamp));
+        }
+        if let Some(headers) = &mut self.headers {
+            headers.append(records.iter().map(|record| &record.headers));
+        }
+        self.rows += records.len();
+        self.bytes += size;
+    }
+
+    /// Records the values that the last `rows` records have in common.
+    pub(crate) fn note_run(&mut self, topic: &Arc<str>, partition: i32, timestamp_type: i32, rows: usize) {
+        if rows == 0 {
+            return;
+        }
+        match self.runs.last_mut() {
+            Some(run)
+                if run.partition == partition
+                    && run.timestamp_type == timestamp_type
+                    && run.topic == *topic =>
+            {
+                run.rows += rows;
+            }
+            _ => self.runs.push(Run { topic: topic.clone(), partition, timestamp_type, rows }),
+        }
+    }
+
+    /// Returns whether [`Columns::take`] has left records for its next call. None may be appended before that.
+    pub(crate) fn has_rest(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    /// Returns the partition and the offset of the first of these records.
+    pub(crate) fn first_of_rest(&self) -> Option<(TopicPartition, i64)> {
+        let all = self.rest.as_ref()?;
+        let row = all.rows - self.rows;
+        let (topic, partition) = topic_partition_of(&all.runs, row);
+        Some((TopicPartition { topic, partition }, all.offsets.value(row)))
+    }
+
+    /// Removes the appended records and returns them as a batch; only the first ones if their typed columns are large.
+    pub(crate) fn take(&mut self) -> Result<RecordBatch, DecodeError> {
+        let left = std::mem::take(&mut self.rows);
+        let all = self.rest.take().map_or_else(|| self.collect(left), Ok)?;
+        let start = all.rows - left;
+        let (rows, [keys, values]) = self.decode(&all, start)?;
+        let decoded =
+            |part: &Part| if *part == Part::Key { &keys } else { &values }.as_ref().ok_or_else(absent);
+        let schema = self.projection.schema();
+        let mut arrays: Vec<ArrayRef> = Vec::with_capacity(schema.fields().len());
+        for (slot, field) in self.projection.slots().iter().zip(schema.fields()) {
+            let array = match slot {
+                Slot::Record(column) => {
+                    all.column(*column, &mut self.constants).ok_or_else(absent)?.slice(start, rows)
+                }
+                Slot::Field(part, index, nested) => {
+                    // The fields of a null struct are null themselves.
+                    let column = &decoded(part)?.columns[*index];
+                    nested.iter().fold(column, |column, index| column.as_struct().column(*index)).clone()
+                }
+                Slot::Error(part) => decoded(part)?.errors.clone(),
+                Slot::Raw(part) => decoded(part)?.raw.clone(),
+                Slot::Tombstone => {
+                    let values = all.value.as_ref().ok_or_else(absent)?;
+                    let flags: Vec<bool> = (start..start + rows).map(|row| values.is_null(row)).collect();
+                    Arc::new(BooleanArray::from(flags))
+                }
+                Slot::SchemaId => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.0,
+                Slot::Type => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.1,
+            };
+            arrays.push(cast_column(array, field.data_type())?);
+        }
+        self.rows = left - rows;
+        self.rest = (self.rows > 0).then_some(all);
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        Ok(RecordBatch::try_new_with_options(schema.clone(), arrays, &options)?)
+    }
+
+    fn collect(&mut self, rows: usize) -> Result<Collected, ArrowError> {
+        self.bytes = 0;
+        let blocks: Arc<[Buffer]> = std::mem::take(&mut self.blocks).into();
+        Ok(Collected {
+            rows,
+            runs: std::mem::take(&mut self.runs),
+            key: self.key.as_mut().map(|key| key.finish(&blocks)).transpose()?,
+            value: self.value.as_mut().map(|value| value.finish(&blocks)).transpose()?,
+            headers: self.headers.as_mut().map(HeadersColumn::finish).transpose()?,
+            offsets: take_numbers(&mut self.offsets).into(),
+            timestamps: take_numbers(&mut self.timestamps).into(),
+        })
+    }
+
+    /// Decodes the typed columns of keys and values from row `start` on. Returns them and the number of their rows.
+    fn decode(
+        &mut self,
+        all: &Collected,
+        start: usize,
+    ) -> Result<(usize, [Option<Decoded>; 2]), DecodeError> {
+        // A batch ends with the row at which its typed columns reach this size. They can be far larger than their records.
+        let typed = self.projection.typed(Part::Value).or(self.projection.typed(Part::Key));
+        let bytes_max = typed.map_or(usize::MAX, |typed| typed.decoding.limit.columns());
+        let headers = all.headers.as_ref().map(|headers| headers.as_list());
+        let [keys, values] = [(&mut self.typed_key, &all.key), (&mut self.typed, &all.value)]
+            .map(|(decoder, bytes)| Some(decoder.as_mut()?.begin(bytes.as_ref()?, headers)));
+        let mut parts = [keys.transpose()?, values.transpose()?];
+        let (mut end, mut bytes) = (if matches!(parts, [None, None]) { all.rows } else { start }, 0);
+        let mut run_end = 0;
+        for run in &all.runs {
+            run_end += run.rows;
+            if end < run_end && bytes < bytes_max {
+                parts.iter_mut().flatten().for_each(|rows| rows.enter(&run.topic));
+            }
+            while end < run_end && bytes < bytes_max {
+                for rows in parts.iter_mut().flatten() {
+                    bytes += rows.add(end).map_err(|error| all.locate(error, rows.part(), end))?;
+                }
+                end += 1;
+            }
+        }
+        let [keys, values] = parts.map(|rows| rows.map(|rows| rows.finish(start..end)).transpose());
+        Ok((end - start, [keys?, values?]))
+    }
+}
+
+/// The record columns of one or more batches.
+struct Collected {
+    rows: usize,
+    runs: Vec<Run>,
+    key: Option<ArrayRef>,
+    value: Option<ArrayRef>,
+    headers: Option<ArrayRef>,
+    offsets: Int64Array,
+    timestamps: TimestampMillisecondArray,
+}
+
+impl Collected {
+    fn column(&self, column: Column, constants: &mut Constants) -> Option<ArrayRef> {
+        Some(match column {
+            Column::Key => self.key.clone()?,
+            Column::Value => self.value.clone()?,
+            Column::Topic => constants.topics(&self.runs, self.rows),
+            Column::Partition => constants.partitions(&self.runs, self.rows),
+            Column::TimestampType => constants.timestamp_types(&self.runs, self.rows),
+            Column::Offset => Arc::new(self.offsets.clone()),
+            Column::Timestamp => Arc::new(self.timestamps.clone().with_timezone("UTC")),
+            Column::Headers => self.headers.clone()?,
+        })
+    }
+
+    /// Adds the position of a row to its error.
+    fn locate(&self, error: Undecodable, part: Part, row: usize) -> DecodeError {
+        match error {
+            Undecodable::Registry(reason) => DecodeError::Registry(reason),
+            Undecodable::Row(reason) => {
+                let (topic, partition) = topic_partition_of(&self.runs, row);
+                DecodeError::BadValue { part, topic, partition, offset: self.offsets.value(row), reason }
+            }
+        }
+    }
+}
+
+/// Returns the topic and partition of a row.
+fn topic_partition_of(runs: &[Run], row: usize) -> (Arc<str>, i32) {
+    let mut end = 0;
+    for run in runs {
+        end += run.rows;
+        if row < end {
+            return (run.topic.clone(), run.partition);
+        }
+    }
+    ("".into(), -1)
+}
+
+/// Returns the collected numbers and reserves the same capacity for the next batch.
+fn take_numbers(numbers: &mut Option<Vec<i64>>) -> Vec<i64> {
+    let Some(numbers) = numbers else { return Vec::new() };
+    let next = Vec::with_capacity(numbers.len());
+    std::mem::replace(numbers, next)
+}
+
+fn absent() -> ArrowError {
+    ArrowError::InvalidArgumentError("a projected column was not collected".to_owned())
+}

@@ -1,0 +1,359 @@
+//! Decodes a column of keys or values into one column per field.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow_array::builder::{ArrayBuilder, BinaryBuilder, Int32Builder, StringBuilder};
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray, ListArray};
+use arrow_schema::ArrowError;
+use headwater_error::Explanation;
+
+use super::fields::row::{Row, RowState, width};
+use super::sample::SampleCheck;
+use super::{BadRows, TypedValues};
+use crate::formats::options::Part;
+use crate::formats::reader::{Reader, framing_hint};
+use crate::formats::resolver::Resolver;
+use crate::formats::writer::Content;
+use crate::types::comparison::Comparison;
+use crate::types::shape::{FIELDS_MAX, Objects, Survey};
+use crate::types::warnings::SAMPLE_RECORDS;
+use crate::types::widening::clear_misfits;
+use crate::values::datum::Datum;
+use crate::values::json::Json;
+
+/// Maximum length of an error reason in characters: field names can be long, and a row can have many errors.
+const REASON_CHARS: usize = 300;
+
+/// Why a value cannot be decoded.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Undecodable {
+    Row(Explanation),
+    Registry(Explanation),
+}
+
+/// The result of decoding a column of values.
+pub(crate) struct Decoded {
+    /// One array per field.
+    pub(crate) columns: Vec<ArrayRef>,
+    /// The errors of each row; null if the row is valid.
+    pub(crate) errors: ArrayRef,
+    /// The value of each row that has errors.
+    pub(crate) raw: ArrayRef,
+    /// The columns `__schema_id` and `__type`, if one of them is selected.
+    pub(crate) schemas: Option<(ArrayRef, ArrayRef)>,
+}
+
+/// Decodes values of one schema.
+pub(crate) struct ValueDecoder {
+    typed: TypedValues,
+    // Created when first used, because `new` cannot return an error.
+    row: Option<Row>,
+    part: Part,
+    reader: Reader,
+    /// For the topic of the current row.
+    resolver: Resolver,
+    comparison: Comparison,
+    sample: Option<SampleCheck>,
+    names_schemas: bool,
+    /// The first two record types of the current topic, if the schema is chosen.
+    record_types: Vec<String>,
+}
+
+impl<T: Into<Explanation>> From<T> for Undecodable {
+    fn from(reason: T) -> Undecodable {
+        Undecodable::Row(reason.into())
+    }
+}
+
+fn resolver(typed: &TypedValues, topic: &Arc<str>, part: Part) -> Resolver {
+    let known = typed.lineages.clone().unwrap_or_default();
+    Resolver::new(&typed.decoding, (topic, part), &known, Some(&typed.fields), typed.guard.clone())
+}
+
+/// A sequence of nullable values.
+trait Values {
+    fn get(&self, row: usize) -> Option<&[u8]>;
+}
+
+impl Values for BinaryArray {
+    fn get(&self, row: usize) -> Option<&[u8]> {
+        self.is_valid(row).then(|| self.value(row))
+    }
+}
+
+impl Values for BinaryViewArray {
+    fn get(&self, row: usize) -> Option<&[u8]> {
+        self.is_valid(row).then(|| self.value(row))
+    }
+}
+
+impl ValueDecoder {
+    pub(crate) fn new(typed: &TypedValues, part: Part, names_schemas: bool) -> ValueDecoder {
+        let reader = Reader::new(&typed.decoding, part, true);
+        let sampled = typed.guard.as_ref().and_then(|guard| guard.allowed.as_ref());
+        ValueDecoder {
+            typed: typed.clone(),
+            row: None,
+            part,
+            reader,
+            resolver: resolver(typed, &Arc::default(), part),
+            comparison: Comparison::new(
+                typed
+                    .guard
+                    .as_ref()
+                    .filter(|guard| guard.allows_new_fields)
+                    .map(|_| typed.decoding.warnings.clone()),
+            ),
+            sample: sampled.map(|fields| SampleCheck::new(fields, &typed.fields, typed.decoding.limit)),
+            names_schemas: names_schemas && part == Part::Value,
+            record_types: Vec::new(),
+        }
+    }
+
+    /// Begins a batch with some of `values`, which are bytes.
+    pub(crate) fn begin<'a>(
+        &'a mut self,
+        values: &'a dyn Array,
+        headers: Option<&'a ListArray>,
+    ) -> Result<RowsInProgress<'a>, ArrowError> {
+        let columns = self.row.take().map_or_else(|| Row::new(&self.typed.fields), Ok)?;
+        Ok(RowsInProgress {
+            columns,
+            width: self.typed.fields.iter().map(width).sum(),
+            errors: StringBuilder::with_capacity(values.len(), 0),
+            raw: BinaryBuilder::with_capacity(values.len(), 0),
+            schemas: self.names_schemas.then(Default::default),
+            values: match values.as_binary_opt::<i32>() {
+                Some(values) => values,
+                None => values.as_binary_view(),
+            },
+            headers,
+            state: RowState::default(),
+            decoder: self,
+        })
+    }
+
+    /// Adds a row for `value`, and the problems of its fields to `state`.
+    fn read(
+        &mut self,
+        columns: &mut Row,
+        value: &[u8],
+        header: Option<&[u8]>,
+        state: &mut RowState,
+        types: Option<&mut StringBuilder>,
+    ) -> Result<(), Undecodable> {
+        if let Some(reason) =
+            self.resolver.ambiguity(&self.reader, value, header).map_err(Undecodable::Registry)?
+        {
+            return Err(Undecodable::Row(reason));
+        }
+        let found = self.reader.read(value, header)?;
+        if let (Some(types), (content, Some(writer))) = (types, &found) {
+            let name = writer.record_type(content);
+            state.add_bytes(name.map_or(0, str::len))?;
+            types.append_option(name);
+        } else if let Some([Some(name)]) = found.1.map(|writer| &writer.record_types[..])
+            && let Some(only) = self.typed.only_type.take_if(|only| only.as_str() != name.as_str())
+        {
+            self.typed.decoding.warnings.add(format!(
+                "the columns were inferred from records of the type `{only}`, but others have the type `{name}`; \
+                 select the column `__type` to tell them apart"
+            ));
+        } else if self.typed.lineages.is_none()
+            && self.part == Part::Value
+            && self.record_types.len() < 2
+            && let Some([Some(name)]) = found.1.map(|writer| &writer.record_types[..])
+            && !self.record_types.contains(name)
+        {
+            self.record_types.push(name.clone());
+            self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
+        }
+        match found {
+            (Content::Json(text), _) if let Some(sample) = &mut self.sample => {
+                sample.read(&text, columns, state)?
+            }
+            (Content::Json(text), _) => {
+                let (mut json, rows) = (Json::new(&text), columns.rows());
+                let read = columns
+                    .read(&mut json, state)
+                    .and_then(|()| json.end().inspect_err(|_| columns.truncate(rows)));
+                read.map_err(|malformed| {
+                    Explanation::new(format!("not a JSON object: {malformed}"), framing_hint(&text))
+                })?;
+                if let Some(guard) = &self.typed.guard {
+                    guard.compare(&text, &columns.found, &mut self.comparison);
+                    state.problems.add_others(&mut self.comparison.problems);
+                    // A column converts some values that do not fit, such as a number to a time.
+                    if let Some(fitting) = self.comparison.without_misfits(&text) {
+                        columns.truncate(rows);
+                        let again = &mut RowState::default();
+                        again.begin(value.len(), self.typed.decoding.limit);
+                        columns.read(&mut Json::new(&fitting), again).map_err(String::from)?;
+                    }
+                }
+            }
+            (Content::Datum { datum: Datum::Null, .. }, _) | (_, None) => columns.null(),
+            (Content::Datum { mut datum, .. }, Some(writer)) => {
+                let (index, _) = self.resolver.resolve(writer).map_err(Undecodable::Registry)?;
+                self.resolver.conversion(index)?.apply(&mut datum, value.len(), self.typed.decoding.limit)?;
+                let Datum::Record(names, fields) = &mut datum else { return Err("not a record".into()) };
+                for (name, reason) in &self.resolver.get(index).misfits {
+                    let Some(index) = names.iter().position(|own| own == name) else { continue };
+                    let Some(field) = fields.get_mut(index).filter(|field| !field.is_null()) else {
+                        continue;
+                    };
+                    match self.typed.guard.as_ref().and_then(|guard| guard.column(name)) {
+                        Some(shape) => clear_misfits(shape, name, field, &mut state.problems),
+                        None => state.problems.add(name, reason.clone()),
+                    }
+                }
+                columns.put(names, fields, state);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The typed columns of a batch under construction.
+pub(crate) struct RowsInProgress<'a> {
+    decoder: &'a mut ValueDecoder,
+    values: &'a dyn Values,
+    headers: Option<&'a ListArray>,
+    columns: Row,
+    width: usize,
+    errors: StringBuilder,
+    raw: BinaryBuilder,
+    /// The schema ids and the record types.
+    schemas: Option<(Int32Builder, StringBuilder)>,
+    state: RowState,
+}
+
+impl RowsInProgress<'_> {
+    pub(crate) fn part(&self) -> Part {
+        self.decoder.part
+    }
+
+    /// Sets the topic of the following rows.
+    pub(crate) fn enter(&mut self, topic: &Arc<str>) {
+        if self.decoder.resolver.topic != *topic {
+            self.decoder.resolver = resolver(&self.decoder.typed, topic, self.decoder.part);
+            self.decoder.record_types.clear();
+        }
+    }
+
+    /// Adds the value with this index, and returns the size of its row. In [`BadRows::Fail`] mode, a bad value fails.
+    pub(crate) fn add(&mut self, index: usize) -> Result<usize, Undecodable> {
+        let size = self.add_value(index)?;
+        if let Some((ids, types)) = &mut self.schemas {
+            ids.append_nulls(self.errors.len() - ids.len());
+            types.append_nulls(self.errors.len() - types.len());
+        }
+        Ok(size)
+    }
+
+    #[inline]
+    fn add_value(&mut self, index: usize) -> Result<usize, Undecodable> {
+        let RowsInProgress { decoder, columns, state, .. } = self;
+        let Some(value) = self.values.get(index) else {
+            columns.null();
+            self.raw.append_null();
+            self.errors.append_null();
+            return Ok(self.width);
+        };
+        let header = self.headers.and_then(|headers| schema_header(headers, index, decoder.part));
+        decoder.reader.prepare(value, header).map_err(Undecodable::Registry)?;
+        state.begin(value.len(), decoder.typed.decoding.limit);
+        let types = self.schemas.as_mut().map(|(ids, types)| {
+            ids.append_option(decoder.reader.schema_number(value, header));
+            types
+        });
+        let reason = match decoder.read(columns, value, header, state, types) {
+            Ok(()) => (!state.problems.is_empty()).then(|| state.problems.to_string().into()),
+            Err(failure @ Undecodable::Registry(_)) => return Err(failure),
+            Err(Undecodable::Row(reason)) => {
+                columns.null();
+                Some(reason)
+            }
+        };
+        match reason.map(|reason: Explanation| reason.map_text(&shortened)) {
+            Some(reason) if decoder.typed.bad_rows == BadRows::Fail => Err(Undecodable::Row(reason)),
+            reason => {
+                let reason = reason.map(String::from);
+                self.raw.append_option(reason.is_some().then_some(value));
+                self.errors.append_option(reason.as_ref());
+                Ok(self.width + state.bytes + reason.map_or(0, |reason| reason.len()))
+            }
+        }
+    }
+
+    /// Warns of chosen fields that have no values in `columns`, and that the records in `rows` do not have.
+    fn check_spelling(&mut self, columns: &[ArrayRef], rows: Range<usize>) {
+        let ValueDecoder { typed, reader, resolver, part, .. } = &mut *self.decoder;
+        let mut suspects = typed.decoding.warnings.suspects(&typed.fields, columns, &[]);
+        suspects.retain(|(path, _)| !resolver.has_column(path));
+        if suspects.is_empty() {
+            return;
+        }
+        let (mut seen, mut count) = (resolver.declared.clone(), 0);
+        for (row, value) in rows.filter_map(|row| Some((row, self.values.get(row)?))).take(SAMPLE_RECORDS) {
+            match reader.read(value, self.headers.and_then(|headers| schema_header(headers, row, *part))) {
+                Ok((Content::Json(text), writer)) if seen.count() <= FIELDS_MAX => {
+                    seen.merge(writer.and_then(|writer| writer.fields.clone()).unwrap_or_default());
+                    seen.merge(
+                        Objects::read(&mut Json::new(&text), 0, &mut Survey::new(typed.decoding.limit))
+                            .unwrap_or_default(),
+                    );
+                    count += 1;
+                }
+                // A schema lists all fields, so one record is enough.
+                Ok(_) => count = SAMPLE_RECORDS,
+                Err(_) => {}
+            }
+        }
+        suspects.iter().for_each(|suspect| typed.decoding.warnings.check(part.name(), suspect, &seen, count));
+    }
+
+    /// Ends the batch, whose values were those with the indexes `rows`.
+    pub(crate) fn finish(mut self, rows: Range<usize>) -> Result<Decoded, ArrowError> {
+        let columns = self.columns.finish()?;
+        if self.decoder.typed.lineages.is_none() && self.decoder.typed.decoding.warnings.checks_spelling() {
+            self.check_spelling(&columns, rows);
+        }
+        for name in &self.state.rounded {
+            self.decoder.typed.decoding.warnings.add(format!(
+                "values of `{name}` lose digits in the type of their column; choose a more precise type or `string` \
+                 in `{}_schema`",
+                self.decoder.part.name()
+            ));
+        }
+        self.decoder.row = Some(self.columns);
+        let schemas = self
+            .schemas
+            .map(|(mut ids, mut types)| (Arc::new(ids.finish()) as _, Arc::new(types.finish()) as _));
+        Ok(Decoded {
+            columns,
+            schemas,
+            errors: Arc::new(self.errors.finish()),
+            raw: Arc::new(self.raw.finish()),
+        })
+    }
+}
+
+/// Returns the header of a row that holds the schema id of its key or value.
+#[inline]
+pub(crate) fn schema_header(headers: &ListArray, row: usize, part: Part) -> Option<&[u8]> {
+    let offsets = headers.value_offsets();
+    (offsets[row] as usize..offsets[row + 1] as usize).rev().find_map(|index| {
+        let pairs = headers.values().as_struct();
+        let is_id = pairs.column(0).as_string::<i32>().value(index) == part.header();
+        pairs.column(1).as_binary::<i32>().get(index).filter(|_| is_id)
+    })
+}
+
+fn shortened(text: &str) -> String {
+    text.char_indices()
+        .nth(REASON_CHARS)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}

@@ -1,0 +1,184 @@
+//! Warnings that only arise while records are decoded, and the search for misspelled fields in a chosen schema.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, ArrayRef};
+use arrow_schema::{DataType, Fields};
+use headwater_env::sync::Mutex;
+
+use super::shape::Objects;
+
+/// The maximum number of different warnings of one read.
+const WARNINGS_MAX: usize = 32;
+/// The maximum number of new fields that one read reports.
+const NEW_FIELDS_MAX: usize = 100;
+/// Longer paths of new fields are cut.
+const PATH_BYTES_MAX: usize = 300;
+/// The maximum number of items that one message names.
+const LISTED_MAX: usize = 4;
+/// How many JSON records are searched for a field that has no values.
+pub(crate) const SAMPLE_RECORDS: usize = 100;
+
+/// Collects the warnings of a read for its caller. Clones share them, and each is reported once.
+#[derive(Clone, Debug, Default)]
+pub struct Warnings(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    seen: HashSet<String>,
+    pending: Vec<String>,
+    /// For each chosen field, the number of records that were searched for it; [`SAMPLE_RECORDS`] ends the search.
+    searched: HashMap<String, usize>,
+    allows_absent_fields: bool,
+    /// The paths of the fields that were reported because inference has not seen them.
+    new_fields: HashSet<String>,
+    /// The first record type of each topic that is read with a chosen schema.
+    record_types: HashMap<Arc<str>, String>,
+}
+
+/// The path of a chosen field without values, and the chosen fields on its level.
+pub(crate) type Suspect<'a> = (Vec<&'a str>, &'a Fields);
+
+impl Warnings {
+    /// Returns the warnings since the last call, as sentences.
+    pub fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().pending)
+    }
+
+    /// Turns off the search for misspelled fields.
+    pub fn allow_absent_fields(&self) {
+        self.0.lock().allows_absent_fields = true;
+    }
+
+    pub(crate) fn checks_spelling(&self) -> bool {
+        !self.0.lock().allows_absent_fields
+    }
+
+    pub(crate) fn add(&self, warning: String) {
+        let (mut state, warning) = (self.0.lock(), warning.replace('\0', ""));
+        if state.seen.len() < WARNINGS_MAX && state.seen.insert(warning.clone()) {
+            state.pending.push(warning);
+        }
+    }
+
+    /// Warns of a field in which inference has seen no values. With `is_text`, it has a column nonetheless.
+    pub(crate) fn add_new_field(&self, path: &str, is_text: bool) {
+        let (mut state, path) = (self.0.lock(), &path[..path.floor_char_boundary(PATH_BYTES_MAX)]);
+        if state.new_fields.len() > NEW_FIELDS_MAX || state.new_fields.contains(path) {
+            return;
+        }
+        state.new_fields.insert(path.to_owned());
+        let path = path.replace('\0', "\\0");
+        let problem = match is_text {
+            _ if state.new_fields.len() > NEW_FIELDS_MAX => {
+                format!(
+                    "more than {NEW_FIELDS_MAX} fields are new, and the others are left out without a warning"
+                )
+            }
+            true => {
+                format!("the field `{path}` was empty when the schema was inferred, so it is read as text")
+            }
+            false => format!("the new field `{path}` is left out, because it is not in the inferred schema"),
+        };
+        state.pending.push(format!("{problem}; to change that, infer the schema again"));
+    }
+
+    /// Warns if the topic has had another record type, also in an earlier poll.
+    pub(crate) fn check_record_type(&self, topic: &Arc<str>, name: &str) {
+        let first =
+            self.0.lock().record_types.entry(topic.clone()).or_insert_with(|| name.to_owned()).clone();
+        if first != name {
+            self.add(format!(
+                "`{topic}` has records of other types besides `{first:.200}`; select the column `__type` to tell them apart"
+            ));
+        }
+    }
+
+    /// Returns the fields, also nested ones, that have had no value so far and are still searched for.
+    pub(crate) fn suspects<'a>(
+        &self,
+        fields: &'a Fields,
+        columns: &'a [ArrayRef],
+        parent: &[&'a str],
+    ) -> Vec<Suspect<'a>> {
+        let mut found = Vec::new();
+        for (field, column) in fields.iter().zip(columns) {
+            let path = [parent, &[field.name()]].concat();
+            if column.null_count() < column.len() {
+                self.count(&path, SAMPLE_RECORDS);
+                if let Some(inner) =
+                    elements(column).as_struct_opt().filter(|inner| inner.null_count() < inner.len())
+                {
+                    found.extend(self.suspects(inner.fields(), inner.columns(), &path));
+                }
+            } else if self.count(&path, 0) < SAMPLE_RECORDS {
+                found.push((path, fields));
+            }
+        }
+        found
+    }
+
+    fn count(&self, path: &[&str], records: usize) -> usize {
+        let mut state = self.0.lock();
+        let count = state.searched.entry(path.join(".")).or_default();
+        *count = (*count + records).min(SAMPLE_RECORDS);
+        *count
+    }
+
+    /// Warns if `records` records, which have the fields `seen`, lack the suspect but have a field that is not chosen.
+    /// An optional field may come later, so a few records only suffice if the two names are similar. `part`
+    /// is `key` or `value`.
+    pub(crate) fn check(&self, part: &str, (path, chosen): &Suspect<'_>, seen: &Objects, records: usize) {
+        let is_complete = self.count(path, records) >= SAMPLE_RECORDS;
+        let Some((name, parents)) = path.split_last() else { return };
+        let Some(level) = parents.iter().try_fold(seen, |level, name| level.0.get(*name)?.inner()) else {
+            return;
+        };
+        let others: Vec<_> = level.0.keys().filter(|other| chosen.find(other).is_none()).collect();
+        let hint = match others.iter().find(|other| is_similar(name, other)) {
+            _ if level.0.contains_key(*name) => None,
+            Some(similar) => Some(format!("did you mean `{similar}`?")),
+            None if is_complete && !others.is_empty() => {
+                let others: Vec<_> = others.iter().map(|other| format!("`{other:.100}`")).collect();
+                Some(format!("their other fields are {}", listed(&others, ", ")))
+            }
+            None => return,
+        };
+        self.count(path, SAMPLE_RECORDS);
+        if let Some(hint) = hint {
+            let path = path.join(".");
+            self.add(format!("{part}_schema has the field `{path}`, but the records so far do not; {hint}"));
+        }
+    }
+}
+
+/// Joins the first few items, and counts the others.
+pub(crate) fn listed(items: &[impl fmt::Display], between: &str) -> String {
+    let mut shown: Vec<String> = items.iter().take(LISTED_MAX).map(ToString::to_string).collect();
+    if items.len() > LISTED_MAX {
+        shown.push(format!("and {} more", items.len() - LISTED_MAX));
+    }
+    shown.join(between)
+}
+
+/// Returns the innermost elements of lists and maps, or else the column itself.
+fn elements(column: &ArrayRef) -> &ArrayRef {
+    match column.data_type() {
+        DataType::List(_) => elements(column.as_list::<i32>().values()),
+        DataType::LargeList(_) => elements(column.as_list::<i64>().values()),
+        DataType::Map(..) => elements(column.as_map().values()),
+        _ => column,
+    }
+}
+
+/// Returns whether two names differ only in case and separators, or in up to two neighboring characters.
+pub(crate) fn is_similar(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other]
+        .map(|name| Vec::from_iter(name.to_lowercase().chars().filter(|char| char.is_alphanumeric())));
+    let start = one.iter().zip(&other).take_while(|(a, b)| a == b).count();
+    let end = one[start..].iter().rev().zip(other[start..].iter().rev()).take_while(|(a, b)| a == b).count();
+    one == other || start + end >= 2 && one.len().max(other.len()) - start - end <= 2
+}

@@ -1,0 +1,492 @@
+//! A JSON reader that recovers from errors.
+//!
+//! The reader can find the end of a value even if its contents are invalid: a string ends at its closing quote, an
+//! object at its closing brace, and anything else at the next comma, bracket or space. An invalid value therefore does
+//! not affect others, and a field that is not selected is skipped without parsing it.
+//!
+//! Beyond the standard it accepts what Python and JavaScript write: `NaN`, `Infinity` and `-Infinity` (as words,
+//! interpreted by the column type), escaped unpaired surrogates (as U+FFFD), and a byte order mark at the start.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use super::numbers;
+
+/// Maximum number of characters of an invalid value in an error message.
+const SHOWN_CHARS: usize = 200;
+
+/// A position in JSON text.
+pub(crate) struct Json<'a> {
+    text: &'a [u8],
+    at: usize,
+}
+
+/// The source text of one value, not parsed yet.
+#[derive(Clone, Copy)]
+pub(crate) enum Value<'a> {
+    Text(Text<'a>),
+    /// A number, `true`, `false`, `null`, or an invalid word.
+    Word(&'a [u8]),
+    /// An array or an object.
+    Nested(&'a [u8]),
+}
+
+/// A string with its quotes and unresolved escapes.
+#[derive(Clone, Copy)]
+pub(crate) struct Text<'a> {
+    quoted: &'a [u8],
+    escaped: bool,
+}
+
+/// A syntax error and its position.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Malformed {
+    problem: &'static str,
+    // `None` at the end of the text.
+    at: Option<usize>,
+}
+
+impl fmt::Display for Malformed {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.at {
+            Some(at) => write!(formatter, "{} at byte {}", self.problem, at + 1),
+            None => write!(formatter, "{} at the end", self.problem),
+        }
+    }
+}
+
+impl From<Malformed> for String {
+    fn from(malformed: Malformed) -> String {
+        malformed.to_string()
+    }
+}
+
+/// Appends a JSON value without its white space. The error says why `text` is not one.
+pub(crate) fn compact_json(text: &[u8], out: &mut String) -> Result<(), String> {
+    let mut json = Json::new(text);
+    Ok(json.copy_to(out).and_then(|()| json.end())?)
+}
+
+/// Returns the error message for a value of the wrong type.
+pub(crate) fn mismatch(expected: &str, value: &Value<'_>) -> String {
+    format!("expected {expected}, got {}", shown(value))
+}
+
+/// Returns the source text of a value, shortened if necessary.
+pub(crate) fn shown(value: &Value<'_>) -> String {
+    let source = value.source();
+    let start = String::from_utf8_lossy(&source[..source.len().min(4 * SHOWN_CHARS)]);
+    match start.char_indices().nth(SHOWN_CHARS) {
+        Some((end, _)) => format!("{}…", &start[..end]),
+        None => start.into_owned(),
+    }
+}
+
+/// Reads a number. One that is too large for `T` is a bad value, not infinity.
+pub(crate) fn float<T: std::str::FromStr + Copy + Into<f64>>(
+    value: &Value<'_>,
+    narrowed: fn(f64) -> T,
+) -> Option<T> {
+    match value {
+        Value::Word(word) if numbers::is_number(word) => {
+            let number: T = std::str::from_utf8(word).ok()?.parse().ok()?;
+            f64::is_finite(number.into()).then_some(number)
+        }
+        Value::Word(word) => numbers::not_finite(word).map(narrowed),
+        Value::Text(text) => numbers::not_finite(text.plain()?).map(narrowed),
+        Value::Nested(_) => None,
+    }
+}
+
+impl<'a> Json<'a> {
+    pub(crate) fn new(text: &'a [u8]) -> Json<'a> {
+        let mark = if text.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 };
+        Json { text, at: mark }
+    }
+
+    /// Returns the current position, for [`Json::rewind`].
+    pub(crate) fn position(&self) -> usize {
+        self.at
+    }
+
+    pub(crate) fn rewind(&mut self, position: usize) {
+        self.at = position;
+    }
+
+    pub(crate) fn malformed(&self, problem: &'static str) -> Malformed {
+        Malformed { problem, at: (self.at < self.text.len()).then_some(self.at) }
+    }
+
+    /// Returns the next byte that is not whitespace.
+    #[inline]
+    fn peek(&mut self) -> Option<u8> {
+        while let Some(&byte) = self.text.get(self.at) {
+            if !matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {
+                return Some(byte);
+            }
+            self.at += 1;
+        }
+        None
+    }
+
+    /// Skips `expected` if it comes next, and returns whether it did.
+    #[inline]
+    fn take(&mut self, expected: u8) -> bool {
+        let found = self.peek() == Some(expected);
+        self.at += usize::from(found);
+        found
+    }
+
+    /// Returns whether a string comes next.
+    pub(crate) fn at_text(&mut self) -> bool {
+        self.peek() == Some(b'"')
+    }
+
+    /// Returns whether an object comes next.
+    pub(crate) fn at_object(&mut self) -> bool {
+        self.peek() == Some(b'{')
+    }
+
+    /// Enters an object. Returns whether it has fields; `None` if no object comes next.
+    #[inline]
+    pub(crate) fn open_object(&mut self) -> Option<bool> {
+        self.take(b'{').then(|| !self.take(b'}'))
+    }
+
+    /// Enters an array. Returns whether it has elements; `None` if no array comes next.
+    pub(crate) fn open_array(&mut self) -> Option<bool> {
+        self.take(b'[').then(|| !self.take(b']'))
+    }
+
+    /// Called after a field's value. Returns whether another field follows.
+    #[inline]
+    pub(crate) fn more_fields(&mut self) -> Result<bool, Malformed> {
+        match self.peek() {
+            Some(b',') => {
+                self.at += 1;
+                Ok(true)
+            }
+            Some(b'}') => {
+                self.at += 1;
+                Ok(false)
+            }
+            _ => Err(self.malformed("expected `,` or `}`")),
+        }
+    }
+
+    /// Called after an element. Returns whether another one follows.
+    pub(crate) fn more_elements(&mut self) -> Result<bool, Malformed> {
+        match self.peek() {
+            Some(b',') => {
+                self.at += 1;
+                Ok(true)
+            }
+            Some(b']') => {
+                self.at += 1;
+                Ok(false)
+            }
+            _ => Err(self.malformed("expected `,` or `]`")),
+        }
+    }
+
+    /// Reads the name of the next field and the colon.
+    #[inline]
+    pub(crate) fn name(&mut self) -> Result<Text<'a>, Malformed> {
+        if self.peek() != Some(b'"') {
+            return Err(self.malformed("expected a field name"));
+        }
+        let name = self.text()?;
+        if self.take(b':') { Ok(name) } else { Err(self.malformed("expected `:`")) }
+    }
+
+    /// Skips `null` if it comes next, and returns whether it did.
+    #[inline]
+    pub(crate) fn null(&mut self) -> bool {
+        let found = self.peek() == Some(b'n') && word(&self.text[self.at..]) == b"null";
+        self.at += if found { 4 } else { 0 };
+        found
+    }
+
+    /// Skips the next value if `length_of` finds it at the start of the remaining text. Returns whether it did.
+    #[inline]
+    pub(crate) fn skip_with(&mut self, length_of: impl FnOnce(&[u8]) -> Option<usize>) -> bool {
+        self.peek();
+        let length = length_of(&self.text[self.at..]);
+        self.at += length.unwrap_or(0);
+        length.is_some()
+    }
+
+    /// Skips the next value if it is an ASCII string without escapes that `accepts`. Returns whether it did.
+    #[inline]
+    pub(crate) fn skip_ascii_text(&mut self, accepts: impl FnOnce(&[u8]) -> bool) -> bool {
+        self.skip_with(|rest| {
+            let rest = rest.strip_prefix(b"\"")?;
+            let (text, rest) = rest.split_at(ascii_length(rest));
+            (rest.first() == Some(&b'"') && accepts(text)).then_some(text.len() + 2)
+        })
+    }
+
+    /// Reads the next value of any type.
+    #[inline]
+    pub(crate) fn value(&mut self) -> Result<Value<'a>, Malformed> {
+        match self.peek() {
+            Some(b'"') => self.text().map(Value::Text),
+            Some(b'{') => self.nested(b'{', b'}').map(Value::Nested),
+            Some(b'[') => self.nested(b'[', b']').map(Value::Nested),
+            _ => self.word().map(Value::Word),
+        }
+    }
+
+    /// Checks that only whitespace follows.
+    pub(crate) fn end(&mut self) -> Result<(), Malformed> {
+        if self.peek().is_none() { Ok(()) } else { Err(self.malformed("trailing characters")) }
+    }
+
+    #[inline]
+    fn word(&mut self) -> Result<&'a [u8], Malformed> {
+        let word = word(&self.text[self.at..]);
+        if word.is_empty() {
+            return Err(self.malformed("expected a value"));
+        }
+        self.at += word.len();
+        Ok(word)
+    }
+
+    /// Reads a string; the current byte is its opening quote.
+    #[inline]
+    fn text(&mut self) -> Result<Text<'a>, Malformed> {
+        let start = self.at;
+        let mut escaped = false;
+        let mut at = start + 1 + ascii_length(&self.text[start + 1..]);
+        loop {
+            match self.text.get(at) {
+                Some(b'"') => break,
+                Some(b'\\') => {
+                    escaped = true;
+                    at += 2;
+                }
+                Some(_) => at += 1,
+                None => {
+                    self.at = self.text.len();
+                    return Err(self.malformed("expected `\"`"));
+                }
+            }
+        }
+        self.at = at + 1;
+        Ok(Text { quoted: &self.text[start..self.at], escaped })
+    }
+
+    /// Reads up to the bracket that closes the current one. Brackets of the other kind are not checked.
+    fn nested(&mut self, open: u8, close: u8) -> Result<&'a [u8], Malformed> {
+        let start = self.at;
+        let mut depth = 0usize;
+        while let Some(&byte) = self.text.get(self.at) {
+            if byte == b'"' {
+                self.text()?;
+                continue;
+            }
+            self.at += 1;
+            if byte == open {
+                depth += 1;
+            } else if byte == close {
+                depth -= 1;
+                if depth == 0 {
+                    return Ok(&self.text[start..self.at]);
+                }
+            }
+        }
+        Err(self.malformed(if close == b'}' { "expected `}`" } else { "expected `]`" }))
+    }
+
+    /// Appends the next value to `out` as JSON without whitespace. Not recursive, so any depth is possible.
+    pub(crate) fn copy_to(&mut self, out: &mut String) -> Result<(), Malformed> {
+        let mut closing: Vec<char> = Vec::new();
+        loop {
+            match self.peek() {
+                Some(open @ (b'{' | b'[')) => {
+                    let close = if open == b'{' { '}' } else { ']' };
+                    self.at += 1;
+                    out.push(open.into());
+                    if !self.take(close as u8) {
+                        closing.push(close);
+                        self.copy_name(close, out)?;
+                        continue;
+                    }
+                    out.push(close);
+                }
+                Some(b'"') => {
+                    let text = self.text()?;
+                    self.copy_text(text, out)?;
+                }
+                _ => self.copy_word(out)?,
+            }
+            while let Some(&close) = closing.last() {
+                if if close == '}' { self.more_fields()? } else { self.more_elements()? } {
+                    out.push(',');
+                    self.copy_name(close, out)?;
+                    break;
+                }
+                out.push(close);
+                closing.pop();
+            }
+            if closing.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Copies the name of the next field if the enclosing value is an object.
+    fn copy_name(&mut self, close: char, out: &mut String) -> Result<(), Malformed> {
+        if close == '}' {
+            let name = self.name()?;
+            self.copy_text(name, out)?;
+            out.push(':');
+        }
+        Ok(())
+    }
+
+    fn copy_text(&mut self, text: Text<'a>, out: &mut String) -> Result<(), Malformed> {
+        let text = text.resolve().map_err(|problem| self.malformed(problem))?;
+        out.push_str(&serde_json::Value::from(text).to_string());
+        Ok(())
+    }
+
+    fn copy_word(&mut self, out: &mut String) -> Result<(), Malformed> {
+        let start = self.at;
+        let word = self.word()?;
+        match std::str::from_utf8(word) {
+            Ok(text) if matches!(text, "null" | "true" | "false") || numbers::is_number(word) => {
+                out.push_str(text);
+            }
+            // Written as a string, as is usual in standard JSON.
+            Ok(text) if numbers::not_finite(word).is_some() => {
+                out.extend(["\"", text, "\""]);
+            }
+            _ => {
+                self.at = start;
+                return Err(self.malformed("expected a value"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the number of bytes before the first quote, backslash, control character or byte outside ASCII.
+#[inline]
+fn ascii_length(text: &[u8]) -> usize {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    let mut rest = text;
+    while let Some((chunk, next)) = rest.split_first_chunk() {
+        // A byte that goes below zero gets its high bit set. Its borrow only affects later bytes.
+        let bytes = u64::from_le_bytes(*chunk);
+        let equal = |byte| (bytes ^ each(byte)).wrapping_sub(each(1));
+        let ends = (bytes | bytes.wrapping_sub(each(b' ')) | equal(b'"') | equal(b'\\')) & each(0x80);
+        if ends != 0 {
+            return text.len() - rest.len() + ends.trailing_zeros() as usize / 8;
+        }
+        rest = next;
+    }
+    let last = rest.iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..));
+    text.len() - rest.len() + last.count()
+}
+
+/// Returns the text up to the next byte that ends a word.
+#[inline]
+fn word(text: &[u8]) -> &[u8] {
+    let ends = |byte: &u8| *byte <= b' ' || matches!(byte, b',' | b':' | b'"' | b'[' | b']' | b'{' | b'}');
+    &text[..text.iter().position(ends).unwrap_or(text.len())]
+}
+
+impl<'a> Value<'a> {
+    /// Returns the source text of the value.
+    pub(crate) fn source(&self) -> &'a [u8] {
+        match self {
+            Value::Text(text) => text.quoted,
+            Value::Word(source) | Value::Nested(source) => source,
+        }
+    }
+}
+
+impl<'a> Text<'a> {
+    /// Returns the contents without quotes, if they have no escapes.
+    #[inline]
+    pub(crate) fn plain(&self) -> Option<&'a [u8]> {
+        (!self.escaped).then(|| self.inner())
+    }
+
+    fn inner(&self) -> &'a [u8] {
+        &self.quoted[1..self.quoted.len() - 1]
+    }
+
+    /// Returns the string with escapes resolved.
+    pub(crate) fn resolve(&self) -> Result<Cow<'a, str>, &'static str> {
+        if !self.escaped {
+            return checked(self.inner()).map(Cow::Borrowed);
+        }
+        let mut out = String::with_capacity(self.quoted.len());
+        self.resolve_to(&mut out)?;
+        Ok(Cow::Owned(out))
+    }
+
+    /// Appends the string to `out`. After an error, part of it may have been appended.
+    #[inline]
+    pub(crate) fn resolve_to(&self, out: &mut String) -> Result<(), &'static str> {
+        let mut rest = self.inner();
+        if self.escaped {
+            while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+                out.push_str(checked(&rest[..at])?);
+                let (char, length) = escape(&rest[at + 1..]).ok_or("invalid escape")?;
+                out.push(char);
+                rest = &rest[at + 1 + length..];
+            }
+        }
+        out.push_str(checked(rest)?);
+        Ok(())
+    }
+}
+
+/// Checks that the text may appear unescaped in a string.
+#[inline]
+fn checked(bytes: &[u8]) -> Result<&str, &'static str> {
+    // No early exit, so that the compiler can vectorize the loop.
+    if bytes.iter().fold(false, |found, byte| found | (*byte < b' ')) {
+        return Err("control character");
+    }
+    std::str::from_utf8(bytes).map_err(|_| "invalid UTF-8")
+}
+
+/// Returns the character for the escape after a backslash, and the length of the escape.
+fn escape(text: &[u8]) -> Option<(char, usize)> {
+    let char = match text.first()? {
+        b'"' => '"',
+        b'\\' => '\\',
+        b'/' => '/',
+        b'b' => '\u{8}',
+        b'f' => '\u{c}',
+        b'n' => '\n',
+        b'r' => '\r',
+        b't' => '\t',
+        b'u' => return unicode_escape(text),
+        _ => return None,
+    };
+    Some((char, 1))
+}
+
+/// Decodes `uXXXX` or a surrogate pair. Writers produce unpaired surrogates when they cut text within a character.
+fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
+    let unit = code_unit(text)?;
+    let next = text[5..].strip_prefix(b"\\").and_then(code_unit);
+    if let Some(low @ 0xdc00..0xe000) = next
+        && (0xd800..0xdc00).contains(&unit)
+    {
+        let pair = 0x1_0000 + ((unit - 0xd800) << 10) + (low - 0xdc00);
+        return Some((char::from_u32(pair)?, 11));
+    }
+    Some((char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER), 5))
+}
+
+/// Returns the number in `uXXXX`.
+fn code_unit(text: &[u8]) -> Option<u32> {
+    let digits = text.strip_prefix(b"u")?.get(..4)?;
+    digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)?))
+}

@@ -1,0 +1,12 @@
+//! Single values, without a schema: JSON text, numbers, times, and the decoded values of binary formats.
+
+pub(crate) mod datum;
+pub(crate) mod encoding;
+pub(crate) mod filter;
+pub(crate) mod iso_times;
+pub(crate) mod json;
+pub(crate) mod limit;
+pub(crate) mod numbers;
+pub(crate) mod scalar;
+pub(crate) mod time_zone;
+pub(crate) mod times;

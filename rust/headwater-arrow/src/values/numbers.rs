@@ -1,0 +1,214 @@
+//! Parses JSON numbers without losing digits.
+
+use std::str::from_utf8;
+
+use arrow_array::types::Decimal128Type;
+use arrow_cast::parse::parse_decimal;
+use arrow_schema::DataType;
+use serde::{Deserialize, Serialize};
+
+/// Returns whether `word` is a valid JSON number.
+pub(crate) fn is_number(word: &[u8]) -> bool {
+    let word = word.strip_prefix(b"-").unwrap_or(word);
+    let (whole, rest) = digits(word);
+    let (fraction, rest) = match rest.strip_prefix(b".") {
+        Some(rest) => digits(rest),
+        None => (&b"0"[..], rest),
+    };
+    let (exponent, rest) = match rest.strip_prefix(b"e").or_else(|| rest.strip_prefix(b"E")) {
+        Some(rest) => digits(rest.strip_prefix(b"-").or_else(|| rest.strip_prefix(b"+")).unwrap_or(rest)),
+        None => (&b"0"[..], rest),
+    };
+    let leading_zero = whole.len() > 1 && whole[0] == b'0';
+    !(whole.is_empty() || leading_zero || fraction.is_empty() || exponent.is_empty()) && rest.is_empty()
+}
+
+/// Splits the text after its leading digits.
+fn digits(text: &[u8]) -> (&[u8], &[u8]) {
+    text.split_at(text.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(text.len()))
+}
+
+/// Parses an integer that fits into `T`. `11.0` and `1.5e3` are integers, too.
+#[inline]
+pub(crate) fn integer<T: TryFrom<i128>>(word: &[u8]) -> Option<T> {
+    match small_integer(word) {
+        Some(number) => T::try_from(number.into()).ok(),
+        None if is_number(word) && is_whole(word) => {
+            T::try_from(parse_decimal::<Decimal128Type>(from_utf8(word).ok()?, 38, 0).ok()?).ok()
+        }
+        None => None,
+    }
+}
+
+/// Fast path for most integers: up to 18 digits and nothing else.
+#[inline]
+fn small_integer(word: &[u8]) -> Option<i64> {
+    let digits = word.strip_prefix(b"-").unwrap_or(word);
+    if !(1..=18).contains(&digits.len()) || digits[0] == b'0' && digits.len() > 1 {
+        return None;
+    }
+    let mut number = 0;
+    for digit in digits {
+        if !digit.is_ascii_digit() {
+            return None;
+        }
+        number = number * 10 + i64::from(digit - b'0');
+    }
+    Some(if digits.len() < word.len() { -number } else { number })
+}
+
+/// Returns whether a number has no fraction, in any notation: `1.50e2` has none.
+pub(crate) fn is_whole(number: &[u8]) -> bool {
+    Digits::of(number).last_place >= 0
+}
+
+/// The digits of a number from the first to the last that is not zero.
+#[derive(Default)]
+struct Digits<'a> {
+    /// May contain the decimal point.
+    text: &'a [u8],
+    /// The power of ten of the first digit: 0 for ones, 1 for tens, -1 for tenths.
+    first_place: i64,
+    last_place: i64,
+}
+
+impl Digits<'_> {
+    fn of(number: &[u8]) -> Digits<'_> {
+        let at = number.iter().position(|byte| matches!(byte, b'e' | b'E')).unwrap_or(number.len());
+        let (mantissa, exponent) = number.split_at(at);
+        let point = mantissa.iter().position(|byte| *byte == b'.').unwrap_or(mantissa.len());
+        let is_digit = |byte: &u8| (b'1'..=b'9').contains(byte);
+        let Some((first, last)) = mantissa.iter().position(is_digit).zip(mantissa.iter().rposition(is_digit))
+        else {
+            return Digits::default();
+        };
+        let exponent = exponent.get(1..).map_or(0, |text| {
+            // An exponent out of range belongs to a very large or very small number.
+            let extreme = if text.starts_with(b"-") { i32::MIN } else { i32::MAX };
+            from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(extreme)
+        });
+        let place = |at: usize| point as i64 - at as i64 - i64::from(at < point) + i64::from(exponent);
+        Digits { text: &mantissa[first..=last], first_place: place(first), last_place: place(last) }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &u8> {
+        self.text.iter().filter(|byte| byte.is_ascii_digit())
+    }
+
+    /// Returns whether `number`, which has these digits, prints with them again after it was read as a `double`.
+    fn survive_double(&self, number: &[u8]) -> bool {
+        const ALWAYS_EXACT: i64 = f64::DIGITS as i64;
+        let count = self.first_place - self.last_place + 1;
+        if count <= ALWAYS_EXACT && self.first_place.abs() < 300 {
+            return true;
+        }
+        let Some(double) = from_utf8(number).ok().and_then(|text| text.parse::<f64>().ok()) else {
+            return false;
+        };
+        let is_same = |printed: String| Digits::of(printed.as_bytes()).iter().eq(self.iter());
+        // Most writers print the fewest digits that identify the double; C's `%.17g` prints a fixed number.
+        is_same(format!("{double:e}")) || count < 800 && is_same(format!("{double:.*e}", count as usize - 1))
+    }
+}
+
+/// Parses the non-finite numbers as Python writes them.
+pub(crate) fn not_finite(word: &[u8]) -> Option<f64> {
+    match word {
+        b"NaN" => Some(f64::NAN),
+        b"Infinity" => Some(f64::INFINITY),
+        b"-Infinity" => Some(f64::NEG_INFINITY),
+        _ => None,
+    }
+}
+
+/// The properties of a field's numbers that determine its type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Numbers {
+    /// All are written without a fraction or an exponent.
+    integers: bool,
+    /// All are integers of 64 bits.
+    longs: bool,
+    /// All keep their digits as a `double`.
+    doubles: bool,
+    /// The largest number of digits before the point, up to 255.
+    whole_digits: u8,
+    /// The largest number of digits after the point, up to 255.
+    scale: u8,
+}
+
+impl Numbers {
+    /// `NaN` and the infinities, which only a `double` holds.
+    pub(crate) const NOT_FINITE: Numbers =
+        Numbers { integers: false, longs: false, doubles: true, whole_digits: u8::MAX, scale: 0 };
+
+    /// Returns the properties of one number; `None` if the word is not a number.
+    pub(crate) fn of(word: &[u8]) -> Option<Numbers> {
+        if word.len() <= f64::DIGITS as usize
+            && let Some(number) = small_integer(word)
+        {
+            let whole_digits = number.unsigned_abs().checked_ilog10().unwrap_or(0) as u8 + 1;
+            return Some(Numbers { integers: true, longs: true, doubles: true, whole_digits, scale: 0 });
+        }
+        if !is_number(word) {
+            return not_finite(word).map(|_| Numbers::NOT_FINITE);
+        }
+        let digits = Digits::of(word);
+        let integers = !word.iter().any(|byte| matches!(byte, b'.' | b'e' | b'E'));
+        let count = |places: i64| places.clamp(0, u8::MAX.into()) as u8;
+        Some(Numbers {
+            integers,
+            longs: integers && integer::<i64>(word).is_some(),
+            doubles: digits.survive_double(word),
+            whole_digits: count(digits.first_place + 1),
+            scale: count(-digits.last_place),
+        })
+    }
+
+    /// Returns the length of the number that `text` starts with, if it is short and changes no property.
+    #[inline]
+    pub(crate) fn covered_length(self, text: &[u8]) -> Option<usize> {
+        let (whole, rest) = digits(text.strip_prefix(b"-").unwrap_or(text));
+        let (fraction, rest) = match rest {
+            [b'.', b'0'..=b'9', ..] if !self.integers => digits(&rest[1..]),
+            _ => (&[][..], rest),
+        };
+        let is_covered = matches!(whole, [_] | [b'1'..=b'9', ..])
+            && matches!(rest, [b',' | b'}' | b']', ..])
+            && whole.len() + fraction.len() <= f64::DIGITS as usize
+            && whole.len() <= self.whole_digits.into()
+            && fraction.iter().skip(self.scale.into()).all(|digit| *digit == b'0');
+        is_covered.then_some(text.len() - rest.len())
+    }
+
+    /// Combines the properties of two sets of numbers.
+    pub(crate) fn and(self, other: Numbers) -> Numbers {
+        Numbers {
+            integers: self.integers && other.integers,
+            longs: self.longs && other.longs,
+            doubles: self.doubles && other.doubles,
+            whole_digits: self.whole_digits.max(other.whole_digits),
+            scale: self.scale.max(other.scale),
+        }
+    }
+
+    /// Returns whether a column of this type would not round the numbers. It may still reject them as too large.
+    pub(crate) fn keep_digits_in(self, column: &DataType) -> bool {
+        match column {
+            DataType::Float64 => self.doubles,
+            DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => self.scale <= *scale as u8,
+            other => other.is_integer() && self.scale == 0,
+        }
+    }
+
+    /// Returns a type that keeps all digits of the numbers. If there is no other, they stay text.
+    pub(crate) fn data_type(self) -> DataType {
+        match self.whole_digits.saturating_add(self.scale) {
+            _ if self.longs => DataType::Int64,
+            // Like Spark's type for unsigned integers of 64 bits.
+            0..=20 if self.integers => DataType::Decimal128(20, 0),
+            0..=38 if self.integers || !self.doubles => DataType::Decimal128(38, self.scale as i8),
+            _ if self.doubles => DataType::Float64,
+            _ => DataType::Utf8,
+        }
+    }
+}
