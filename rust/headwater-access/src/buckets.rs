@@ -5,10 +5,9 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::{Quota, QuotaKind};
+use crate::{Account, Quota};
 
 /// Full buckets are removed when there are this many, or twice as many as after the last removal.
 const SWEEP_AT_MIN: usize = 1024;
@@ -16,15 +15,6 @@ const SWEEP_AT_MIN: usize = 1024;
 const BUCKETS_MAX: usize = 100_000;
 /// The longest throttle time that Kafka's protocol can express.
 const THROTTLE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
-
-/// Identifies the clients that share a bucket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Account<'a> {
-    /// Clients with this user and client id; `None` is any.
-    Client(QuotaKind, Option<&'a str>, Option<&'a str>),
-    /// Connections from an address.
-    Address(IpAddr),
-}
 
 /// The buckets of all accounts.
 #[derive(Debug, Default)]
@@ -76,6 +66,7 @@ impl Buckets {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::QuotaKind;
 
     const SECOND: Duration = Duration::from_secs(1);
 

@@ -19,9 +19,9 @@ mod users;
 
 pub use acl::{Acl, AclFilter, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
 pub use acls::{Acls, Requester};
-pub use buckets::{Account, Buckets};
+pub use buckets::Buckets;
 pub use grants::Grants;
-pub use quotas::{Entity, EntityFilter, EntityKind, Name, Quota, QuotaKind, Quotas, Rate};
+pub use quotas::{Account, Entity, EntityFilter, EntityKind, Name, Quota, QuotaKind, Quotas, Rate};
 use serde::{Deserialize, Serialize};
 pub use users::{Users, Verifier};
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Account, Change, NAME_BYTES_MAX, Rejection, coded, invalid};
+use crate::{Change, NAME_BYTES_MAX, Rejection, coded, invalid};
 
 coded! {
     /// What a quota limits, with its code in the metadata.
@@ -170,6 +170,15 @@ impl Rate {
     pub fn per_second(self) -> f64 {
         f64::from_bits(self.0)
     }
+}
+
+/// Identifies the clients that share a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Account<'a> {
+    /// Clients with this user and client id; `None` is any.
+    Client(QuotaKind, Option<&'a str>, Option<&'a str>),
+    /// Connections from an address.
+    Address(IpAddr),
 }
 
 /// The quota that applies to a client.

@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::catalog::Catalog;
 use crate::index::{Folder, Index, ObjectId, Place};
 use crate::manifest::{self, FORMAT_VERSION, HISTORY, NEWEST, NEWEST_COUNT};
-use crate::{Answer, Bucket, Error, LogReader, Result, State, StoredLog};
+use crate::{Answer, Bucket, Error, Result, State};
 
 /// The object that marks a location as a backup, with the version of the format and the id of the cluster.
 pub const IDENTITY_KEY: &str = "backup.json";
@@ -139,11 +139,6 @@ impl Backup {
             }
             self.with_catalog(state).await
         })
-    }
-
-    /// Returns a reader of a partition. It fetches nothing yet.
-    pub fn reader(&self, log: StoredLog) -> LogReader {
-        LogReader::new(self.clone(), log)
     }
 
     fn lacks(&self, which: &str, hint: &str) -> Error {

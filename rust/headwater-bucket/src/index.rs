@@ -18,7 +18,7 @@ use headwater_record::{Uuid, crc32c};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Aborted, Error, Result};
+use crate::{Error, Result};
 
 const SPARE_SUFFIX: &str = ".spare";
 
@@ -77,6 +77,15 @@ pub(crate) struct Extent {
     pub(crate) timestamp_max: i64,
     pub(crate) place: Place,
     pub(crate) content: Content,
+}
+
+/// An aborted transaction in one partition.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Aborted {
+    /// Its producer.
+    pub producer_id: i64,
+    /// From its first record up to and including its marker.
+    pub offsets: Range<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

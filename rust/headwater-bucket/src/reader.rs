@@ -58,8 +58,15 @@ impl Drop for Fetch {
     }
 }
 
+impl Backup {
+    /// Returns a reader of a partition. It fetches nothing yet.
+    pub fn reader(&self, log: StoredLog) -> LogReader {
+        LogReader::new(self.clone(), log)
+    }
+}
+
 impl LogReader {
-    pub(crate) fn new(backup: Backup, log: StoredLog) -> LogReader {
+    fn new(backup: Backup, log: StoredLog) -> LogReader {
         let extents = log.index.roots.get(&log.id).cloned().unwrap_or_default();
         LogReader {
             backup,

@@ -1,16 +1,19 @@
 //! What a backup holds at one manifest.
 
+mod point;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_mirror::{Origin, Stopped};
 use headwater_record::{TopicPartition, Uuid};
+pub use point::{Group, Point, TopicPoint};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::index::{Extent, Index, Place};
-use crate::{Cluster, Error, LogId, Point, TopicPoint};
+use crate::index::{Aborted, Extent, Index, Place};
+use crate::{Cluster, Error, LogId};
 
 /// The content of a backup at one manifest. A writer changes a clone, and commits it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -139,15 +142,6 @@ pub struct Gap {
     pub offsets: Range<i64>,
     /// The transactions that were open before the gap. Their outcome is unknown, so they count as aborted.
     pub aborted: Vec<Aborted>,
-}
-
-/// An aborted transaction in one partition.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Aborted {
-    /// Its producer.
-    pub producer_id: i64,
-    /// From its first record up to and including its marker.
-    pub offsets: Range<i64>,
 }
 
 impl State {

@@ -24,10 +24,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_protocol::ErrorCode;
+use headwater_record::Uuid;
 use thiserror::Error;
 
 /// The name of a group, member, transactional id, topic or protocol.
 pub type Name = Arc<str>;
+
+/// A topic id and a partition index.
+pub type Partition = (Uuid, i32);
 
 /// Identifies one request in flight. The runtime assigns it; a shard keeps it while the request waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

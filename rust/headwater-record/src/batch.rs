@@ -2,7 +2,8 @@
 
 use std::iter::FusedIterator;
 
-use crate::header::{ATTRIBUTES_AT, BATCH_OVERHEAD, BatchError, BatchHeader};
+use crate::error::BatchError;
+use crate::header::{ATTRIBUTES_AT, BATCH_OVERHEAD, BatchHeader};
 use crate::record::record_timestamp;
 use crate::scan::{ScanError, scan_compressed};
 use crate::{Compression, DecompressBuffer, RecordIter};

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 
+pub use crate::error::ControlError;
 use crate::{BatchBuilder, BuildError, Compression, RecordView};
 
 /// The producer id of a barrier: an abort marker after which all earlier producers of the log are forgotten. Headwater
@@ -138,27 +139,4 @@ impl EndTransactionMarker {
         builder.append(timestamp_ms, Some(&key), Some(&value), &[])?;
         builder.finish()
     }
-}
-
-/// Why a control record could not be decoded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ControlError {
-    /// The key is too short.
-    #[error("invalid control record key: expected 4 bytes, got {length}")]
-    Key {
-        /// Its length.
-        length: usize,
-    },
-    /// The value is too short.
-    #[error("invalid transaction marker: expected 6 bytes, got {length}")]
-    Value {
-        /// Its length.
-        length: usize,
-    },
-    /// The version is negative.
-    #[error("invalid control record version {version}")]
-    Version {
-        /// The version.
-        version: i16,
-    },
 }

@@ -10,8 +10,8 @@
 //! Parsing only checks sizes and the magic byte. Whether the records match the header is checked when they are read.
 
 use crate::attributes::{CONTROL_BIT, DELETE_HORIZON_BIT, TRANSACTIONAL_BIT};
-use crate::control::ControlError;
-use crate::{Compression, DecompressError, RecordDefect, TimestampType};
+use crate::error::BatchError;
+use crate::{Compression, TimestampType};
 
 /// Size of base offset and batch length, which are not included in the batch length.
 pub const LOG_OVERHEAD: usize = 12;
@@ -220,63 +220,4 @@ fn field<const N: usize>(bytes: &[u8; BATCH_OVERHEAD], at: usize) -> [u8; N] {
 #[inline]
 fn put<const N: usize>(bytes: &mut [u8; BATCH_OVERHEAD], at: usize, value: [u8; N]) {
     bytes[at..at + N].copy_from_slice(&value);
-}
-
-/// Why a batch could not be read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BatchError {
-    /// The batch is incomplete: read more data, or ignore the rest.
-    #[error("incomplete batch: expected {needed} bytes, got {available}")]
-    Incomplete {
-        /// Size of the batch, or of its header if that is incomplete.
-        needed: usize,
-        /// Number of available bytes.
-        available: usize,
-    },
-    /// Not format 2. Brokers reject this with UNSUPPORTED_FOR_MESSAGE_FORMAT or INVALID_RECORD, as Kafka 4 does.
-    #[error("unsupported record format {magic}, expected 2")]
-    UnsupportedMagic {
-        /// The format found.
-        magic: i8,
-    },
-    /// The length is invalid, so the data is corrupt.
-    #[error("invalid batch length {batch_length}")]
-    BatchLength {
-        /// The length found.
-        batch_length: i32,
-    },
-    /// The checksum does not match, so the data is corrupt.
-    #[error("CRC mismatch: computed {computed:#010x}, stored {stored:#010x}")]
-    Crc {
-        /// CRC in the header.
-        stored: u32,
-        /// CRC of the bytes.
-        computed: u32,
-    },
-    /// The attributes contain an unknown codec.
-    #[error("unknown compression codec {codec}")]
-    UnknownCodec {
-        /// Its number.
-        codec: u8,
-    },
-    /// The record count is negative or too large for the data.
-    #[error("invalid record count {record_count}")]
-    RecordCount {
-        /// The count found.
-        record_count: i32,
-    },
-    /// A record is invalid although the checksum matches, so the client that wrote it has a bug.
-    #[error("record {index}: {defect}")]
-    Record {
-        /// Index in the batch, from 0.
-        index: u32,
-        /// What is wrong.
-        defect: RecordDefect,
-    },
-    /// The records cannot be decompressed.
-    #[error(transparent)]
-    Decompress(#[from] DecompressError),
-    /// A control record is unreadable.
-    #[error(transparent)]
-    Control(#[from] ControlError),
 }

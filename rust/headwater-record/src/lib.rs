@@ -21,6 +21,7 @@ mod builder;
 pub mod compression;
 pub mod control;
 mod crc;
+mod error;
 mod filter;
 mod header;
 mod indexed;
@@ -40,16 +41,15 @@ pub use batch::{BatchIter, BatchView, batches};
 pub use builder::{BatchBuilder, BuildError, RecordHeader};
 pub use compression::{CompressError, DECOMPRESSED_BYTES_MAX, DecompressBuffer, DecompressError};
 pub use crc::{Crc32c, crc32c};
+pub use error::{BatchError, RecordDefect};
 pub use filter::{FilterError, Filtered, filter_records, without_records};
 pub use header::{
-    BATCH_OVERHEAD, BatchError, BatchHeader, CURRENT_MAGIC, LOG_OVERHEAD, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
-    NO_SEQUENCE, NO_TIMESTAMP,
+    BATCH_OVERHEAD, BatchHeader, CURRENT_MAGIC, LOG_OVERHEAD, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE,
+    NO_TIMESTAMP,
 };
 pub use indexed::IndexedBatch;
 pub use recompress::{RecompressError, recompress};
-pub use record::{
-    HeaderView, HeadersIter, HeadersView, RecordDefect, RecordIter, RecordPosition, RecordView,
-};
+pub use record::{HeaderView, HeadersIter, HeadersView, RecordIter, RecordPosition, RecordView};
 pub use recycle::Recycler;
 pub use topic_partition::TopicPartition;
 pub use uuid::{ParseUuidError, Uuid};

@@ -6,7 +6,8 @@ use std::iter::FusedIterator;
 use std::str::Utf8Error;
 
 use crate::TimestampType;
-use crate::header::{BatchError, BatchHeader};
+use crate::error::{BatchError, RecordDefect};
+use crate::header::BatchHeader;
 use crate::varint::{VarintError, read_varint, read_varlong};
 
 /// Size of the smallest record: length, attributes, two deltas, two absent fields, no headers.
@@ -138,29 +139,6 @@ impl<'a> Iterator for HeadersIter<'a> {
 
 impl ExactSizeIterator for HeadersIter<'_> {}
 impl FusedIterator for HeadersIter<'_> {}
-
-/// Why a record is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum RecordDefect {
-    /// A number is incomplete or too long.
-    #[error(transparent)]
-    Varint(#[from] VarintError),
-    /// A length is negative, or a field or record is longer than the data.
-    #[error("a length does not match the data")]
-    Length,
-    /// The number of headers is negative or too large.
-    #[error("invalid number of headers")]
-    HeaderCount,
-    /// A header has no key.
-    #[error("a header has no key")]
-    HeaderKey,
-    /// There is data after the last record.
-    #[error("unexpected data after the last record")]
-    TrailingBytes,
-    /// There are fewer records than the header declares.
-    #[error("the batch has fewer records than its header declares")]
-    Missing,
-}
 
 /// A record with offset and timestamp relative to its batch.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io::Read;
 
 use crate::compression::with_stream;
-use crate::record::RecordDefect;
+use crate::error::RecordDefect;
 use crate::varint::{VARINT_SIZE_MAX, VARLONG_SIZE_MAX, VarintError, unzigzag};
 use crate::{Compression, DecompressError};
 

@@ -9,8 +9,8 @@
 
 use std::fmt;
 
-use crate::header::BatchError;
-use crate::record::{RECORD_SIZE_MIN, RecordDefect, record_timestamp, take_record};
+use crate::error::{BatchError, RecordDefect};
+use crate::record::{RECORD_SIZE_MIN, record_timestamp, take_record};
 use crate::scan::{ScanError, ScannedRecord, scan_compressed};
 use crate::{BatchHeader, BatchView, Compression, DecompressError, NO_TIMESTAMP, TimestampType, patch};
 

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::error::{Code, Result};
 use crate::imports::Imports;
 use crate::records::{Content, Reference};
+use crate::request::HEALTH;
 use crate::{Registry, Request, SchemaId, Subject, VersionId};
 
 /// The answer to a call.
@@ -203,7 +204,7 @@ impl Registry {
     /// Fails if the registry in a cluster cannot accept schemas. Changes nothing.
     #[boxed]
     pub async fn check_health(&self) -> Result<()> {
-        self.call(Request::new("GET", &[crate::api::HEALTH])).await.map(drop)
+        self.call(Request::new("GET", &[HEALTH])).await.map(drop)
     }
 
     pub(crate) async fn typed<T: DeserializeOwned>(&self, request: Request) -> Result<Reply<T>> {

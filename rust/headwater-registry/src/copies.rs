@@ -8,9 +8,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::api::COPY;
 use crate::error::{Error, Result};
 use crate::records::Version;
+use crate::request::COPY;
 use crate::series::Numbering;
 use crate::{Registry, Request};
 

@@ -4,6 +4,11 @@ use headwater_security::http::percent_encoded;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
+/// The path of the call that fails if the registry accepts no schemas. HTTP does not serve it.
+pub(crate) const HEALTH: &str = "health";
+/// The path of the calls for copies and backups.
+pub(crate) const COPY: &str = "copy";
+
 /// A call of Confluent's REST API, whether it travels over HTTP or not.
 #[derive(Clone, Debug, Default)]
 pub struct Request {

@@ -29,6 +29,7 @@ use tokio::time::{sleep, timeout};
 use crate::api::{self, Caller, Decision};
 use crate::error::{Code, Error, Result};
 use crate::records::{Key, Marker, Record};
+use crate::request::HEALTH;
 use crate::state::{STATE_BYTES_MAX, State};
 use crate::{ANSWER_MEMORY_BYTES_MAX, Request, TOPIC, TOPIC_CONFIGS, parse_json_within};
 
@@ -146,7 +147,7 @@ impl Topic {
             return self.ask_node(&request).await;
         }
         let (mut snapshot, mut turn) = (self.read().await?, None);
-        if request.path == [api::HEALTH] && snapshot.topic_id.is_some() {
+        if request.path == [HEALTH] && snapshot.topic_id.is_some() {
             self.check_compacted().await?;
         }
         loop {

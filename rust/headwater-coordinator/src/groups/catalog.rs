@@ -8,9 +8,7 @@ use std::sync::Arc;
 use headwater_record::Uuid;
 
 use super::message::Name;
-
-/// A topic id and a partition index.
-pub type Partition = (Uuid, i32);
+use crate::shard::Partition;
 
 /// The partitions of an assignment.
 pub type Partitions = BTreeSet<Partition>;

@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::convert::Infallible;
 
 use bytes::Bytes;
-pub use catalog::{Catalog, Metadata, Partition, Partitions, Topic, by_topic};
+pub use catalog::{Catalog, Metadata, Partitions, Topic, by_topic};
 pub use config::{GroupConfig, MEMBER_METADATA_BYTES_MAX};
 pub use consumer::{
     Assignor, ConsumerConfig, ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumer,
@@ -62,6 +62,7 @@ pub use share::{
 pub use state::GroupState;
 pub use types::GroupType;
 
+pub use crate::shard::Partition;
 use crate::shard::{
     Decision, EndTransaction, RecordPosition, Rejection, ReplayError, ReplyToken, Shard, SnapshotChunk,
 };

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::groups::Partition;
+use crate::shard::Partition;
 
 /// The most unfinished records of a partition, even if an acquisition is rounded up to the end of a huge batch. It keeps
 /// the stored state below 600 KiB.

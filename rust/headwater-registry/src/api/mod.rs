@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use crate::Request;
 use crate::error::{Code, Result};
 use crate::records::Record;
+use crate::request::{COPY, HEALTH};
 use crate::state::State;
 
 const SUBJECT_BYTES_MAX: usize = 1024;
@@ -26,10 +27,6 @@ fn foreign() -> Explanation {
     "another schema registry has written to the topic `_schemas`"
         .with_hint("use its URL, or stop it and run `headwater schema mode --set READWRITE --force`")
 }
-/// The path of the call that fails if the registry accepts no schemas. HTTP does not serve it.
-pub(crate) const HEALTH: &str = "health";
-/// The path of the calls in [`copy`].
-pub(crate) const COPY: &str = "copy";
 
 /// The reply is valid once the records directly follow the state that it was decided on.
 pub(crate) struct Decision {

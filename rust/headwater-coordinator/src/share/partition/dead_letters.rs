@@ -4,7 +4,7 @@
 //! repeated or interrupted redrive sends each letter back once.
 
 use super::{Run, SharePartition, State};
-use crate::groups::Partition;
+use crate::shard::Partition;
 use crate::share::progress::{Cause, REDRIVE_SOURCES_MAX, UNFINISHED_MAX};
 
 /// A record that waits for its dead letter.

@@ -11,7 +11,7 @@ pub use dead_letters::{DeadLetter, Letter, Redriven};
 use super::Rules;
 use super::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
 use super::progress::{Cause, GivenUp, Pending, Progress, UNFINISHED_MAX, Unfinished};
-use crate::groups::Partition;
+use crate::shard::Partition;
 
 /// Identifies the share session that holds a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
-use crate::{State, Topic};
+use super::{State, Topic};
 
 /// Identifies a recovery point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
