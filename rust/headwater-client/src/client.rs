@@ -1,5 +1,6 @@
 //! Connections, metadata and raw requests, shared by producer, consumer and admin.
 
+pub(crate) mod coordinators;
 mod retry;
 
 use std::collections::BTreeSet;
@@ -22,17 +23,13 @@ use headwater_protocol::{ErrorCode, Request};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::coordinators::{Coordinators, Kind};
 use self::retry::{Attempt, Slot};
 use crate::backoff::Backoff;
 use crate::config::{ClientConfig, ConfigError};
-use crate::coordinators::{Coordinators, Kind};
 use crate::error::ClientError;
 use crate::metadata::{ClusterMetadata, MetadataCache, Node, Scope};
 use crate::net::{Address, Bootstrap, Connection, LATE_AFTER, Lane, Pool, Reply, Target, split_address};
-
-/// How long to retry after an unknown topic or partition. All brokers know a new topic well within this time, and a
-/// misspelled name is reported long before `default.api.timeout.ms`.
-pub(crate) const UNKNOWN_TOPIC_RETRY_MAX: Duration = Duration::from_secs(3);
 
 /// Which broker a request goes to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,9 +11,11 @@ use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
-use crate::client::UNKNOWN_TOPIC_RETRY_MAX;
 use crate::config::ConfigError;
 
+/// How long to retry after an unknown topic or partition. All brokers know a new topic well within this time, and a
+/// misspelled name is reported long before `default.api.timeout.ms`.
+const UNKNOWN_TOPIC_RETRY_MAX: Duration = Duration::from_secs(3);
 /// How many partitions an error names.
 const NAMED_PARTITIONS_MAX: usize = 10;
 

@@ -11,7 +11,9 @@ use headwater_record::TopicPartition;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::metadata::Scope;
-use crate::offsets::Outcomes;
+
+/// The result for each partition of a request.
+pub(crate) type Outcomes<T> = BTreeMap<TopicPartition, Result<T, ClientError>>;
 
 /// Calls `ask` for each leader with its part of `specs`, which has an offset or a timestamp per partition. Partitions
 /// with a retriable error are asked for again until `timeout`.

@@ -20,10 +20,8 @@ pub mod assignor;
 mod backoff;
 pub mod checkpoint;
 mod client;
-mod commit_guard;
 pub mod config;
 pub mod consumer;
-mod coordinators;
 mod error;
 #[cfg(test)]
 mod fake;

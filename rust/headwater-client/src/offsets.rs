@@ -3,6 +3,8 @@
 //! Shared by consumer and admin. Each partition has its own result. Retriable errors are retried until the timeout, at
 //! the new leader if it has moved.
 
+mod commit_guard;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +21,11 @@ use headwater_protocol::messages::offset_fetch::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{TopicPartition, Uuid};
 
+pub(crate) use self::commit_guard::{Commit, CommitGuard, TopicIds};
 use crate::client::{Client, Destination};
-use crate::commit_guard::{Commit, CommitGuard};
 use crate::config::IsolationLevel;
 use crate::error::ClientError;
-use crate::leaders;
+use crate::leaders::{self, Outcomes};
 use crate::net::Lane;
 
 /// Requests the offset after the last visible record.
@@ -85,8 +87,6 @@ pub struct GroupMetadata {
     /// The id of the topic that each partition was read from. Its offset is not committed for another topic.
     pub topic_ids: BTreeMap<TopicPartition, Uuid>,
 }
-
-pub(crate) type Outcomes<T> = BTreeMap<TopicPartition, Result<T, ClientError>>;
 
 /// Looks up one offset per partition; `None` if there is no such record.
 pub(crate) async fn list(

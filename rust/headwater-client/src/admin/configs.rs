@@ -16,6 +16,9 @@ use super::{Admin, ConfigChange, ConfigEntry, ConfigResource, ItemResults};
 use crate::client::Destination;
 use crate::error::ClientError;
 
+/// The source of a config that is set for the group itself.
+const GROUP_SOURCE: i8 = 8;
+
 impl ConfigResource {
     /// Returns Kafka's resource type and the resource name.
     fn wire(&self) -> (i8, String) {
@@ -89,7 +92,7 @@ impl Admin {
         Ok(outcomes)
     }
 
-    pub(crate) async fn describe_configs_at(
+    async fn describe_configs_at(
         &self,
         to: &Destination,
         resources: &[&ConfigResource],
@@ -205,5 +208,31 @@ fn entry(config: &DescribeConfigsResourceResult) -> ConfigEntry {
             .iter()
             .map(|synonym| (synonym.name.to_string(), text(&synonym.value), synonym.source))
             .collect(),
+    }
+}
+
+/// All configs that a broker supports for a resource.
+pub(crate) struct Configs(Vec<ConfigEntry>);
+
+impl Configs {
+    pub(crate) async fn read(
+        admin: &Admin,
+        at: Destination,
+        of: &ConfigResource,
+    ) -> Result<Self, ClientError> {
+        let entries = Box::pin(admin.describe_configs_at(&at, &[of])).await?.remove(of).transpose()?;
+        Ok(Self(entries.unwrap_or_default()))
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Option<&ConfigEntry> {
+        self.0.iter().find(|entry| entry.name == name)
+    }
+
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
+        self.find(name)?.value.as_deref()
+    }
+
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.find(name).is_some_and(|entry| entry.source == GROUP_SOURCE)
     }
 }

@@ -16,10 +16,9 @@ use headwater_record::TopicPartition;
 use super::group_types::check;
 use super::{Admin, GroupDescription, GroupListing, ItemResults, MemberName};
 use crate::client::Destination;
-use crate::commit_guard::Commit;
 use crate::error::ClientError;
 use crate::metadata::Scope;
-use crate::offsets::{self, Committer, OffsetAndMetadata};
+use crate::offsets::{self, Commit, Committer, OffsetAndMetadata};
 
 impl Admin {
     /// Returns the groups of all brokers, sorted by id.

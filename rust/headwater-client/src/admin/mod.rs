@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use acls::{Acl, AclFilter, AclOperation, PatternType, Permission, ResourceType};
+pub(crate) use configs::Configs;
 pub use features::{Feature, Features, UpgradeType};
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
@@ -48,6 +49,7 @@ pub use log_dirs::LogDirDescription;
 pub use outcomes::Uncommitted;
 pub use quorum::QuorumMembers;
 pub use quotas::{QuotaChanges, QuotaEntity, Quotas};
+pub(crate) use redrive::DEAD_LETTER_TOPIC;
 pub use redrive::Redriven;
 pub use scram::{ScramChanges, ScramCredentials, ScramPassword, parse_scram_mechanism};
 pub use transactions::TransactionDescription;

@@ -16,14 +16,15 @@ use headwater_protocol::messages::redrive_share_group::{
 use headwater_record::{RecordView, TopicPartition, Uuid, crc32c};
 use serde::Serialize;
 
-use super::{Admin, ConfigResource, ItemResults};
+use super::{Admin, ConfigResource, Configs, ItemResults};
 use crate::client::Destination;
 use crate::config::IsolationLevel;
 use crate::consumer::FetchedPartition;
 use crate::error::ClientError;
 use crate::net::Lane;
-use crate::share::{Configs, DEAD_LETTER_TOPIC};
 
+/// The config of a group that names its dead-letter topic.
+pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const LETTER_FETCH_BYTES: i32 = 1 << 20;
 /// Less, because the records of letters can be far apart.
 const RECORD_FETCH_BYTES: i32 = 64 << 10;

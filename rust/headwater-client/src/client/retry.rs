@@ -10,8 +10,8 @@ use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 
 use super::Client;
+use super::coordinators::Kind;
 use crate::backoff::Backoff;
-use crate::coordinators::Kind;
 use crate::error::ClientError;
 
 /// One attempt of any operation.

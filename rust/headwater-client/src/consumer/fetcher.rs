@@ -29,9 +29,10 @@ use super::session::Session;
 use super::state::{State, Subscription};
 use crate::client::Destination;
 use crate::error::ClientError;
+use crate::leaders::Outcomes;
 use crate::metadata::ClusterMetadata;
 use crate::net::Lane;
-use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp, Outcomes};
+use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp};
 
 /// The newest Fetch version with topic names; later ones use topic ids.
 const FETCH_VERSION_MAX: i16 = 12;

@@ -12,10 +12,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::state::{CommitView, State, Subscription};
 use crate::client::Client;
-use crate::commit_guard::CommitGuard;
 use crate::config::ConsumerConfig;
 use crate::error::ClientError;
-use crate::offsets::{self, Committer};
+use crate::offsets::{self, CommitGuard, Committer};
 
 /// Shared by the polling thread and the tasks of one consumer.
 pub(super) struct Shared {

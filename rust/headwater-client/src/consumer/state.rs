@@ -14,11 +14,10 @@ use super::buffer::{Checksums, PollBudget};
 use super::fetched::FetchedPartition;
 use super::partition::{OffsetAndEpoch, PartitionState, Position};
 use super::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
-use crate::commit_guard::TopicIds;
 use crate::config::AutoOffsetReset;
 use crate::error::ClientError;
 use crate::metadata::ClusterMetadata;
-use crate::offsets::{self, Committer, OffsetAndMetadata};
+use crate::offsets::{self, Committer, OffsetAndMetadata, TopicIds};
 
 /// Maximum number of errors queued for the polling thread; further ones are dropped.
 const ERRORS_MAX: usize = 16;

@@ -13,7 +13,7 @@ use headwater_protocol::messages::share_group_heartbeat::{
 use super::Shared;
 use super::setup::prepare;
 use crate::client::Destination;
-use crate::coordinators::Kind;
+use crate::client::coordinators::Kind;
 use crate::error::ClientError;
 use crate::heartbeats::{self, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_TIMEOUT};
 use crate::net::Lane;

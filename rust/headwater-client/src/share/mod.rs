@@ -36,7 +36,6 @@ use last_delivery::Tasks;
 pub use lock::{Acknowledgement, RecordLock};
 use rotation::Rotation;
 use setup::Setup;
-pub(crate) use setup::{Configs, DEAD_LETTER_TOPIC};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

@@ -12,7 +12,7 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::share_fetch::Retries;
 
 use super::{Shared, session};
-use crate::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, GroupType, NewTopic};
+use crate::admin::{Admin, ConfigChange, ConfigResource, Configs, DEAD_LETTER_TOPIC, GroupType, NewTopic};
 use crate::client::Destination;
 use crate::config::{AdminConfig, AutoOffsetReset};
 use crate::error::ClientError;
@@ -21,7 +21,6 @@ use crate::net::Lane;
 const START: &str = "share.auto.offset.reset";
 const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
 const BACKOFF: &str = "headwater.retry.backoff.ms";
-pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
 const ACCEPTS_LETTERS: &str = "errors.deadletterqueue.group.enable";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
@@ -36,8 +35,6 @@ const LETTER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Letters have more headers than their records and no compression, so they need more than the default of 1 MiB.
 const LETTER_BYTES_MAX: usize = 8 << 20;
 const TOPIC_LENGTH_MAX: usize = 249;
-/// The source of a config that is set for the group itself.
-const GROUP_SOURCE: i8 = 8;
 /// How long a new group waits until all brokers know its configs.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -256,30 +253,4 @@ async fn propagated(admin: &Admin, group: &ConfigResource, names: &[&str]) -> Re
     let timed_out =
         |_| ClientError::TimedOut { operation: format!("configuring {group}"), after: PROPAGATION_TIMEOUT };
     tokio::time::timeout(PROPAGATION_TIMEOUT, informed).await.map(drop).map_err(timed_out)
-}
-
-/// All configs that a broker supports for a resource.
-pub(crate) struct Configs(Vec<ConfigEntry>);
-
-impl Configs {
-    pub(crate) async fn read(
-        admin: &Admin,
-        at: Destination,
-        of: &ConfigResource,
-    ) -> Result<Self, ClientError> {
-        let entries = Box::pin(admin.describe_configs_at(&at, &[of])).await?.remove(of).transpose()?;
-        Ok(Self(entries.unwrap_or_default()))
-    }
-
-    fn find(&self, name: &str) -> Option<&ConfigEntry> {
-        self.0.iter().find(|entry| entry.name == name)
-    }
-
-    pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        self.find(name)?.value.as_deref()
-    }
-
-    fn is_set(&self, name: &str) -> bool {
-        self.find(name).is_some_and(|entry| entry.source == GROUP_SOURCE)
-    }
 }

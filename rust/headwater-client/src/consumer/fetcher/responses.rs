@@ -15,7 +15,8 @@ use crate::consumer::buffer::{FetchBuffer, LogOffsets, end_of};
 use crate::consumer::partition::{OffsetAndEpoch, PartitionState, Position};
 use crate::consumer::state::State;
 use crate::error::ClientError;
-use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp, Outcomes};
+use crate::leaders::Outcomes;
+use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp};
 
 /// How long to read from a preferred replica before asking the leader again (KIP-392).
 const PREFERRED_REPLICA: Duration = Duration::from_secs(300);

@@ -14,10 +14,9 @@ use super::errors::{self, Operation};
 use super::state::{Phase, SenderMode, State, Step};
 use crate::backoff::Backoff;
 use crate::client::Client;
-use crate::commit_guard::CommitGuard;
-use crate::coordinators::Kind;
+use crate::client::coordinators::Kind;
 use crate::error::ClientError;
-use crate::offsets::{GroupMetadata, OffsetAndMetadata};
+use crate::offsets::{CommitGuard, GroupMetadata, OffsetAndMetadata};
 use crate::producer::accumulator::Accumulator;
 use crate::producer::sealed_batches::Identity;
 

@@ -22,10 +22,9 @@ use headwater_record::TopicPartition;
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 
 use crate::client::{Client, Destination};
-use crate::commit_guard::CommitGuard;
 use crate::error::ClientError;
 use crate::net::Lane;
-use crate::offsets::{GroupMetadata, by_topic};
+use crate::offsets::{CommitGuard, GroupMetadata, by_topic};
 use crate::producer::INIT_PRODUCER_ID_VERSION_MAX;
 use crate::producer::sealed_batches::Identity;
 

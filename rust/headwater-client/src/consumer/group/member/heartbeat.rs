@@ -7,7 +7,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{Change, Member};
 use crate::client::Destination;
-use crate::coordinators::Kind;
+use crate::client::coordinators::Kind;
 use crate::error::ClientError;
 use crate::net::Lane;
 

@@ -18,8 +18,8 @@ use headwater_record::{TopicPartition, Uuid};
 
 use super::{Change, Member};
 use crate::client::Destination;
+use crate::client::coordinators::Kind;
 use crate::consumer::Shared;
-use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::heartbeats::{self, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_TIMEOUT};
 use crate::net::Lane;

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use headwater_protocol::ErrorCode;
 use headwater_record::{TopicPartition, Uuid};
 
+use super::OffsetAndMetadata;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::metadata::Scope;
-use crate::offsets::OffsetAndMetadata;
 
 /// The id of the topic that each partition was read from, where it is known.
 pub(crate) type TopicIds = BTreeMap<TopicPartition, Uuid>;

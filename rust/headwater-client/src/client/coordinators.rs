@@ -8,7 +8,7 @@ use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 
-use crate::client::Client;
+use super::Client;
 use crate::error::ClientError;
 use crate::metadata::Node;
 
