@@ -24,16 +24,16 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::command::{Command, Reply};
+use crate::command::{Command, Reply, Submission};
 use crate::decide::reassign::{Reassignment, ReplicaTarget};
 use crate::decide::recovery::Generation;
 use crate::decide::topics::COORDINATOR_TOPICS;
 use crate::decide::voters::{self, Candidate, Outlook};
-use crate::decider::Submission;
 use crate::error::ProposeError;
-use crate::image::{BrokerImage, BrokerState, MetadataImage};
+use crate::image::{BrokerImage, MetadataImage};
 use crate::peer::{PROBE_MESSAGE, REGISTERED};
 use crate::quorum::{MemberStatus, Quorum, QuorumLeader};
+use crate::records::BrokerState;
 use crate::transport::{Lane, Peer, Transport, TransportError, probe_until_certain};
 
 /// How long a process may take to answer a probe.

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use headwater_access::{AccessRequest, Acl};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::sync::oneshot;
 
 use crate::decide::access;
 use crate::decide::brokers::{self, BrokerEpoch, BrokerRegistration};
@@ -29,8 +31,7 @@ use crate::error::{
     AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, PartitionError,
     ProducerIdError, ProposeError, TopicError,
 };
-use crate::image::BrokerState;
-use crate::records::MetadataRecord;
+use crate::records::{BrokerState, MetadataRecord};
 
 /// The version of the encoding.
 const VERSION: u8 = 1;
@@ -79,6 +80,20 @@ pub(crate) enum Reply {
     Elections(Vec<Result<(), ElectionError>>),
     /// The ACLs that each request has removed.
     Access(Vec<Result<Vec<Acl>, AccessError>>),
+}
+
+/// A queued command.
+pub(crate) struct Submission {
+    pub(crate) request_id: RequestId,
+    pub(crate) command: Arc<Command>,
+    pub(crate) answer: oneshot::Sender<Result<Decided, ProposeError>>,
+}
+
+/// The result of a command: the reply, which is valid for every image from `index` on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Decided {
+    pub(crate) index: u64,
+    pub(crate) reply: Reply,
 }
 
 impl Command {

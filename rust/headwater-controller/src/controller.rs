@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_monitor::{BrokerLiveness, ClusterMonitor};
-use crate::command::{self, Command, Reply};
+use crate::command::{self, Command, Reply, Submission};
 use crate::decide::brokers::BrokerRegistration;
 use crate::decide::configs::{AcceptAnyConfig, ConfigChange, ConfigPolicy};
 use crate::decide::election::Election;
@@ -34,16 +34,16 @@ use crate::decide::reassign::Reassignment;
 use crate::decide::recovery::Generation;
 use crate::decide::topics::{NewPartitions, NewTopic, TopicRef, TopicSummary};
 use crate::decide::{access, features};
-use crate::decider::{Decider, Submission};
+use crate::decider::Decider;
 use crate::draft::IdSource;
 use crate::error::{
     AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
     ProducerIdError, ProposeError, TopicError,
 };
-use crate::image::{BrokerState, MetadataImage};
+use crate::image::MetadataImage;
 use crate::peer::{self, Message, PeerError, QuorumView, Session, SessionReply};
-use crate::quorum::{Quorum, QuorumLeader, QuorumOptions};
-use crate::records::RecordError;
+use crate::quorum::{Quorum, QuorumLeader, QuorumOptions, Status};
+use crate::records::{BrokerState, RecordError};
 use crate::transport::{Lane, NoTransport, Transport};
 
 /// The metadata folder in a data directory. It cannot conflict with a topic partition, whose folder name ends with `-`
@@ -100,23 +100,6 @@ impl ControllerOptions {
             make_room: Arc::new(|| ()),
         }
     }
-}
-
-/// The state of the metadata quorum, for metrics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Status {
-    /// This member's raft id.
-    pub raft_id: u64,
-    /// The term in which it last voted: Kafka's controller epoch.
-    pub term: u64,
-    /// Index of the last entry of the log, in memory or on disk.
-    pub last_index: u64,
-    /// Index up to which the log has been replaced by the last snapshot.
-    pub purged_index: u64,
-    /// Bytes of log files on disk.
-    pub log_bytes: u64,
-    /// Number of log syncs since the start.
-    pub syncs: u64,
 }
 
 /// A member of the quorum, for cluster status reports.

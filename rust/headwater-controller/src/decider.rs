@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_monitor::BrokerLiveness;
-use crate::command::{self, Command, Reply, RequestId};
+use crate::command::{self, Command, Decided, Reply, RequestId, Submission};
 use crate::decide::configs::ConfigPolicy;
 use crate::draft::{Draft, IdSource};
 use crate::error::ProposeError;
@@ -18,20 +18,6 @@ use crate::records::{CompletedRecord, MetadataRecord};
 
 /// Number of entries between two checksums of the image.
 const CHECKSUM_INTERVAL: u64 = 1_000;
-
-/// A queued command.
-pub(crate) struct Submission {
-    pub(crate) request_id: RequestId,
-    pub(crate) command: Arc<Command>,
-    pub(crate) answer: oneshot::Sender<Result<Decided, ProposeError>>,
-}
-
-/// The result of a command: the reply, which is valid for every image from `index` on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Decided {
-    pub(crate) index: u64,
-    pub(crate) reply: Reply,
-}
 
 pub(crate) struct Decider {
     pub(crate) quorum: Arc<Quorum>,

@@ -39,15 +39,12 @@ mod quorum;
 mod records;
 mod transport;
 
-pub use controller::{Controller, ControllerOptions, METADATA_DIRECTORY, MemberView, Owner, Status};
+pub use controller::{Controller, ControllerOptions, METADATA_DIRECTORY, MemberView, Owner};
 pub use decide::brokers::BrokerRegistration;
 pub use decide::configs::{
     AcceptAnyConfig, ConfigChange, ConfigOperation, ConfigOperationKind, ConfigPolicy,
 };
 pub use decide::election::Election;
-pub use decide::features::{
-    METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, METADATA_LEVEL_MIRRORS,
-};
 pub use decide::isr::{AlterPartition, IsrMember, LostReplica};
 pub use decide::members::{JoiningNode, Membership};
 pub use decide::mirrors::{AlterMirror, MirrorStep, MirrorStepKind};
@@ -64,10 +61,11 @@ pub use error::{
     ProducerIdError, ProposeError, TopicError,
 };
 pub use image::{
-    BrokerImage, BrokerState, BrokersImage, ConfigResource, ConfigResourceKind, ConfigsImage,
-    DRAINED_SETTING, Endpoint, FeaturesImage, MetadataImage, MirrorsImage, NO_LEADER, PartitionImage,
-    TopicChange, TopicImage, TopicsImage,
+    BrokerImage, BrokersImage, ConfigsImage, DRAINED_SETTING, FeaturesImage, METADATA_FEATURE,
+    METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, METADATA_LEVEL_MIRRORS, MetadataImage,
+    MirrorsImage, NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage,
 };
 pub use peer::{MemberProgress, PeerError, QuorumView};
-pub use quorum::{Standing, Survivor, metadata_before_recovery};
+pub use quorum::{Standing, Status, Survivor, metadata_before_recovery};
+pub use records::{BrokerState, ConfigResource, ConfigResourceKind, Endpoint};
 pub use transport::{Answer, Lane, NoTransport, Peer, Transport, TransportError, probe_until_certain};

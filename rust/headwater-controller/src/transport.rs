@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::image::Endpoint;
+use crate::records::Endpoint;
 
 /// Messages that must not delay each other use different lanes, each with its own connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

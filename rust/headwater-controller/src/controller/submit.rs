@@ -6,8 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::{Controller, FORWARD_TIMEOUT, Inner};
-use crate::command::{self, Command, Reply, RequestId};
-use crate::decider::{Decided, Submission};
+use crate::command::{self, Command, Decided, Reply, RequestId, Submission};
 use crate::error::ProposeError;
 use crate::peer::{Forwarded, Outcome};
 use crate::quorum::QuorumLeader;

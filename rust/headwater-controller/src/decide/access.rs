@@ -2,9 +2,8 @@
 
 use headwater_access::{AccessRequest, Acl, Change, Rejection};
 
-use super::features::{METADATA_FEATURE, METADATA_LEVEL_ACCESS};
 use crate::error::AccessError;
-use crate::image::MetadataImage;
+use crate::image::{METADATA_FEATURE, METADATA_LEVEL_ACCESS, MetadataImage};
 use crate::records::MetadataRecord;
 
 /// The maximum number of changes that one command requests, and of ACLs that one filter removes.

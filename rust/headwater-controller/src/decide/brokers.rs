@@ -10,16 +10,17 @@ use serde::{Deserialize, Serialize};
 
 use super::configs::ConfigPolicy;
 use super::election::{self, Loss};
-use super::features::{self, METADATA_FEATURE};
+use super::features;
 use super::isr::move_directory;
 use super::members::has_only_copy;
 use super::recovery::Generation;
 use super::restore::{self, LastRun};
 use crate::error::{BrokerError, JoinError};
-use crate::image::{
-    BrokerImage, BrokerState, ConfigResource, Endpoint, MetadataImage, PartitionImage, TopicImage,
+use crate::image::{BrokerImage, METADATA_FEATURE, MetadataImage, PartitionImage, TopicImage};
+use crate::records::{
+    BrokerRecord, BrokerState, BrokerStateRecord, ConfigRecord, ConfigResource, Endpoint, MetadataRecord,
+    PartitionChangeRecord,
 };
-use crate::records::{BrokerRecord, BrokerStateRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
 
 /// The value `none` means that a topic's records are acknowledged before they are on stable storage.
 const FLUSH: &str = "headwater.flush";

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ConfigError;
-use crate::image::{ConfigResource, ConfigResourceKind, MetadataImage, TopicImage};
-use crate::records::{ConfigRecord, MetadataRecord, MinInsyncRecord};
+use crate::image::{MetadataImage, TopicImage};
+use crate::records::{ConfigRecord, ConfigResource, ConfigResourceKind, MetadataRecord, MinInsyncRecord};
 
 /// The number of in-sync replicas that a record needs to be committed.
 pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";

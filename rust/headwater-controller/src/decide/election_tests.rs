@@ -9,8 +9,7 @@ use super::*;
 use crate::decide::configs::AcceptAnyConfig;
 use crate::decide::reassign::retarget;
 use crate::decide::testing::{broker, cluster, replay, with_topic};
-use crate::image::{BrokerState, ConfigResource};
-use crate::records::{BrokerRecord, ConfigRecord};
+use crate::records::{BrokerRecord, BrokerState, ConfigRecord, ConfigResource};
 
 fn topic(min_insync_replicas: i32) -> TopicImage {
     TopicImage { name: "a".into(), id: Uuid::from_bytes([1; 16]), min_insync_replicas, partitions: vec![] }

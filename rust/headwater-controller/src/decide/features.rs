@@ -5,22 +5,8 @@
 //! it, because older versions cannot be used from then on.
 
 use crate::error::FeatureError;
-use crate::image::MetadataImage;
+use crate::image::{METADATA_FEATURE, MetadataImage};
 use crate::records::MetadataRecord;
-
-/// The feature that determines which metadata records may be written.
-pub const METADATA_FEATURE: &str = "headwater.metadata.version";
-/// The level before the first record. It must be the same in all versions.
-pub const METADATA_LEVEL_FIRST: i16 = 1;
-/// The level that adds users, ACLs and quotas.
-pub(crate) const METADATA_LEVEL_ACCESS: i16 = 2;
-/// The level that adds groups with the consumer protocol (KIP-848), share groups (KIP-932) and group configs. An older
-/// coordinator would treat such a group as an empty classic one.
-pub const METADATA_LEVEL_GROUPS: i16 = 3;
-/// The level that adds mirrored topics.
-pub const METADATA_LEVEL_MIRRORS: i16 = 3;
-/// The newest level that this version supports.
-pub const METADATA_LEVEL_MAX: i16 = METADATA_LEVEL_GROUPS;
 
 /// Returns the record that gives a new cluster the level of its first node, when that node registers.
 pub(crate) fn of_new_cluster(image: &MetadataImage, level: i16) -> Option<MetadataRecord> {

@@ -7,10 +7,9 @@
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
-use super::features::METADATA_FEATURE;
 use crate::error::JoinError;
-use crate::image::{Endpoint, MetadataImage, PartitionImage};
-use crate::records::{MetadataRecord, RaftIdRecord};
+use crate::image::{METADATA_FEATURE, MetadataImage, PartitionImage};
+use crate::records::{Endpoint, MetadataRecord, RaftIdRecord};
 
 /// The raft id of the first node of a new cluster.
 pub(crate) const FIRST_RAFT_ID: u64 = 1;
@@ -143,8 +142,7 @@ fn next_node_id(image: &MetadataImage) -> i32 {
 mod tests {
     use super::super::testing::{broker, cluster, replay, uuid, with_topic};
     use super::*;
-    use crate::image::BrokerState;
-    use crate::records::BrokerRecord;
+    use crate::records::{BrokerRecord, BrokerState};
 
     fn joining_node(directory: u8, node_id: Option<i32>) -> JoiningNode {
         JoiningNode {

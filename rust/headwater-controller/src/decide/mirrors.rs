@@ -13,12 +13,11 @@ use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
 use super::configs::ConfigPolicy;
-use super::features::METADATA_LEVEL_MIRRORS;
 use super::topics::{self, NewPartitions, NewTopic, PARTITIONS_PER_REQUEST_MAX};
 use crate::error::{
     POLICY_VIOLATION, PRODUCER_FENCED, TOPIC_ALREADY_EXISTS, TopicError, UNSUPPORTED_VERSION,
 };
-use crate::image::{MetadataImage, TopicImage};
+use crate::image::{METADATA_LEVEL_MIRRORS, MetadataImage, TopicImage};
 use crate::records::{MetadataRecord, MirrorRecord, PartitionChangeRecord};
 
 /// The maximum length of a source's cluster id, and of its name, in bytes.

@@ -34,8 +34,8 @@ pub(crate) mod testing {
     use headwater_record::Uuid;
 
     use super::topics::{self, NewTopic};
-    use crate::image::{BrokerState, MetadataImage};
-    use crate::records::{BrokerRecord, MetadataRecord};
+    use crate::image::MetadataImage;
+    use crate::records::{BrokerRecord, BrokerState, MetadataRecord};
 
     pub(crate) fn uuid(number: u8) -> Uuid {
         Uuid::from_bytes([number; 16])

@@ -57,11 +57,6 @@ fn is_legal(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
 }
 
-/// Returns the form of `name` that is equal for colliding names; `None` if it cannot collide with any name.
-pub(crate) fn normalized(name: &str) -> Option<String> {
-    name.contains(['.', '_']).then(|| name.replace('.', "_"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,11 +71,5 @@ mod tests {
         for name in ["", ".", "..", "a b", "a/b", "ä", "a\0", too_long.as_str()] {
             assert!(matches!(check(name), Err(TopicError::InvalidName(_))), "{name}");
         }
-    }
-
-    #[test]
-    fn dots_and_underscores_are_the_same() {
-        assert_eq!(normalized("a.b_c"), normalized("a_b.c"));
-        assert_eq!(normalized("abc"), None);
     }
 }

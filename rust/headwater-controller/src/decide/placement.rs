@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_record::Uuid;
 
 use crate::error::TopicError;
-use crate::image::{BrokerState, MetadataImage};
+use crate::image::MetadataImage;
+use crate::records::BrokerState;
 
 /// Selects `replication_factor` brokers, active ones first, for `count` partitions starting with index `first`.
 ///

@@ -11,8 +11,8 @@ use headwater_record::Uuid;
 
 use super::members::{JoiningNode, Membership};
 use crate::error::{JoinError, ProposeError};
-use crate::image::{BrokerState, MetadataImage, NO_LEADER};
-use crate::records::{MetadataRecord, RaftIdRecord, RecordError};
+use crate::image::{MetadataImage, NO_LEADER};
+use crate::records::{BrokerState, MetadataRecord, RaftIdRecord, RecordError};
 
 /// How far leader epochs, partition epochs and terms are advanced, at least.
 const EPOCHS_SKIPPED: u32 = 1 << 20;

@@ -17,8 +17,8 @@ use super::configs::ConfigPolicy;
 use super::isr::find;
 use super::members::find_only_copy;
 use crate::error::{BrokerError, PartitionError};
-use crate::image::{BrokerState, MetadataImage, PartitionImage};
-use crate::records::{MetadataRecord, PartitionChangeRecord};
+use crate::image::{MetadataImage, PartitionImage};
+use crate::records::{BrokerState, MetadataRecord, PartitionChangeRecord};
 
 /// What a data directory remembers of the registrations of its node. The default value means that nothing is known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

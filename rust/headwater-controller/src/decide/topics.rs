@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::configs::{ConfigPolicy, MIN_INSYNC_REPLICAS, min_insync_replicas};
 use super::{duplicate, names, placement};
 use crate::error::TopicError;
-use crate::image::{BrokersImage, ConfigResource, MetadataImage, TopicImage};
-use crate::records::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use crate::image::{BrokersImage, MetadataImage, TopicImage};
+use crate::records::{ConfigRecord, ConfigResource, MetadataRecord, PartitionRecord, TopicRecord};
 
 /// The default replication factor, if the cluster has enough brokers.
 const REPLICATION_FACTOR_DEFAULT: usize = 3;

@@ -8,7 +8,7 @@ use crate::error::{
     INVALID_REQUEST, INVALID_TOPIC_EXCEPTION, POLICY_VIOLATION, TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_ID,
     UNKNOWN_TOPIC_OR_PARTITION,
 };
-use crate::image::ConfigResourceKind;
+use crate::records::ConfigResourceKind;
 
 fn try_create(image: &MetadataImage, request: &NewTopic) -> Result<Vec<MetadataRecord>, TopicError> {
     create(image, &AcceptAnyConfig, request, uuid(250))

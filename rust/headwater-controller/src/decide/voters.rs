@@ -7,7 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::image::{ConfigResourceKind, MetadataImage};
+use crate::image::MetadataImage;
+use crate::records::ConfigResourceKind;
 
 /// The broker setting with the number of voters.
 pub const VOTERS_SETTING: &str = "headwater.quorum.voters";

@@ -4,51 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_record::Uuid;
-use serde::{Deserialize, Serialize};
 
-use crate::records::{BrokerRecord, BrokerStateRecord, MetadataRecord, RecordError};
-
-/// A listener address of a broker, as clients see it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Endpoint {
-    /// Name of the listener, such as `PLAINTEXT`.
-    pub name: String,
-    /// A host name or address.
-    pub host: String,
-    /// A TCP port.
-    pub port: u16,
-}
-
-/// The state of a registered broker.
-///
-/// ```text
-///   register ──▶ Fenced ──(logs open, metadata caught up)──▶ Active ──(controlled shutdown)──▶ Stopping
-///                   ▲                                           │                                 │
-///                   └──────────── session expired, process dead, new registration ────────────────┘
-/// ```
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BrokerState {
-    /// Leads partitions, is a member of ISRs and gets new replicas.
-    Active,
-    /// Is registered but leads no partitions: it has not finished starting, or does not respond.
-    Fenced,
-    /// Is shutting down: still leads what no other broker can lead, and gets no new leadership.
-    Stopping,
-}
-
-impl BrokerState {
-    pub(crate) fn code(self) -> u8 {
-        match self {
-            BrokerState::Active => 0,
-            BrokerState::Fenced => 1,
-            BrokerState::Stopping => 2,
-        }
-    }
-
-    pub(crate) fn from_code(code: u8) -> Option<BrokerState> {
-        [BrokerState::Active, BrokerState::Fenced, BrokerState::Stopping].get(usize::from(code)).copied()
-    }
-}
+use crate::records::{BrokerRecord, BrokerState, BrokerStateRecord, Endpoint, MetadataRecord, RecordError};
 
 /// One registered broker.
 #[derive(Debug, Clone, PartialEq, Eq)]

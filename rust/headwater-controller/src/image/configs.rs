@@ -4,68 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
 
-use crate::records::{ConfigRecord, MetadataRecord};
-
-/// The kinds of resources with configurations, with Kafka's codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum ConfigResourceKind {
-    /// A topic, by name.
-    Topic = 2,
-    /// A broker, by node id; the empty name means the default for all brokers.
-    Broker = 4,
-    /// Log levels of a broker. Not kept in metadata, but part of Kafka's numbering.
-    BrokerLogger = 8,
-    /// A client metrics subscription.
-    ClientMetrics = 16,
-    /// A group, by id.
-    Group = 32,
-}
-
-impl ConfigResourceKind {
-    /// All kinds.
-    pub const ALL: [ConfigResourceKind; 5] = [
-        ConfigResourceKind::Topic,
-        ConfigResourceKind::Broker,
-        ConfigResourceKind::BrokerLogger,
-        ConfigResourceKind::ClientMetrics,
-        ConfigResourceKind::Group,
-    ];
-
-    /// Returns Kafka's code.
-    pub fn code(self) -> u8 {
-        self as u8
-    }
-
-    /// Returns the kind with Kafka's `code`.
-    pub fn from_code(code: u8) -> Option<ConfigResourceKind> {
-        ConfigResourceKind::ALL.into_iter().find(|kind| kind.code() == code)
-    }
-}
-
-/// A resource with configurations.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ConfigResource {
-    /// Its kind.
-    pub kind: ConfigResourceKind,
-    /// Its name.
-    pub name: String,
-}
-
-impl ConfigResource {
-    /// Returns the resource of the topic `name`.
-    pub fn topic(name: impl Into<String>) -> ConfigResource {
-        ConfigResource { kind: ConfigResourceKind::Topic, name: name.into() }
-    }
-
-    /// Returns the resource of the broker `node_id`, or of the default for all brokers for `None`.
-    pub fn broker(node_id: Option<i32>) -> ConfigResource {
-        let name = node_id.map(|id| id.to_string()).unwrap_or_default();
-        ConfigResource { kind: ConfigResourceKind::Broker, name }
-    }
-}
+use crate::records::{ConfigRecord, ConfigResource, ConfigResourceKind, MetadataRecord};
 
 type Values = Arc<BTreeMap<String, String>>;
 

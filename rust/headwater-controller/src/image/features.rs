@@ -1,8 +1,22 @@
-//! The finalized features: what every member of the cluster supports.
+//! The finalized features: what every member of the cluster supports. Also lists the levels of the metadata.
 
 use std::collections::BTreeMap;
 
 use crate::records::MetadataRecord;
+
+/// The feature that determines which metadata records may be written.
+pub const METADATA_FEATURE: &str = "headwater.metadata.version";
+/// The level before the first record. It must be the same in all versions.
+pub const METADATA_LEVEL_FIRST: i16 = 1;
+/// The level that adds users, ACLs and quotas.
+pub(crate) const METADATA_LEVEL_ACCESS: i16 = 2;
+/// The level that adds groups with the consumer protocol (KIP-848), share groups (KIP-932) and group configs. An older
+/// coordinator would treat such a group as an empty classic one.
+pub const METADATA_LEVEL_GROUPS: i16 = 3;
+/// The level that adds mirrored topics.
+pub const METADATA_LEVEL_MIRRORS: i16 = 3;
+/// The newest level that this version supports.
+pub const METADATA_LEVEL_MAX: i16 = METADATA_LEVEL_GROUPS;
 
 /// Feature levels by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -16,18 +16,22 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use brokers::{BrokerImage, BrokerState, BrokersImage, Endpoint};
+pub use brokers::{BrokerImage, BrokersImage};
 pub(crate) use completed_requests::CompletedRequests;
-pub use configs::{ConfigResource, ConfigResourceKind, ConfigsImage};
-pub use features::FeaturesImage;
+pub use configs::ConfigsImage;
+pub(crate) use features::METADATA_LEVEL_ACCESS;
+pub use features::{
+    FeaturesImage, METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX,
+    METADATA_LEVEL_MIRRORS,
+};
 use headwater_access::Access;
 use headwater_record::{Uuid, crc32c};
 pub use mirrors::MirrorsImage;
 pub use topics::{NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage};
 
-use crate::decide::features::{METADATA_FEATURE, METADATA_LEVEL_FIRST};
 use crate::records::{
-    MetadataRecord, MirrorRecord, ProducerIdsRecord, RaftIdRecord, RecordError, encode_batch,
+    ConfigResourceKind, Endpoint, MetadataRecord, MirrorRecord, ProducerIdsRecord, RaftIdRecord, RecordError,
+    encode_batch,
 };
 
 /// The broker setting that marks a node as drained (KIP-1066). A node has one data directory, so its value is `*`.
@@ -262,7 +266,7 @@ impl MetadataImage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::{ConfigRecord, MinInsyncRecord, PartitionRecord, TopicRecord};
+    use crate::records::{ConfigRecord, ConfigResource, MinInsyncRecord, PartitionRecord, TopicRecord};
 
     #[test]
     fn removing_a_topic_removes_its_configs() {

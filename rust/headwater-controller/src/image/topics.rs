@@ -6,7 +6,6 @@ use headwater_record::Uuid;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, Vector};
 
-use crate::decide::names::normalized;
 use crate::records::{
     MetadataRecord, MinInsyncRecord, PartitionChangeRecord, PartitionRecord, RecordError, TopicRecord,
 };
@@ -71,6 +70,34 @@ impl PartitionImage {
     pub fn directory(&self, node_id: i32) -> Option<Uuid> {
         let index = self.replicas.iter().position(|id| *id == node_id)?;
         self.directories.get(index).copied()
+    }
+}
+
+impl PartitionChangeRecord {
+    /// Returns the change from one state of a partition to another; `None` if they are equal.
+    pub(crate) fn between(
+        topic_id: Uuid,
+        partition: i32,
+        before: &PartitionImage,
+        after: &PartitionImage,
+    ) -> Option<PartitionChangeRecord> {
+        fn changed<T: Clone + PartialEq>(before: &T, after: &T) -> Option<T> {
+            (before != after).then(|| after.clone())
+        }
+        let change = PartitionChangeRecord {
+            topic_id,
+            partition,
+            replicas: changed(&before.replicas, &after.replicas),
+            isr: changed(&before.isr, &after.isr),
+            elr: changed(&before.elr, &after.elr),
+            last_known_elr: changed(&before.last_known_elr, &after.last_known_elr),
+            adding: changed(&before.adding, &after.adding),
+            removing: changed(&before.removing, &after.removing),
+            leader: (before.leader_epoch != after.leader_epoch).then_some(after.leader),
+            directories: changed(&before.directories, &after.directories),
+            unclean_epoch: changed(&before.unclean_epoch, &after.unclean_epoch).flatten(),
+        };
+        (change != PartitionChangeRecord::of(topic_id, partition)).then_some(change)
     }
 }
 
@@ -352,5 +379,21 @@ impl TopicsImage {
 fn set<T: Clone>(field: &mut T, value: &Option<T>) {
     if let Some(value) = value {
         field.clone_from(value);
+    }
+}
+
+/// Returns the form of `name` that is equal for colliding names; `None` if it cannot collide with any name.
+fn normalized(name: &str) -> Option<String> {
+    name.contains(['.', '_']).then(|| name.replace('.', "_"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dots_and_underscores_are_the_same() {
+        assert_eq!(normalized("a.b_c"), normalized("a_b.c"));
+        assert_eq!(normalized("abc"), None);
     }
 }

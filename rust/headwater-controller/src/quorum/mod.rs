@@ -72,7 +72,6 @@ use types::{Applied, LeaderId, Proposal, TypeConfig, Voter};
 use vote_guard::VoteGuard;
 use wal::Wal;
 
-use crate::controller::Status;
 use crate::decide::members::Membership;
 use crate::error::{OpenError, ProposeError};
 use crate::image::MetadataImage;
@@ -107,6 +106,23 @@ pub(crate) struct QuorumOptions {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) guards_vote: bool,
     pub(crate) make_room: Arc<dyn Fn() + Send + Sync>,
+}
+
+/// The state of the metadata quorum, for metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Status {
+    /// This member's raft id.
+    pub raft_id: u64,
+    /// The term in which it last voted: Kafka's controller epoch.
+    pub term: u64,
+    /// Index of the last entry of the log, in memory or on disk.
+    pub last_index: u64,
+    /// Index up to which the log has been replaced by the last snapshot.
+    pub purged_index: u64,
+    /// Bytes of log files on disk.
+    pub log_bytes: u64,
+    /// Number of log syncs since the start.
+    pub syncs: u64,
 }
 
 /// This node's member of the metadata quorum.

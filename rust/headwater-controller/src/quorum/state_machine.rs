@@ -23,8 +23,8 @@ use super::types::{
     Applied, CommittedLeaderId, Payload, Proposal, RaftLogId, StoredMembers, TypeConfig, Voter,
 };
 use super::wal::Wal;
-use crate::image::{Endpoint, MetadataImage, RaftIdOwner};
-use crate::records::{RecordError, decode_batch};
+use crate::image::{MetadataImage, RaftIdOwner};
+use crate::records::{Endpoint, RecordError, decode_batch};
 use crate::transport::Peer;
 
 type RaftSnapshot = Snapshot<CommittedLeaderId, u64, Voter, SnapshotBytes>;

@@ -15,9 +15,9 @@ use openraft::vote::RaftLeaderId;
 use openraft::{Membership, OptionalSend, RaftTypeConfig, StoredMembership};
 
 use super::runtime::QuorumRuntime;
-use crate::image::{Endpoint, MetadataImage};
+use crate::image::MetadataImage;
 use crate::records::format::{ENDPOINT_SIZE_MIN, decode_endpoint, encode_endpoint};
-use crate::records::{Decoder, Encoder, MetadataRecord, RecordError, encode_batch};
+use crate::records::{Decoder, Encoder, Endpoint, MetadataRecord, RecordError, encode_batch};
 
 /// openraft's type configuration: one leader per term, on tokio.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

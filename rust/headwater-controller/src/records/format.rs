@@ -2,11 +2,10 @@
 
 use super::codec::{Decoder, Encoder};
 use super::{
-    BrokerRecord, BrokerStateRecord, CompletedRecord, ConfigRecord, MetadataRecord, MinInsyncRecord,
-    PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, RaftIdRecord, RecordError, TopicRecord,
-    access,
+    BrokerRecord, BrokerState, BrokerStateRecord, CompletedRecord, ConfigRecord, ConfigResource,
+    ConfigResourceKind, Endpoint, MetadataRecord, MinInsyncRecord, PartitionChangeRecord, PartitionRecord,
+    ProducerIdsRecord, RaftIdRecord, RecordError, TopicRecord, access,
 };
-use crate::image::{BrokerState, ConfigResource, ConfigResourceKind, Endpoint};
 
 /// The size of type, version and length.
 pub(super) const RECORD_SIZE_MIN: usize = 7;

@@ -8,21 +8,21 @@
 //! All integers are big-endian. A raft entry contains one batch; a snapshot contains several. Types and versions are
 //! never reused. An unknown type or version was written by a newer version of this program. It is rejected
 //! ([`RecordError::Newer`]) and never skipped, because skipping a record would make the image wrong.
-//! A new type may only be written at a new metadata level; see `decide/features.rs`.
+//! A new type may only be written at a new metadata level; see `image/features.rs`.
 
 mod access;
 pub(crate) mod codec;
 pub(crate) mod format;
 #[cfg(test)]
 mod tests;
+mod values;
 
 pub(crate) use codec::{Decoder, Encoder};
 use headwater_access::Change;
 use headwater_mirror::{Mirror, MirrorPartition, RecoveryPoint};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
-
-use crate::image::{BrokerState, ConfigResource, Endpoint, PartitionImage};
+pub use values::{BrokerState, ConfigResource, ConfigResourceKind, Endpoint};
 
 /// The version of the batch frame.
 const BATCH_VERSION: u8 = 1;
@@ -135,32 +135,6 @@ impl PartitionChangeRecord {
             directories: None,
             unclean_epoch: None,
         }
-    }
-
-    /// Returns the change from one state of a partition to another; `None` if they are equal.
-    pub(crate) fn between(
-        topic_id: Uuid,
-        partition: i32,
-        before: &PartitionImage,
-        after: &PartitionImage,
-    ) -> Option<PartitionChangeRecord> {
-        fn changed<T: Clone + PartialEq>(before: &T, after: &T) -> Option<T> {
-            (before != after).then(|| after.clone())
-        }
-        let change = PartitionChangeRecord {
-            topic_id,
-            partition,
-            replicas: changed(&before.replicas, &after.replicas),
-            isr: changed(&before.isr, &after.isr),
-            elr: changed(&before.elr, &after.elr),
-            last_known_elr: changed(&before.last_known_elr, &after.last_known_elr),
-            adding: changed(&before.adding, &after.adding),
-            removing: changed(&before.removing, &after.removing),
-            leader: (before.leader_epoch != after.leader_epoch).then_some(after.leader),
-            directories: changed(&before.directories, &after.directories),
-            unclean_epoch: changed(&before.unclean_epoch, &after.unclean_epoch).flatten(),
-        };
-        (change != PartitionChangeRecord::of(topic_id, partition)).then_some(change)
     }
 }
 

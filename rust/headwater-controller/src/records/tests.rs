@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::image::ConfigResourceKind;
+use crate::records::ConfigResourceKind;
 
 fn uuids() -> impl Strategy<Value = Uuid> {
     any::<[u8; 16]>().prop_map(Uuid::from_bytes)
