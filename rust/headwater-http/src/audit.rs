@@ -6,8 +6,8 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use headwater_security::{AUDIT, Actor};
 
 use crate::callers::Credentials;
-use crate::connection::Peer;
 use crate::login::TOKEN_HEADER;
+use crate::request::Peer;
 
 /// What the log needs of a request, which its handler consumes.
 pub(crate) struct Entry {

@@ -3,20 +3,15 @@
 //! They are separate from the broker's, because a request waits for the broker while it holds them. A request waits for
 //! `decoders` last, and `responses` only depend on clients. Health checks use none of them.
 
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::response::Response;
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 pub(crate) use headwater_security::budget::Lease;
 use headwater_security::budget::{self, Budget, OverBudget, Share};
 use headwater_security::memory::{Memory, Part};
-use serde::Deserialize;
 
-use crate::callers::Credentials;
 use crate::error::{Error, Result};
 
 /// What one read of each kind reserves: the records that it has fetched, its schemas, and its output. Like the limits
@@ -92,25 +87,6 @@ impl From<OverBudget> for Error {
     fn from(OverBudget { budget, remedy }: OverBudget) -> Self {
         Self::busy(format!("you have used up your share of the server's budget `{budget}`")).hint(remedy)
     }
-}
-
-/// Returns the user of credentials that the cluster has accepted; without a name, the address.
-pub(crate) fn user_of(credentials: &Credentials, address: IpAddr) -> Arc<str> {
-    let name = match credentials {
-        Credentials::Bearer(token) => subject(token),
-        _ => credentials.user().map(str::to_owned),
-    };
-    name.map_or_else(|| budget::user_at(address), |name| format!("User:{name}")).into()
-}
-
-/// Returns the subject of an OAuth token, so that more tokens do not get a user more shares.
-fn subject(token: &str) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Claims {
-        sub: String,
-    }
-    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
-    serde_json::from_slice::<Claims>(&claims).ok().map(|claims| claims.sub)
 }
 
 struct Unsent {

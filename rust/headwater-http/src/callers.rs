@@ -9,29 +9,31 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use headwater_client::admin::TopicDescription;
 use headwater_client::{
-    Admin, AdminConfig, Bootstrap, ClientConfig, ClientError, ClusterMetadata, ErrorCode, Node, Token,
-    TokenCallback,
+    Admin, AdminConfig, Bootstrap, ClientConfig, ClientError, ClusterMetadata, ErrorCode, Node, Producer,
+    Token, TokenCallback, TopicHandle,
 };
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
-use headwater_record::TopicPartition;
+use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::{Cache, Registry};
 use headwater_security::budget::{Logins, user_at};
 use headwater_security::memory::Memory;
+use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::budgets;
 use crate::error::{Error, Result, Warnings, only};
-use crate::lag::Timestamps;
-use crate::records::produce::Writer;
 use crate::{App, Backend, Login};
 
 /// How long a call to the cluster may take, including retries.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a part that an answer can do without, so that one failed node does not hold up a page.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);
+/// The highest `headwater.decoded.bytes.max` of the HTTP port. Any producer chooses what its readers decode.
+pub(crate) const DECODED_BYTES_MAX: usize = 16 << 20;
 const CALLERS_MAX: usize = 256;
 /// How long the clients of an idle caller are kept. Longer than the usual scrape intervals of Prometheus.
 const IDLE_MAX: Duration = Duration::from_secs(75);
@@ -76,6 +78,25 @@ impl Credentials {
         }
         Some(config)
     }
+}
+
+/// Returns the user of credentials that the cluster has accepted; without a name, the address.
+pub(crate) fn user_of(credentials: &Credentials, address: IpAddr) -> Arc<str> {
+    let name = match credentials {
+        Credentials::Bearer(token) => subject(token),
+        _ => credentials.user().map(str::to_owned),
+    };
+    name.map_or_else(|| user_at(address), |name| format!("User:{name}")).into()
+}
+
+/// Returns the subject of an OAuth token, so that more tokens do not get a user more shares.
+fn subject(token: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Claims {
+        sub: String,
+    }
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    serde_json::from_slice::<Claims>(&claims).ok().map(|claims| claims.sub)
 }
 
 /// The callers whose credentials the cluster has accepted.
@@ -127,7 +148,7 @@ impl Callers {
         }
         // Credentials that were right before do not wait behind guesses, even if a proxy gives all the same address.
         let is_known = self.state.lock().entries.contains_key(&credentials);
-        let source = if is_known { budgets::user_of(&credentials, from).to_string() } else { user_at(from) };
+        let source = if is_known { user_of(&credentials, from).to_string() } else { user_at(from) };
         let turn = Box::pin(self.logins.turn(&source, credentials.user().unwrap_or_default()));
         let _turn =
             timeout(budgets::WAIT_MAX, turn).await.map_err(|_| Error::busy("too many logins are waiting"))?;
@@ -215,7 +236,7 @@ impl Callers {
         client: ClientConfig,
     ) -> Result<(Caller, Option<ClientError>)> {
         let config = AdminConfig {
-            client: crate::records::limited(client, self.memory),
+            client: limited(client, self.memory),
             default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64,
         };
         // Use the known brokers only if the bootstrap servers fail. The health check reports every address that a
@@ -251,6 +272,14 @@ impl Callers {
             return Ok((caller, error));
         }
     }
+}
+
+/// Lowers the limits of a caller's clients for what they fetch and decode.
+fn limited(mut client: ClientConfig, memory: Memory) -> ClientConfig {
+    let decoded_max = memory.limit(DECODED_BYTES_MAX);
+    client.headwater_decoded_bytes_max = client.headwater_decoded_bytes_max.min(decoded_max);
+    client.headwater_receive_bytes_max = client.headwater_receive_bytes_max.min(decoded_max + (1 << 20));
+    client
 }
 
 /// Removes idle callers until there are none.
@@ -333,6 +362,37 @@ impl Caller {
         }
     }
 }
+
+/// The producer of a caller. It is replaced when one of its topics changes, because a producer would notice the change
+/// only at its next metadata refresh.
+#[derive(Default)]
+pub(crate) struct Writer {
+    pub(crate) topics: HashMap<String, Target>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) producer: Producer,
+    pub(crate) handle: TopicHandle,
+    pub(crate) id: Uuid,
+    pub(crate) partitions: i32,
+    pub(crate) found_at: Instant,
+}
+
+impl Writer {
+    /// Stops using the producer if it knows `topic`. Running requests keep it until they end.
+    pub(crate) fn forget(&mut self, topic: &str) {
+        if self.topics.contains_key(topic) {
+            self.topics.clear();
+        }
+    }
+}
+
+/// The timestamp of the first record at or after an offset, by topic id and position. A group that has stopped thus
+/// causes no further reads.
+pub(crate) type Timestamps = HashMap<(Uuid, Position), i64>;
+/// A partition and an offset in it.
+pub(crate) type Position = (TopicPartition, i64);
 
 /// Returns the first offset and the high watermark of those `partitions` whose leader answers.
 pub(crate) async fn log_ranges(

@@ -3,10 +3,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::io;
-use std::net::IpAddr;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -22,9 +21,9 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
+use crate::request::Peer;
 use crate::{App, STOP_WAIT, routes};
 
 const CONNECTIONS_MAX: usize = 1024;
@@ -38,27 +37,6 @@ const IDLE_MAX: Duration = Duration::from_secs(75);
 const STALL_MAX: Duration = Duration::from_secs(30);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The client of one connection.
-pub(crate) struct Peer {
-    pub(crate) app: Arc<App>,
-    pub(crate) address: IpAddr,
-    /// The user that its certificate names.
-    pub(crate) certificate_user: OnceLock<String>,
-    /// Whether it has passed the login.
-    pub(crate) is_accepted: AtomicBool,
-    /// The user of its last request; at first its address.
-    pub(crate) user: Mutex<Arc<str>>,
-    /// Whether a request runs, or the last response was a stream.
-    pub(crate) is_busy: AtomicBool,
-    evicted: CancellationToken,
-}
-
-impl Peer {
-    pub(crate) fn user(&self) -> Arc<str> {
-        Arc::clone(&self.user.lock())
-    }
-}
 
 /// Serves `listener` until the server stops.
 pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate: Option<Certificate>) {

@@ -3,7 +3,7 @@
 //! The lag in seconds is the age of the first record that a group has not read. It is read from that record, not
 //! estimated. Transaction markers and aborted records do not count: many consumers never commit past the last ones.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,7 +13,7 @@ use headwater_client::{ClusterMetadata, FetchedPartition, IsolationLevel};
 use headwater_record::{TopicPartition, Uuid};
 use tokio::time::timeout;
 
-use crate::callers::LogRanges;
+use crate::callers::{LogRanges, Position};
 use crate::error::{Result, Warnings};
 use crate::login::Call;
 use crate::records::decode;
@@ -29,11 +29,6 @@ const ROW_BYTES: usize = 200;
 const TIMESTAMPS_MAX: usize = 100_000;
 /// Only one batch of each partition is needed, but its size is unknown. The first fetch asks for few bytes.
 const FETCH_BYTES: std::ops::Range<i32> = 4 << 10..1 << 20;
-
-/// The timestamp of the first record at or after an offset, by topic id and position. A group that has stopped thus
-/// causes no further reads.
-pub(crate) type Timestamps = HashMap<(Uuid, Position), i64>;
-type Position = (TopicPartition, i64);
 
 /// Returns the groups that `nodes` coordinate, sorted.
 pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnings) -> Vec<GroupLag> {

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::budgets::{self, Lease};
-use crate::callers::{Caller, Callers, Credentials};
+use crate::callers::{Caller, Callers, Credentials, user_of};
 use crate::error::{Error, Result};
 use crate::request::{header, peer};
 use crate::{App, Login};
@@ -197,7 +197,7 @@ impl FromRequestParts<()> for Call {
         let credentials = peer.app.credentials(&parts.headers)?;
         let caller = peer.app.callers()?.get(credentials, peer.address).await?;
         peer.is_accepted.store(true, Ordering::Relaxed);
-        let user = budgets::user_of(&caller.credentials, peer.address);
+        let user = user_of(&caller.credentials, peer.address);
         *peer.user.lock() = Arc::clone(&user);
         let call = Self { app: Arc::clone(&peer.app), user, address: peer.address, caller };
         call.room().await?;

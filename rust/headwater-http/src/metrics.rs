@@ -21,11 +21,10 @@ use headwater_record::TopicPartition;
 
 use crate::budgets;
 use crate::callers::{Credentials, address, log_ranges};
-use crate::connection::Peer;
 use crate::error::{Error, Result, Warnings};
 use crate::lag;
 use crate::login::Call;
-use crate::request::{header, peer};
+use crate::request::{Peer, header, peer};
 use crate::{Login, Node};
 
 /// When Prometheus gives up by default. It sends the actual value in a header.

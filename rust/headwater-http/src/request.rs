@@ -1,22 +1,48 @@
-//! Reads the headers and the body of a request.
+//! Reads the peer, the headers and the body of a request.
 
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::{FromRequest, Request};
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use futures_util::StreamExt;
+use headwater_env::sync::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
+use tokio_util::sync::CancellationToken;
 
+use crate::App;
 use crate::budgets::{FREE_BYTES, Lease};
-use crate::connection::Peer;
 use crate::error::{Error, Result};
 
 pub(crate) const RECORDS_BODY_BYTES_MAX: usize = 8 << 20;
 pub(crate) const OTHER_BODY_BYTES_MAX: usize = 2 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The client of one connection.
+pub(crate) struct Peer {
+    pub(crate) app: Arc<App>,
+    pub(crate) address: IpAddr,
+    /// The user that its certificate names.
+    pub(crate) certificate_user: OnceLock<String>,
+    /// Whether it has passed the login.
+    pub(crate) is_accepted: AtomicBool,
+    /// The user of its last request; at first its address.
+    pub(crate) user: Mutex<Arc<str>>,
+    /// Whether a request runs, or the last response was a stream.
+    pub(crate) is_busy: AtomicBool,
+    /// Cancelled to close the connection, if too many are open.
+    pub(crate) evicted: CancellationToken,
+}
+
+impl Peer {
+    pub(crate) fn user(&self) -> Arc<str> {
+        Arc::clone(&self.user.lock())
+    }
+}
 
 pub(crate) fn peer(extensions: &Extensions) -> &Arc<Peer> {
     extensions.get().expect("`routes::respond` adds the peer")

@@ -16,10 +16,10 @@ use hyper_util::service::TowerToHyperService;
 
 use crate::admin::{access, cluster, configs, groups, topics};
 use crate::budgets;
-use crate::connection::Peer;
 use crate::error::{Error, Result};
 use crate::login::TOKEN_HEADER;
 use crate::records::{download, page, produce, tail};
+use crate::request::Peer;
 use crate::{Login, audit, console, login, metrics, origin, proxy_v2, registry};
 
 /// The headers of every response that does not set them. A browser neither runs nor embeds such a response.

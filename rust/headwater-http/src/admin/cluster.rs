@@ -14,10 +14,9 @@ use serde_json::{Value, json};
 
 use super::{Answer, partition_list};
 use crate::Login;
-use crate::connection::Peer;
 use crate::error::{Error, Result, Warnings};
 use crate::login::AdminCall;
-use crate::request::read_duration;
+use crate::request::{Peer, read_duration};
 
 const OBSERVE_DEFAULT: Duration = Duration::from_secs(5);
 const OBSERVE_MAX: Duration = Duration::from_secs(30);

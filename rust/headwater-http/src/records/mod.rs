@@ -18,7 +18,7 @@ use futures_util::{StreamExt, stream};
 use headwater_arrow::{BadRows, FieldFilter};
 use headwater_client::admin::Uncommitted;
 use headwater_client::json::LocatedRecord;
-use headwater_client::{ClientConfig, ConsumerConfig, FetchedPartition, IsolationLevel};
+use headwater_client::{ConsumerConfig, FetchedPartition, IsolationLevel};
 use headwater_error::{Explain, Explanation};
 use headwater_record::RecordView;
 use headwater_security::memory::Memory;
@@ -35,8 +35,6 @@ const SEARCH_CHARACTERS_MAX: usize = 1000;
 const PARTITIONS_AT_ONCE: usize = 4;
 /// The largest JSON of a record. Control characters take six bytes each, and compress to almost nothing.
 const JSON_BYTES_MAX: usize = 12 << 20;
-/// The highest `headwater.decoded.bytes.max` of the HTTP port. Any producer chooses what its readers decode.
-const DECODED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -202,7 +200,8 @@ impl io::Write for Limited {
     }
 }
 
-/// Decodes records on a blocking thread. Few run at a time, because one batch can expand to [`DECODED_BYTES_MAX`].
+/// Decodes records on a blocking thread. Few run at a time, because one batch can expand to
+/// [`DECODED_BYTES_MAX`](crate::callers::DECODED_BYTES_MAX).
 pub(crate) async fn decode<T: Send + 'static>(
     app: &App,
     user: &str,
@@ -222,12 +221,4 @@ fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> Consumer
         ..ConsumerConfig::from_pairs(headwater_arrow::sources::SCAN_SETTINGS)
             .expect("the settings of scans are valid")
     }
-}
-
-/// Lowers the limits of a caller's clients for what they fetch and decode.
-pub(crate) fn limited(mut client: ClientConfig, memory: Memory) -> ClientConfig {
-    let decoded_max = memory.limit(DECODED_BYTES_MAX);
-    client.headwater_decoded_bytes_max = client.headwater_decoded_bytes_max.min(decoded_max);
-    client.headwater_receive_bytes_max = client.headwater_receive_bytes_max.min(decoded_max + (1 << 20));
-    client
 }

@@ -1,6 +1,6 @@
 //! Writes records. The requests of one caller share an idempotent producer, and so its batches and flushes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -15,14 +15,12 @@ use headwater_client::{
     ClientError, ErrorCode, ProduceError, ProduceRecord, Producer, ProducerConfig, RecordHeader, TopicHandle,
 };
 use headwater_error::{Explain, Explanation};
-use headwater_record::Uuid;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use tokio::time::Instant;
 
 use super::encoders::encode;
-use crate::callers::CALL_TIMEOUT;
+use crate::callers::{CALL_TIMEOUT, Target};
 use crate::error::{Error, Result};
 use crate::login::Call;
 use crate::request::{Body, RECORDS_BODY_BYTES_MAX};
@@ -133,31 +131,6 @@ impl Written {
             Outcome { error_code: Some(error.error_code), error: Some(error.code), ..Outcome::default() };
         self.error.get_or_insert(error);
         outcome
-    }
-}
-
-/// The producer of a caller. It is replaced when one of its topics changes, because a producer would notice the change
-/// only at its next metadata refresh.
-#[derive(Default)]
-pub(crate) struct Writer {
-    topics: HashMap<String, Target>,
-}
-
-#[derive(Clone)]
-struct Target {
-    producer: Producer,
-    handle: TopicHandle,
-    id: Uuid,
-    partitions: i32,
-    found_at: Instant,
-}
-
-impl Writer {
-    /// Stops using the producer if it knows `topic`. Running requests keep it until they end.
-    pub(crate) fn forget(&mut self, topic: &str) {
-        if self.topics.contains_key(topic) {
-            self.topics.clear();
-        }
     }
 }
 
