@@ -3,16 +3,19 @@
 //! It is a concrete type, so the code that uses it is compiled once, for the product and for all tests. There are no
 //! timers, because `tokio::time` already follows the paused clock of a simulation.
 
+mod clock;
+
 use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, panic, process, thread};
 
+use clock::SharedEstimate;
+pub use clock::{CLOCK_TOLERANCE_MS, ClockEstimate, TimeRange};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 
-use crate::clock::SharedEstimate;
 use crate::disk::Disk;
 use crate::real::RealEnv;
 use crate::task::TaskHandle;

@@ -19,13 +19,13 @@
 //! Deliberately absent: anything about logs, messages or brokers.
 
 pub mod ambient;
-mod clock;
 #[cfg(feature = "sim")]
 pub mod conformance;
 pub mod crashsafe;
 pub mod descriptors;
 mod disk;
 mod env;
+mod io_error;
 mod latencies;
 pub mod net;
 pub mod real;
@@ -35,12 +35,12 @@ pub mod sync;
 mod task;
 pub mod time;
 
-pub use clock::{CLOCK_TOLERANCE_MS, ClockEstimate, TimeRange};
 pub use disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,
-    OpenMode, is_full, is_out_of_descriptors,
+    OpenMode,
 };
-pub use env::Env;
+pub use env::{CLOCK_TOLERANCE_MS, ClockEstimate, Env, TimeRange};
+pub use io_error::{is_full, is_out_of_descriptors};
 pub use latencies::Latencies;
 pub use task::{TaskError, TaskHandle, panic_message};
 

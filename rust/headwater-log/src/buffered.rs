@@ -7,7 +7,7 @@ use std::sync::Arc;
 use headwater_env::sync::Mutex;
 use headwater_env::{DIRECT_BLOCK_BYTES, Disk, DiskFile, OpenMode};
 
-use crate::journal::AlignedBuffer;
+use crate::aligned_buffer::AlignedBuffer;
 
 /// Size of the window of [`Buffered::open`], in bytes.
 const WINDOW_BYTES: usize = 512 << 10;

@@ -6,10 +6,9 @@ use std::path::Path;
 use headwater_env::{Disk, OpenMode, crashsafe};
 
 use crate::descriptors::FileKind;
-use crate::log::parse_name;
+use crate::file_names::{file_path, parse_name};
 use crate::offset_index::OffsetEntry;
 use crate::scan::{Walk, verify_crc};
-use crate::segment::file_path;
 use crate::sparse_index::{INDEX_FILE_SIZE_MAX, IndexEntry};
 
 /// Returns the offset after the last intact batch in the folder of a partition. Takes no lock, and reads only the end

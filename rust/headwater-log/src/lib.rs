@@ -22,6 +22,7 @@
 //! Deliberately absent: requests and error codes, replication (the caller sets the high watermark), and validation of
 //! a producer's records (see `headwater-record`).
 
+mod aligned_buffer;
 mod buffered;
 mod checked_ranges;
 mod checkpoint;
@@ -31,6 +32,7 @@ mod descriptors;
 mod end_offset;
 mod epoch_cache;
 mod error;
+mod file_names;
 mod flusher;
 #[cfg(feature = "sim")]
 pub mod invariants;

@@ -20,8 +20,7 @@ use std::path::{Path, PathBuf};
 use headwater_env::Disk;
 
 use crate::descriptors::FileKind;
-use crate::log::parse_name;
-use crate::segment::{cleaned_path, file_path, snapshot_path};
+use crate::file_names::{cleaned_path, file_path, parse_name, snapshot_path};
 
 /// A new segment for the offsets `base..end`.
 #[derive(Clone, Copy, Debug)]

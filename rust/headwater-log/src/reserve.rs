@@ -17,16 +17,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::sync::Mutex;
 use headwater_env::{DiskSpace, Env, OpenMode};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use crate::error::StorageError;
-use crate::log::Log;
 
 const SPARE_FILE: &str = "headwater-spare-space";
 /// The reserve without the room for compaction.
@@ -263,20 +259,6 @@ impl Reserve {
             usage.claimed_bytes += step;
         }
         written.map_or(Ok(()), |file| file.sync())
-    }
-}
-
-impl Log {
-    /// Checks that `writer` may add this many bytes to the disk, and counts them. Call this before an append.
-    ///
-    /// # Errors
-    /// [`StorageError::StorageFull`] if the remaining space is reserved for others.
-    pub fn claim_space(&self, writer: Writer, bytes: usize) -> Result<(), StorageError> {
-        let Some(reserve) = &self.0.context.reserve else { return Ok(()) };
-        reserve.claim(writer, bytes as u64).map_err(|error| StorageError::StorageFull {
-            path: self.folder().to_owned(),
-            error: Arc::new(error),
-        })
     }
 }
 

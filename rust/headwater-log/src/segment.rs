@@ -19,6 +19,7 @@ use crate::config::LogConfig;
 use crate::context::{Context, Counters, open_failed, read_failed};
 use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
+use crate::file_names::{file_path, with_suffix};
 use crate::offset_index::OffsetEntry;
 use crate::scan::{Found, Walk, WalkError, verify_crc};
 use crate::sparse_index::{INDEX_FILE_SIZE_MAX, IndexEntry, SparseIndex};
@@ -684,25 +685,4 @@ pub(crate) struct PendingAppend {
     pub(crate) max_timestamp: i64,
     pub(crate) last_offset: i64,
     pub(crate) now_ms: i64,
-}
-
-/// Returns `<folder>/<base offset, 20 digits><suffix>`.
-pub(crate) fn file_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
-    folder.join(format!("{base_offset:020}{}", kind.suffix()))
-}
-
-/// Returns the temporary path of the compacted version of a file. The next open removes left-over ones.
-pub(crate) fn cleaned_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
-    with_suffix(file_path(folder, base_offset, kind), ".cleaned")
-}
-
-fn with_suffix(path: PathBuf, suffix: &str) -> PathBuf {
-    let mut path = path.into_os_string();
-    path.push(suffix);
-    PathBuf::from(path)
-}
-
-/// Returns `<folder>/<offset, 20 digits>.snapshot`.
-pub(crate) fn snapshot_path(folder: &Path, offset: i64) -> PathBuf {
-    folder.join(format!("{offset:020}.snapshot"))
 }

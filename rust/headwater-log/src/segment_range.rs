@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::error::Damage;
-use crate::segment::file_path;
+use crate::file_names::file_path;
 
 /// Largest offset range of one follower append, so that it always fits into the relative offsets of a segment. Only a
 /// larger jump of offsets leaves a gap between two segments.

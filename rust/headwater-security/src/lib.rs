@@ -30,21 +30,23 @@ mod sasl;
 mod server;
 mod settings;
 mod tls;
+mod token;
 
 pub use audit::{AUDIT, Actor, Audit};
 pub use authority::Authority;
 use headwater_env::Env;
 use headwater_error::Explain;
 pub use sasl::scram::ScramMechanism;
-pub use sasl::{Conversation, LoginError, Sasl, Token, TokenCallback};
+pub use sasl::{Conversation, LoginError, Sasl};
+pub use server::ListenerSettings;
 pub use server::certificates::{CertificateSet, Certificates, Chain, NodeCheck};
 pub use server::sasl::{Exchange, ServerSasl, Step};
 pub use server::scram::ScramCredential;
 pub use server::tls::{Expiry, ServerTls, ServerTlsStream};
-pub use server::{ListenerSettings, SecurityProtocol};
 use settings::Unread;
-pub use settings::{SecuritySettings, SettingsError};
+pub use settings::{SecurityProtocol, SecuritySettings, SettingsError};
 pub use tls::{Tls, TlsStream};
+pub use token::{Token, TokenCallback};
 
 /// How a client secures its connections. The default is `PLAINTEXT`.
 #[derive(Clone, Default)]

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use headwater_error::{Explain, Explanation};
 
+use crate::Tls;
 use crate::files::Content;
-use crate::sasl::TokenCallback;
-use crate::{SecurityProtocol, Tls};
+use crate::token::TokenCallback;
 
 /// Each row has the names of one setting. The code uses the first.
 const NAMES: &[&[&str]] = &[
@@ -71,6 +71,47 @@ pub struct SettingsError(pub(crate) Explanation);
 impl Explain for SettingsError {
     fn explain(&self) -> Explanation {
         self.0.clone()
+    }
+}
+
+/// What a listener requires of its connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SecurityProtocol {
+    /// Nothing.
+    Plaintext,
+    /// TLS.
+    Ssl,
+    /// A login.
+    SaslPlaintext,
+    /// TLS, then a login.
+    SaslSsl,
+}
+
+impl SecurityProtocol {
+    /// Returns the protocol with Kafka's name, in any case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        let all = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+        all.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Returns Kafka's name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    /// Returns whether connections are encrypted.
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Returns whether clients must log in.
+    pub fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 }
 

@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use headwater_record::crc32c;
 
-use super::buffer::AlignedBuffer;
+use crate::aligned_buffer::AlignedBuffer;
 use crate::log_dir::NAME_LENGTH_MAX;
 
 const CRC_BYTES: usize = 4;

@@ -15,7 +15,6 @@
 //! the log's recovery point passes it. Before a segment changes in any other way than by appending, its entries must be
 //! discarded ([`Journal::discard`]), because restoring them would undo the change.
 
-mod buffer;
 mod entry;
 mod restore;
 
@@ -24,12 +23,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-pub(crate) use buffer::AlignedBuffer;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_env::{Disk, DiskFile, OpenMode, is_full};
 use headwater_record::TopicPartition;
 pub(crate) use restore::{Restore, SegmentPatch, restore_for_reading};
 
+use crate::aligned_buffer::AlignedBuffer;
 use crate::context::{Context, Counters};
 use crate::error::StorageError;
 use crate::log::{Inner, Log, Tail};

@@ -16,11 +16,12 @@ use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
 use headwater_record::TopicPartition;
 
 use super::entry::{self, Entry, entries};
-use super::{AlignedBuffer, Journal, file_path, numbers};
+use super::{Journal, file_path, numbers};
+use crate::aligned_buffer::AlignedBuffer;
 use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
+use crate::file_names;
 use crate::log::mark_incomplete;
-use crate::segment;
 
 /// Upper bound for the size of a journal file. Larger files were not written by this program.
 const FILE_SIZE_MAX: usize = 1 << 30;
@@ -100,7 +101,7 @@ impl Restore {
         let patches = found.into_iter().filter_map(|((folder, base_offset), pieces)| {
             // Accept only partition names, to prevent path traversal.
             let partition = TopicPartition::from_folder_name(&folder).filter(|_| !folder.contains('/'))?;
-            let path = segment::file_path(&directory.join(folder), base_offset, FileKind::Log);
+            let path = file_names::file_path(&directory.join(folder), base_offset, FileKind::Log);
             Some(SegmentPatch { partition, base_offset, path, pieces })
         });
         Ok(Restore { patches: patches.collect(), damage, unrestored })

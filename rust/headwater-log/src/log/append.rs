@@ -17,6 +17,7 @@ use crate::config::LogConfig;
 use crate::descriptors::FileKind;
 use crate::error::{AppendError, StorageError};
 use crate::producer_state::Checked;
+use crate::reserve::Writer;
 use crate::segment::{PendingAppend, Segment};
 use crate::segment_range::FOLLOWER_SPAN_MAX;
 use crate::types::{Appended, Origin};
@@ -32,6 +33,18 @@ struct Summary {
 }
 
 impl Log {
+    /// Checks that `writer` may add this many bytes to the disk, and counts them. Call this before an append.
+    ///
+    /// # Errors
+    /// [`StorageError::StorageFull`] if the remaining space is reserved for others.
+    pub fn claim_space(&self, writer: Writer, bytes: usize) -> Result<(), StorageError> {
+        let Some(reserve) = &self.0.context.reserve else { return Ok(()) };
+        reserve.claim(writer, bytes as u64).map_err(|error| StorageError::StorageFull {
+            path: self.folder().to_owned(),
+            error: Arc::new(error),
+        })
+    }
+
     /// Appends a producer's or a coordinator's batches, which the caller has validated.
     ///
     /// Writes the base offset and the leader epoch into `batches`, and the timestamp if the topic uses LogAppendTime. A

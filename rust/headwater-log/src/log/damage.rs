@@ -9,9 +9,10 @@ use std::sync::Arc;
 use headwater_env::{Disk, OpenMode, is_full};
 
 use super::repair::remove_if_there;
-use super::{Inner, Log, parse_name};
+use super::{Inner, Log};
 use crate::epoch_cache::EpochCache;
 use crate::error::{Damage, StorageError};
+use crate::file_names::base_of;
 use crate::rebuild::{LogFiles, SegmentRebuild};
 use crate::segment::Segment;
 use crate::segment_range::SegmentRange;
@@ -24,11 +25,6 @@ pub(crate) const INCOMPLETE_FILE: &str = "headwater-incomplete";
 pub(crate) fn mark_incomplete(disk: &Disk, folder: &Path) -> std::io::Result<()> {
     disk.open(&folder.join(INCOMPLETE_FILE), OpenMode::Create)?;
     disk.sync_dir(folder)
-}
-
-/// Returns the base offset of the segment that a file belongs to.
-pub(crate) fn base_of(file: &Path) -> Option<i64> {
-    parse_name(file.file_name()?.to_str()?).map(|(base, _)| base)
 }
 
 impl Log {

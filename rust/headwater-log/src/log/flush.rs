@@ -23,7 +23,8 @@ use crate::context::{Counters, read_failed};
 use crate::descriptors::FileKind;
 use crate::epoch_cache;
 use crate::error::StorageError;
-use crate::segment::{Segment, snapshot_path};
+use crate::file_names::snapshot_path;
+use crate::segment::Segment;
 
 /// The periodic checkpoint writes a new producer snapshot after this many appended bytes. This limits how much of the
 /// log must be read after an unclean shutdown.

@@ -29,14 +29,13 @@ use crate::context::{Context, read_failed};
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Damage, OpenError, StorageError};
-use crate::producer_state::{Producers, is_barrier};
+use crate::file_names::{parse_name, snapshot_path};
+use crate::producer_state::{Producers, SNAPSHOT_SIZE_MAX, is_barrier};
 use crate::scan::{Walk, read_batch};
-use crate::segment::{Segment, snapshot_path};
+use crate::segment::Segment;
 use crate::segment_range::{SegmentRange, missing_segment};
 use crate::types::{Cut, RecoveryReport};
 
-/// Upper bound for the size of a snapshot: about five million producers.
-pub(crate) const SNAPSHOT_SIZE_MAX: usize = 256 << 20;
 /// How many bytes before a snapshot's offset are searched in one step for older batches of the producers.
 const RECALL_BYTES: u64 = 1 << 20;
 /// The search stops after this many steps or batches. Producers only retry their newest batches.
@@ -100,13 +99,6 @@ struct Listing {
     leftovers: Vec<String>,
     range: Option<SegmentRange>,
     is_incomplete: bool,
-}
-
-/// Splits `00000000000000000042.log` into its offset and suffix.
-pub(crate) fn parse_name(name: &str) -> Option<(i64, &str)> {
-    let (number, suffix) = name.split_at_checked(20)?;
-    let plain = number.bytes().all(|byte| byte.is_ascii_digit());
-    if plain { Some((number.parse().ok()?, suffix)) } else { None }
 }
 
 fn list(context: &Context, folder: &Path) -> Result<Listing, OpenError> {

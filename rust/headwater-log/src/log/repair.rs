@@ -17,8 +17,9 @@ use crate::config::LogIdentity;
 use crate::context::{Context, read_failed};
 use crate::descriptors::FileKind;
 use crate::error::{OpenError, StorageError};
+use crate::file_names::file_path;
 use crate::replacement::ignore_missing;
-use crate::segment::{Segment, file_path};
+use crate::segment::Segment;
 
 /// Name of the file with the topic id.
 pub(crate) const METADATA_FILE: &str = "partition.metadata";

@@ -10,8 +10,9 @@ use super::repair::{remove_if_there, remove_segment_files};
 use super::{Inner, Log};
 use crate::descriptors::FileKind;
 use crate::error::{DeleteRecordsError, StorageError};
+use crate::file_names::snapshot_path;
 use crate::pacing::HeldSegments;
-use crate::segment::{Segment, snapshot_path};
+use crate::segment::Segment;
 use crate::types::Retired;
 
 /// A full disk rolls only segments of this size, because the files of a new one also take space.

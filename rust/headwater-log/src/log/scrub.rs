@@ -9,7 +9,8 @@ use crate::config::OpenHints;
 use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
-use crate::segment::{Segment, snapshot_path};
+use crate::file_names::snapshot_path;
+use crate::segment::Segment;
 use crate::segment_range::{FOLLOWER_SPAN_MAX, missing_segment};
 use crate::verify::{Expectations, SegmentCheck, VerifyReport};
 

@@ -24,9 +24,10 @@ use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::StorageError;
+use crate::file_names::{parse_name, snapshot_path};
 use crate::producer_state::Producers;
 use crate::scan::Walk;
-use crate::segment::{Segment, snapshot_path};
+use crate::segment::Segment;
 use crate::sparse_index::{IndexEntry, SparseIndex, read_entries};
 
 /// Exists while a log is truncated. If the process is killed meanwhile, the next open syncs what was cut. Otherwise a
@@ -436,7 +437,7 @@ impl Log {
     pub(super) fn snapshots(&self) -> Result<BTreeSet<i64>, StorageError> {
         let names = self.0.context.env.disk().read_dir(&self.0.folder);
         let names = names.map_err(|error| read_failed(&self.0.folder, error))?;
-        let offset_of = |name: &str| match super::parse_name(name) {
+        let offset_of = |name: &str| match parse_name(name) {
             Some((offset, ".snapshot")) => Some(offset),
             _ => None,
         };

@@ -19,9 +19,11 @@ use headwater_record::control::{BARRIER_PRODUCER_ID, EndTransactionMarker};
 use headwater_record::{BatchHeader, NO_PRODUCER_EPOCH};
 
 use crate::error::AppendError;
-use crate::log::SNAPSHOT_SIZE_MAX;
 use crate::transaction_index::AbortedEntry;
 use crate::types::{Confirmation, Origin, ProducerView};
+
+/// Upper bound for the size of a snapshot: about five million producers.
+pub(crate) const SNAPSHOT_SIZE_MAX: usize = 256 << 20;
 
 /// A transaction that was ended by a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,9 +29,9 @@ use crate::context::{Context, read_failed};
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Damage, StorageError};
-use crate::log::{Log, base_of, parse_name};
+use crate::file_names::{base_of, file_path, parse_name};
+use crate::log::Log;
 use crate::replacement::finish_interrupted;
-use crate::segment::file_path;
 use crate::segment_range::SegmentRange;
 
 /// [`LogFiles::copy`] stops after this many bytes.

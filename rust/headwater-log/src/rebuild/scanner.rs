@@ -12,8 +12,8 @@ use crate::buffered::{Buffered, Source};
 use crate::descriptors::FileKind;
 use crate::epoch_cache::EpochCache;
 use crate::error::{Damage, is_damage};
+use crate::file_names::file_path;
 use crate::scan::{Found, Walk, WalkError, check_batch, verify_crc};
-use crate::segment::file_path;
 use crate::segment_range::FOLLOWER_SPAN_MAX;
 
 /// Bytes that are searched at once for the next intact batch.

@@ -17,8 +17,8 @@ use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::EpochCache;
 use crate::error::StorageError;
+use crate::file_names::file_path;
 use crate::log::mark_incomplete;
-use crate::segment::file_path;
 
 /// Bytes that are copied from the old file at once.
 const CHUNK_BYTES: u64 = 256 << 10;

@@ -12,10 +12,10 @@ use crate::checkpoint::read_text;
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
-use crate::log::{METADATA_FILE, SNAPSHOT_SIZE_MAX, parse_name, parse_topic_id};
-use crate::producer_state::Producers;
+use crate::file_names::{file_path, parse_name, snapshot_path};
+use crate::log::{METADATA_FILE, parse_topic_id};
+use crate::producer_state::{Producers, SNAPSHOT_SIZE_MAX};
 use crate::replacement::finish_interrupted;
-use crate::segment::{file_path, snapshot_path};
 use crate::segment_range::{SegmentRange, missing_segment};
 
 pub(super) fn verify(

@@ -17,11 +17,11 @@ use headwater_record::{BatchHeader, TopicPartition, Uuid};
 use super::{Severity, VerifyReport};
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
-use crate::log::{parse_name, read_topic_id};
+use crate::file_names::{file_path, parse_name};
+use crate::log::read_topic_id;
 use crate::log_dir::StoredOffsets;
 use crate::replacement::finish_interrupted;
 use crate::scan::{Found, Walk, WalkError};
-use crate::segment::file_path;
 
 /// Batches of one replica that are in memory at once.
 const BATCHES_AT_ONCE: usize = 1024;

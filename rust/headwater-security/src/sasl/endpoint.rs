@@ -10,10 +10,11 @@ use headwater_env::Env;
 use headwater_error::{Explain, Explanation};
 use serde_json::Value;
 
-use super::{LoginError, Token};
+use super::LoginError;
 use crate::http::{Api, Headers, Response, Url, percent_encoded};
 use crate::settings::{Given, SettingsError, Unread};
 use crate::tls::Tls;
+use crate::token::Token;
 
 /// Shorter than the default of `socket.connection.setup.timeout.ms`, so that the error names the endpoint.
 const TIMEOUT: Duration = Duration::from_secs(8);

@@ -13,7 +13,6 @@ use headwater_env::Env;
 use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
 use oauth::Tokens;
-pub use oauth::{Token, TokenCallback};
 
 use crate::settings::{SettingsError, Unread};
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use headwater_env::Env;
 
 use crate::files::Content;
-use crate::settings::{Given, SettingsError, Unread};
+use crate::settings::{Given, SecurityProtocol, SettingsError, Unread};
 use crate::{Certificates, ClientSecurity, SecuritySettings, ServerSasl, Tls};
 
 /// The settings that both ends of a connection between nodes use.
@@ -40,47 +40,6 @@ const STORE_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location
 
 /// The content of the files of [`STORE_KEYS`].
 type Stores = [Option<Arc<Content>>; 2];
-
-/// What a listener requires of its connections.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SecurityProtocol {
-    /// Nothing.
-    Plaintext,
-    /// TLS.
-    Ssl,
-    /// A login.
-    SaslPlaintext,
-    /// TLS, then a login.
-    SaslSsl,
-}
-
-impl SecurityProtocol {
-    /// Returns the protocol with Kafka's name, in any case.
-    pub fn from_name(name: &str) -> Option<Self> {
-        let all = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
-        all.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
-    }
-
-    /// Returns Kafka's name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Plaintext => "PLAINTEXT",
-            Self::Ssl => "SSL",
-            Self::SaslPlaintext => "SASL_PLAINTEXT",
-            Self::SaslSsl => "SASL_SSL",
-        }
-    }
-
-    /// Returns whether connections are encrypted.
-    pub fn has_tls(self) -> bool {
-        matches!(self, Self::Ssl | Self::SaslSsl)
-    }
-
-    /// Returns whether clients must log in.
-    pub fn has_sasl(self) -> bool {
-        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
-    }
-}
 
 /// The settings of a broker, as one listener sees them: a key with the prefix `listener.name.<listener>.` takes
 /// precedence over the key alone.

@@ -13,11 +13,12 @@ use headwater_record::BatchHeader;
 use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
+use crate::file_names::cleaned_path;
 use crate::log::Log;
 use crate::pacing::completed_pieces;
 use crate::replacement::{Replacement, ignore_missing};
 use crate::reserve::Writer;
-use crate::segment::{Indexes, Segment, cleaned_path};
+use crate::segment::{Indexes, Segment};
 use crate::transaction_index::AbortedEntry;
 
 /// Size of the write buffer in bytes.

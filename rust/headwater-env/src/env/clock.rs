@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
+use super::{Env, EnvKind};
+use crate::dispatch;
 use crate::sync::RwLock;
-use crate::{Env, dispatch, env::EnvKind};
 
 /// Two clocks agree if they differ by at most this many milliseconds.
 pub const CLOCK_TOLERANCE_MS: u64 = 30_000;

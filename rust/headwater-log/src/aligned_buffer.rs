@@ -1,4 +1,4 @@
-//! The memory in which entries are assembled for one write.
+//! Memory for direct I/O: the entries of one write to the journal, or the bytes of one read.
 
 use std::ops::{Deref, DerefMut};
 

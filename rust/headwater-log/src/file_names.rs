@@ -1,0 +1,38 @@
+//! Builds and parses the names of the files in a log's folder that begin with an offset: segments and snapshots.
+
+use std::path::{Path, PathBuf};
+
+use crate::descriptors::FileKind;
+
+/// Returns `<folder>/<base offset, 20 digits><suffix>`.
+pub(crate) fn file_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
+    folder.join(format!("{base_offset:020}{}", kind.suffix()))
+}
+
+/// Returns the temporary path of the compacted version of a file. The next open removes left-over ones.
+pub(crate) fn cleaned_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
+    with_suffix(file_path(folder, base_offset, kind), ".cleaned")
+}
+
+pub(crate) fn with_suffix(path: PathBuf, suffix: &str) -> PathBuf {
+    let mut path = path.into_os_string();
+    path.push(suffix);
+    PathBuf::from(path)
+}
+
+/// Returns `<folder>/<offset, 20 digits>.snapshot`.
+pub(crate) fn snapshot_path(folder: &Path, offset: i64) -> PathBuf {
+    folder.join(format!("{offset:020}.snapshot"))
+}
+
+/// Splits `00000000000000000042.log` into its offset and suffix.
+pub(crate) fn parse_name(name: &str) -> Option<(i64, &str)> {
+    let (number, suffix) = name.split_at_checked(20)?;
+    let plain = number.bytes().all(|byte| byte.is_ascii_digit());
+    if plain { Some((number.parse().ok()?, suffix)) } else { None }
+}
+
+/// Returns the base offset of the segment that a file belongs to.
+pub(crate) fn base_of(file: &Path) -> Option<i64> {
+    parse_name(file.file_name()?.to_str()?).map(|(base, _)| base)
+}
