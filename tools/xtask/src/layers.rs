@@ -1,5 +1,5 @@
 //! `cargo xtask layers`: checks that each crate imports only from lower layers, and that only one crate imports each
-//! heavy dependency. Also checks that the top-level modules of the broker and of the CLI form no import cycle.
+//! heavy dependency. Also checks that the top-level modules of each crate form no import cycle, except accepted ones.
 //!
 //! Development dependencies are exempt. ARCHITECTURE.md explains the layers.
 
@@ -72,11 +72,9 @@ pub fn run(root: &Path) -> Result<(), String> {
         serde_json::from_slice(&output.stdout).map_err(|e| format!("cargo metadata: {e}"))?;
     let imports = imports(&metadata);
     let mut findings: Vec<String> = imports.iter().filter_map(|(from, to)| violation(from, to)).collect();
-    for sources in ["rust/headwater-broker/src", "rust/headwater-cli/src"] {
-        findings.extend(module_cycles::check(&root.join(sources))?);
-    }
+    findings.extend(module_cycles::check(&metadata)?);
     if findings.is_empty() {
-        println!("all {} imports respect the layers, and the modules form no cycle", imports.len());
+        println!("all {} imports respect the layers, and the modules form no new cycle", imports.len());
         return Ok(());
     }
     Err(findings.join("\n"))

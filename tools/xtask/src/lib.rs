@@ -8,6 +8,7 @@ mod emit;
 pub mod features;
 pub mod layers;
 mod module_cycles;
+mod module_imports;
 pub mod schema;
 pub mod tidy;
 mod unrun_tests;

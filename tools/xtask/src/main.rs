@@ -8,7 +8,7 @@ usage: cargo xtask <command>
 
   codegen [--check]   generate the protocol messages from rust/headwater-protocol/schema
   tidy                check the text of the sources: prose, white space, file length, tests that do not run
-  layers              check that crates import only from lower layers, and the broker's modules form no cycle
+  layers              check that crates import only from lower layers, and that their modules form no new cycle
   features            check that the wheel and the tests share one build of every dependency";
 
 fn main() -> ExitCode {

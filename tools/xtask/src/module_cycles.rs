@@ -1,82 +1,140 @@
-//! Finds import cycles between the top-level modules of a crate.
+//! Finds import cycles between the top-level modules of each crate in `rust/`, and compares them with [`ACCEPTED`].
 //!
-//! An import is a path that starts with `crate::`. Comments and tests are exempt. Paths that reach the crate root with
-//! `super::` are not followed. A type that is imported from the crate root counts as an import of all modules.
+//! Cycles that share a module form one *group*: each of its modules imports all others, directly or indirectly.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-const ROOT: &str = "lib";
+use serde_json::Value;
 
-/// The modules that each module imports.
-type Imports = BTreeMap<String, BTreeSet<String>>;
+use crate::module_imports::{self, Imports};
 
-/// Returns a finding if the modules in the directory `sources` form a cycle.
-pub(crate) fn check(sources: &Path) -> Result<Option<String>, String> {
-    let mut imports = Imports::new();
-    for path in crate::tidy::files(sources)? {
-        // Git also lists deleted files.
-        let Ok(text) = std::fs::read_to_string(sources.join(&path)) else { continue };
-        add_file(&mut imports, &path.to_string_lossy(), &text);
+/// A crate, the modules of a group, and the reason for their cycles.
+type Accepted = (&'static str, &'static str, &'static str);
+
+/// The cycles that are intended. Each entry must name exactly the modules of one group.
+const ACCEPTED: [Accepted; 6] = [
+    (
+        "headwater-copier",
+        "copy promotion",
+        "a clone ends with a promotion, and a planned promotion first copies the rest",
+    ),
+    (
+        "headwater-env",
+        "crashsafe disk env net real sim",
+        "`Env`, `Disk` and the sockets call the real or the simulated implementation, which use their types",
+    ),
+    (
+        "headwater-log",
+        "context flusher journal log log_dir pacing rebuild segment verify",
+        "a directory flushes, checks and repairs its logs, which reach its flusher and checkpoints through `Context`",
+    ),
+    (
+        "headwater-protocol",
+        "message messages reader writer",
+        "the traits name the generated `ApiKey`, and `Reader` and `Writer` call them for nested structures",
+    ),
+    (
+        "headwater-python",
+        "broker call consumer convert dropped errors hints producer runtime tables wait",
+        "the classes take each other as arguments, and the hint of any error can name a failed embedded broker",
+    ),
+    (
+        "headwater-security",
+        "keys settings tls",
+        "`Tls` is loaded from the settings, and the settings of a node's own clients hold a loaded `Tls`",
+    ),
+];
+
+const THIS_FILE: &str = "tools/xtask/src/module_cycles.rs";
+
+/// Returns the findings for the crates that `cargo metadata` reports.
+pub(crate) fn check(metadata: &Value) -> Result<Vec<String>, String> {
+    let mut crates = Vec::new();
+    for (name, root) in crate_roots(metadata) {
+        crates.push((name, module_imports::read(root, &|path| std::fs::read_to_string(path).ok())?));
     }
-    Ok(find_cycle(&imports).map(|cycle| {
-        format!("{}: import cycle {cycle}; move the shared code to a lower module", sources.display())
-    }))
+    Ok(findings(&crates, &ACCEPTED))
 }
 
-fn add_file(imports: &mut Imports, path: &str, text: &str) {
-    if path.ends_with("tests.rs") || path.contains("tests/") {
-        return;
-    }
-    let module = first_name(path);
-    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
-    let code: String = code.lines().filter_map(|line| line.split("//").next()).collect();
-    let names = code.split("crate::").skip(1).flat_map(first_names);
-    let imported = names.map(|name| if name.starts_with(char::is_uppercase) { ROOT } else { name });
-    let imported = imported.filter(|name| *name != module);
-    if module != ROOT {
-        imports.entry(ROOT.to_owned()).or_default().insert(module.to_owned());
-    }
-    imports.entry(module.to_owned()).or_default().extend(imported.map(str::to_owned));
-}
-
-fn first_name(text: &str) -> &str {
-    text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
-}
-
-/// Returns the first name of a path, or of each path in a group such as `{a, b::{C, D}}`.
-fn first_names(path: &str) -> Vec<&str> {
-    let Some(group) = path.strip_prefix('{') else { return vec![first_name(path)] };
-    let (mut names, mut depth) = (vec![first_name(group)], 0);
-    for (index, character) in group.char_indices() {
-        match character {
-            '{' => depth += 1,
-            '}' if depth == 0 => break,
-            '}' => depth -= 1,
-            ',' if depth == 0 => names.push(first_name(&group[index + 1..])),
-            _ => {}
+/// Returns the package name and the root file of each library and program in `rust/`.
+fn crate_roots(metadata: &Value) -> Vec<(&str, &Path)> {
+    let folder = Path::new(metadata["workspace_root"].as_str().unwrap_or_default()).join("rust");
+    let mut roots = Vec::new();
+    for package in metadata["packages"].as_array().into_iter().flatten() {
+        for target in package["targets"].as_array().into_iter().flatten() {
+            if !matches!(target["kind"][0].as_str(), Some("test" | "bench" | "example" | "custom-build"))
+                && let (Some(name), Some(root)) = (package["name"].as_str(), target["src_path"].as_str())
+                && Path::new(root).starts_with(&folder)
+            {
+                roots.push((name, Path::new(root)));
+            }
         }
     }
-    names
+    roots
 }
 
-/// Returns one cycle, as `a -> b -> a`.
-fn find_cycle(imports: &Imports) -> Option<String> {
-    // Remove modules that import none of the remaining ones. Every path through the rest leads into a cycle.
-    let mut left: BTreeSet<&str> = imports.keys().map(String::as_str).collect();
-    let next = |module: &str, left: &BTreeSet<&str>| {
-        imports[module].iter().map(String::as_str).find(|imported| left.contains(imported))
-    };
-    while let Some(leaf) = left.iter().copied().find(|module| next(module, &left).is_none()) {
-        left.remove(leaf);
+fn findings(crates: &[(&str, Imports)], accepted: &[Accepted]) -> Vec<String> {
+    let (mut findings, mut unused) = (Vec::new(), accepted.to_vec());
+    for (name, imports) in crates {
+        for group in groups(imports) {
+            let mut overlapping = unused.extract_if(.., |(owner, modules, _)| {
+                owner == name && modules.split(' ').any(|module| group.contains(module))
+            });
+            let listed = overlapping.next().map(|(_, modules, _)| modules.split(' ').collect());
+            let listed: BTreeSet<&str> = listed.unwrap_or_default();
+            if let Some(cycle) = group.difference(&listed).find_map(|new| shortest_cycle(imports, new)) {
+                findings.push(format!(
+                    "{name}: import cycle {cycle} (among {}); move the shared code to a lower module",
+                    Vec::from_iter(group.iter().copied()).join(", ")
+                ));
+            }
+            findings.extend(listed.difference(&group).map(|module| {
+                format!(
+                    "{name}: `{module}` has left its accepted cycle; remove it from the entry in {THIS_FILE}"
+                )
+            }));
+        }
     }
-    let mut path = vec![*left.first()?];
+    findings.extend(unused.iter().map(|(name, modules, reason)| {
+        format!("{name}: the entry `{modules}` ({reason}) is no longer needed; remove it from {THIS_FILE}")
+    }));
+    findings
+}
+
+fn groups(imports: &Imports) -> BTreeSet<BTreeSet<&str>> {
+    let reached: BTreeMap<&str, _> =
+        imports.keys().map(|module| (module.as_str(), reachable(imports, module))).collect();
+    let groups = reached.iter().map(|(module, others)| {
+        others.keys().copied().filter(|other| reached[other].contains_key(module)).collect::<BTreeSet<_>>()
+    });
+    groups.filter(|group| !group.is_empty()).collect()
+}
+
+/// Returns the modules that `start` imports directly or indirectly, each with the one before it on a shortest path.
+fn reachable<'a>(imports: &'a Imports, start: &'a str) -> BTreeMap<&'a str, &'a str> {
+    let (mut previous, mut queue) = (BTreeMap::new(), VecDeque::from([start]));
+    while let Some(module) = queue.pop_front() {
+        for imported in &imports[module] {
+            previous.entry(imported.as_str()).or_insert_with(|| {
+                queue.push_back(imported.as_str());
+                module
+            });
+        }
+    }
+    previous
+}
+
+/// Returns a shortest cycle through `start`, as `a -> b -> a`.
+fn shortest_cycle(imports: &Imports, start: &str) -> Option<String> {
+    let previous = reachable(imports, start);
+    let (mut cycle, mut module) = (start.to_owned(), start);
     loop {
-        let module = next(path.last()?, &left)?;
-        if let Some(start) = path.iter().position(|visited| *visited == module) {
-            return Some(format!("{} -> {module}", path[start..].join(" -> ")));
+        module = *previous.get(module)?;
+        cycle = format!("{module} -> {cycle}");
+        if module == start {
+            return Some(cycle);
         }
-        path.push(module);
     }
 }
 
@@ -84,26 +142,56 @@ fn find_cycle(imports: &Imports) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Adds a file to a crate in which `a` imports `b`, and `b` imports `c`.
-    fn cycle_with(path: &str, text: &str) -> Option<String> {
+    const A_AND_B: [Accepted; 1] = [("one", "a b", "intended")];
+
+    /// Returns the findings for the crate `one`, without their remedies. In `edges`, `ab` means that `a` imports `b`.
+    fn problems(edges: &str, accepted: &[Accepted]) -> Vec<String> {
         let mut imports = Imports::new();
-        add_file(&mut imports, "a.rs", "use crate::b::B;");
-        add_file(&mut imports, "b/mod.rs", "use crate::c;");
-        add_file(&mut imports, path, text);
-        find_cycle(&imports)
+        for (from, to) in edges.split(' ').map(|edge| edge.split_at(1)) {
+            imports.entry(from.to_owned()).or_default().insert(to.to_owned());
+            imports.entry(to.to_owned()).or_default();
+        }
+        let findings = findings(&[("one", imports)], accepted);
+        findings.iter().map(|finding| finding.split_once(';').unwrap().0.to_owned()).collect()
     }
 
     #[test]
-    fn finds_cycles() {
-        assert_eq!(cycle_with("c/inner.rs", "fn f() { crate::a::f() }").unwrap(), "a -> b -> c -> a");
-        assert_eq!(cycle_with("c.rs", "use crate::{\n    d::{D, a},\n    b,\n};").unwrap(), "b -> c -> b");
-        assert_eq!(cycle_with("c.rs", "use crate::A;").unwrap(), "a -> b -> c -> lib -> a");
+    fn allows_imports_without_a_cycle_and_accepted_cycles() {
+        assert_eq!(problems("ab ac bc", &[]), [""; 0]);
+        assert_eq!(problems("ab ba bc da", &A_AND_B), [""; 0]);
     }
 
     #[test]
-    fn ignores_comments_tests_and_imports_within_a_module() {
-        assert_eq!(cycle_with("c/inner.rs", "//! See [`crate::a`].\nuse crate::c::C;"), None);
-        assert_eq!(cycle_with("c.rs", "#[cfg(test)]\nmod tests {\n    use crate::a;\n}"), None);
-        assert_eq!(cycle_with("c/tests.rs", "use crate::a;"), None);
+    fn rejects_new_cycles() {
+        assert_eq!(problems("ab bc ca cd", &[]), ["one: import cycle a -> b -> c -> a (among a, b, c)"]);
+        assert_eq!(problems("ab ba bc cd dc", &A_AND_B), ["one: import cycle c -> d -> c (among c, d)"]);
+    }
+
+    #[test]
+    fn rejects_a_group_that_has_grown() {
+        assert_eq!(problems("ab ba bc cb", &A_AND_B), ["one: import cycle c -> b -> c (among a, b, c)"]);
+    }
+
+    #[test]
+    fn rejects_entries_that_accept_too_much() {
+        assert_eq!(problems("ab", &A_AND_B), ["one: the entry `a b` (intended) is no longer needed"]);
+        assert_eq!(problems("ab ba bc", &[("one", "a b c", "")]), ["one: `c` has left its accepted cycle"]);
+    }
+
+    #[test]
+    fn an_entry_only_applies_to_its_crate() {
+        assert_eq!(problems("ab ba", &[("other", "a b", "")]).len(), 2);
+    }
+
+    #[test]
+    fn checks_the_libraries_and_programs_in_rust() {
+        let metadata = serde_json::json!({"workspace_root": "/w", "packages": [
+            {"name": "new", "targets": [
+                {"kind": ["cdylib"], "src_path": "/w/rust/new/src/lib.rs"},
+                {"kind": ["bin"], "src_path": "/w/rust/new/src/main.rs"},
+                {"kind": ["test"], "src_path": "/w/rust/new/tests/it/main.rs"}]},
+            {"name": "xtask", "targets": [{"kind": ["lib"], "src_path": "/w/tools/xtask/src/lib.rs"}]}]});
+        let roots = ["/w/rust/new/src/lib.rs", "/w/rust/new/src/main.rs"];
+        assert_eq!(crate_roots(&metadata), roots.map(|root| ("new", Path::new(root))));
     }
 }

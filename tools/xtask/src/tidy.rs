@@ -92,7 +92,7 @@ pub fn run(root: &Path) -> Result<(), String> {
 }
 
 /// Returns the files below `root` that Git tracks or does not ignore, relative to it.
-pub(crate) fn files(root: &Path) -> Result<Vec<PathBuf>, String> {
+fn files(root: &Path) -> Result<Vec<PathBuf>, String> {
     let output = Command::new("git")
         .args(["ls-files", "--cached", "--others", "--exclude-standard"])
         .current_dir(root)
