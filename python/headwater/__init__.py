@@ -84,8 +84,8 @@ from headwater.errors import (
 if _typing.TYPE_CHECKING:
     from headwater._cluster.cluster import Cluster
     from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
-    from headwater._query.scan import Scan, infer_schema, scan
-    from headwater._sql.session import sql
+    from headwater._duckdb.session import sql
+    from headwater._scans.scan import Scan, infer_schema, scan
     from headwater._topic import Topic, Topics
     from headwater.copies._backup import Backup, backup, check_backup, describe_backup, restore
     from headwater.copies._clusters import Mirror, clone, cloned_broker
@@ -94,8 +94,8 @@ else:
     _LAZY = {
         "_cluster.cluster": ("Cluster",),
         "_cluster.status": ("ClusterStatus", "NodeStatus", "PartitionStatus"),
-        "_query.scan": ("Scan", "infer_schema", "scan"),
-        "_sql.session": ("sql",),
+        "_scans.scan": ("Scan", "infer_schema", "scan"),
+        "_duckdb.session": ("sql",),
         "_topic": ("Topic", "Topics"),
         "copies._backup": ("Backup", "backup", "check_backup", "describe_backup", "restore"),
         "copies._clusters": ("Mirror", "clone", "cloned_broker"),

@@ -344,6 +344,7 @@ class Producer:
         timestamp: str | None = None,
         value_format: Literal["json", "avro"] | None = None,
         schema_registry: _Registry | None = None,
+        threads: int | None = None,
     ) -> int:
         """Produces one record per row of a table and returns their number, without creating Python objects per row.
 
@@ -372,6 +373,8 @@ class Producer:
             value_format: "json" encodes strings and bytes as JSON too. "avro" writes Avro as Confluent's serializers
                 do, and registers its schema under the subject `<topic>-value`; if that fails, it raises `MisuseError`.
             schema_registry: as in `scan`.
+            threads: how many threads encode the rows, from 1 to 256; default: one for each core that the process may
+                use. The records and their order do not depend on it.
 
         JSON is encoded like Spark's `to_json`: nulls are omitted from objects but kept in lists and maps, bytes are
         base64, decimals are numbers with all their digits, NaN and infinities are strings. Dates and times are
@@ -1211,8 +1214,16 @@ class Plan:
     @property
     def inference(self) -> Inference | None:
         """What inference has seen; None if the plan infers nothing."""
-    def recognize(self, records: Sequence[Record], *, must_decode: bool) -> Recognition:
-        """Recognizes how to read these records, or those of the plan if they have no values.
+    @property
+    def value_bytes(self) -> int:
+        """The average size of the first and last records, in bytes."""
+    def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
+        """Infers the columns, and decodes these on its way. The next read of this or a derived plan gets their rows.
+
+        The names may be unknown, and their case is ignored. Without `keeps_all`, the rows take at most 256 MiB.
+        """
+    def recognize(self, records: Plan, *, must_decode: bool) -> Recognition:
+        """Recognizes how to read the first and last of these records, or those of this plan if they have no values.
 
         With `must_decode`, the result is never bytes: values without fields are then bad records.
         """
@@ -1228,8 +1239,11 @@ class Plan:
 
         The numbers in the `fixed` columns do not widen.
         """
-    def with_sample(self, inference: Inference) -> Plan:
-        """Returns a plan with the columns of this inference. A value that does not fit them is bad."""
+    def inferred_from(self, parts: Sequence[Plan], columns: Sequence[str] | None = None) -> Plan:
+        """Returns a plan whose columns fit the records of `parts`. Any other value is bad. It does not print them.
+
+        It prepares the `columns` of the last part.
+        """
     def select(self, columns: Sequence[str] | None) -> Plan:
         """Returns a plan with these columns, and the same types."""
     def narrow(self, ranges: Mapping[int, tuple[int, int]], times: tuple[int | None, int | None] = ...) -> Plan:
@@ -1316,8 +1330,19 @@ class Snapshot:
 def is_backup(cluster: ClusterOrFiles) -> bool:
     """Returns whether `cluster` is a snapshot, the URL of a bucket, or a directory with a backup. Internal."""
 
-def pinned(cluster: ClusterOrFiles) -> ClusterOrFiles:
-    """Replaces the location of a backup with its latest snapshot. Returns other targets as they are. Internal."""
+@final
+class Connections:
+    """An address whose plans share their connections, and what the cluster has told about a topic. Internal."""
+    def __new__(cls, address: str | Sequence[str]) -> Self: ...
+
+def pinned(cluster: ClusterOrFiles) -> Any:
+    """Returns what all plans of one query read: the latest snapshot of a backup, or `Connections`. Internal."""
+
+def topic_names(cluster: Any, config: Mapping[str, Any] | None, isolation_level: str | None = None) -> list[str]:
+    """Returns the sorted names of the topics that a query can read, without the internal ones. Internal."""
+
+def forget_inferences() -> None:
+    """Makes the next inference read all records again. Internal, for benchmarks and tests."""
 
 def partition_bounds(
     topic: str, cluster: ClusterOrFiles, config: Mapping[str, Any] | None
@@ -1438,7 +1463,9 @@ class TableReader:
 @final
 class TableFile:
     """A Parquet file being written. Internal, for `headwater.lake`."""
-    def __new__(cls, path: str | PathLike[str], columns: TableColumns, zstd_level: int) -> Self: ...
+    def __new__(
+        cls, path: str | PathLike[str], columns: TableColumns, zstd_level: int, threads: int | None = None
+    ) -> Self: ...
     def write(self, rows: TableRows) -> int:
         """Appends rows, and returns the estimated size of the file in bytes."""
     def end_row_group(self) -> None:

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 from headwater import _frames, _html
 from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
-from headwater._query.scan import Scan, check_topic_name, converted, recognized_scan, scan, source_of
 from headwater._runtime.clients import Clients
+from headwater._scans.scan import Scan, check_topic_name, converted, recognized_scan, scan, source_of
 from headwater._types import ClusterLike, ClusterOrFiles, PartitionOffsets, Records, Settings, TopicDescription
 from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
 
@@ -150,7 +150,7 @@ class Topic:
             OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         _library("to_polars", "polars")
-        from headwater._query.frames import data_frame
+        from headwater._scans.frames import data_frame
 
         frame: polars.DataFrame = data_frame(source_of(self.scan(**options)))
         return frame

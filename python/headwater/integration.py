@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._durations import milliseconds
 from headwater._headwater import InferredSchema, Plan, TableColumns
-from headwater._scan.names import renamings
 from headwater._schemas import is_definition, is_partial
+from headwater._sources.names import renamings
 
 if TYPE_CHECKING:
     import pyarrow as pa

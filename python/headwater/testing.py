@@ -13,8 +13,8 @@ from typing import Any
 
 from headwater._durations import Duration, real_clock, seconds
 from headwater._headwater import Admin, Consumer, Record
-from headwater._query.scan import check_topic_name
 from headwater._runtime.clients import Clients
+from headwater._scans.scan import check_topic_name
 from headwater._types import ClusterLike, Records
 from headwater.errors import BrokerError, ClosedError, MisuseError, TimedOutError
 

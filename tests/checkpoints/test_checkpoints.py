@@ -11,8 +11,9 @@ from typing import Any
 import headwater
 import pytest
 from headwater import DataLossError, DataLossWarning
-from headwater._scan import formats, sampling
-from headwater._scan.source import TopicSource
+from headwater._duckdb import excerpt, session
+from headwater._sources import formats
+from headwater._sources.source import TopicSource
 from headwater.lake._source import Feed
 from support.apache_kafka import Kafka
 from support.checkpoints import SITUATIONS, World, export, job, on_headwater, scan, sink, spark
@@ -71,9 +72,9 @@ def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: p
 
 
 @pytest.mark.filterwarnings("ignore::headwater.DataLossWarning")
-@pytest.mark.parametrize("step", [(formats, "peek"), (sampling, "_inferred"), (TopicSource, "batches")], ids=range(3))
+@pytest.mark.parametrize("step", [(formats, "recognize"), (session, "excerpt"), (TopicSource, "narrow")], ids=range(3))
 def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:
-    monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
+    monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
     expire_before(*step, target, filled, monkeypatch)
     assert headwater.sql(f'SELECT n FROM "{filled}" LIMIT 10', target).fetchall() == [(n,) for n in range(33, 43)]
 

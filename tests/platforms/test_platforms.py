@@ -67,6 +67,6 @@ def test_the_command_imports_no_exporter_sql_or_cluster() -> None:
     """A server that starts from the wheel would keep them in memory."""
     program = "import sys, headwater.__main__; print(*sys.modules); from headwater import *; headwater.copies.promote"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert {f"headwater.{name}" for name in ("lake", "copies", "_query", "_scan", "_sql", "_cluster")}.isdisjoint(
+    assert {f"headwater.{name}" for name in ("lake", "copies", "_scans", "_sources", "_duckdb", "_cluster")}.isdisjoint(
         modules
     )

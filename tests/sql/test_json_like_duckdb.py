@@ -15,7 +15,7 @@ import duckdb
 import headwater
 import pytest
 from headwater import streams
-from headwater._scan import sampling
+from headwater._duckdb import excerpt
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -67,8 +67,8 @@ def both(broker: Any, topic: str, file: Path, lines: list[str], query: str) -> t
 @pytest.mark.parametrize("seed", range(20))
 def test_generated_lines(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, seed: int) -> None:
     if seed % 2:
-        monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
-        monkeypatch.setattr(sampling, "SAMPLE_BYTES", 10_000)
+        monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
+        monkeypatch.setattr(excerpt, "ENDS_BYTES", 10_000)
     draw = Random(seed)
     fields = {name: generator(draw, 2) for name in "abcdef"}
     values = [{name: fields[name]() for name in draw.sample(list(fields), 5)} for _ in range(RECORDS)]
@@ -102,8 +102,8 @@ def paths(value: Any, prefix: str = "$") -> set[str]:
 @pytest.mark.parametrize("seed", range(20))
 def test_generated_paths(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, seed: int) -> None:
     if seed % 2:
-        monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
-        monkeypatch.setattr(sampling, "SAMPLE_BYTES", 1)
+        monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
+        monkeypatch.setattr(excerpt, "ENDS_BYTES", 1)
     draw = Random(seed)
     values = [{"a": tree(draw, 3), "b": tree(draw, 2)} for _ in range(draw.randint(2, 12))]
     # One map has JSON as its values.

@@ -26,10 +26,9 @@ import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import CorruptRecordError, MisuseError, QueryError, Topic
-from headwater._scan import formats, sampling
-from headwater._scan.source import TopicSource
-from headwater._sql import cli
-from headwater._sql.session import Session
+from headwater._duckdb import cli, excerpt, tables
+from headwater._duckdb.session import Session
+from headwater._sources.source import TopicSource
 from support.apache_kafka import Kafka
 
 pytestmark = pytest.mark.strict_warnings
@@ -72,15 +71,19 @@ def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
             counts.update(dict.fromkeys(part.columns, len(batch)))
             yield batch
 
+    def stream(part: TopicSource, *_: Any) -> Any:
+        return pa.RecordBatchReader.from_batches(pa.schema(part), map(pa.record_batch, counting(part))).__arrow_c_stream__()
+
     monkeypatch.setattr(TopicSource, "batches", counting)
+    monkeypatch.setattr(TopicSource, "stream", stream)
     return counts
 
 
 @pytest.fixture
 def _large(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes every topic count as large."""
-    monkeypatch.setattr(sampling, "SMALL_TOPIC_BYTES", 0)
-    monkeypatch.setattr(sampling, "SAMPLE_BYTES", 1000)
+    monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
+    monkeypatch.setattr(excerpt, "ENDS_BYTES", 1000)
 
 
 @pytest.mark.parametrize(
@@ -115,7 +118,7 @@ def test_only_what_a_condition_needs_is_read(
 def test_a_limit_ends_the_read(
     target: Any, ordered: str, read: Counter[str], monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
-    monkeypatch.setattr(formats, "BATCH_SIZE", 20)
+    monkeypatch.setattr(tables, "SMALL_BATCH_ROWS", 20)
     assert len(rows("SET threads = 2; FROM ordered LIMIT 10", target)) == 10
     assert read.pop("n") <= 100
     assert Topic(ordered, target).lazy().head(10).collect().height == read["n"] == 10
@@ -174,7 +177,7 @@ def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, sele
     ],
 )
 def test_the_types_of_a_sample_decide_nothing(broker: Any, topic: str, query: str, monkeypatch: Any) -> None:
-    monkeypatch.setattr(formats, "BATCH_SIZE", 5)
+    monkeypatch.setattr(tables, "SMALL_BATCH_ROWS", 5)
     send(broker, topic, [{"id": n, "price": 19.5 if n == 100 else 20} for n in range(200)])
     query = query.replace("TOPIC", f'"{topic}"')
     expected = rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})

@@ -243,7 +243,7 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
     others = {
         name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
     }
-    assert others == {"headwater._headwater.murmur2", "headwater._scan.names.DELETIONS"}
+    assert others == {"headwater._headwater.murmur2", "headwater._sources.names.DELETIONS"}
 
 
 def test_late_rows_of_test_data_get_a_note(caplog):

@@ -15,9 +15,9 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import MisuseError, Topic
-from headwater._query import state
-from headwater._scan.names import DECODED
-from headwater._scan.source import TopicSource
+from headwater._scans import state
+from headwater._sources.names import DECODED
+from headwater._sources.source import TopicSource
 
 pytestmark = pytest.mark.strict_warnings
 

@@ -17,8 +17,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
-from headwater._query.scan import source_of
-from headwater._scan.source import TopicSource
+from headwater._scans.scan import source_of
+from headwater._sources.source import TopicSource
 
 pytestmark = [pytest.mark.strict_warnings, pytest.mark.filterwarnings("error::RuntimeWarning")]
 UTC = dt.UTC

@@ -13,4 +13,4 @@ def test_rust_imports_no_query_scan_or_lake_module() -> None:
         for module in re.findall(r'"headwater\.(\w+)[\w.]*"', file.read_text(encoding="utf-8"))
     }
     assert "errors" in named
-    assert {module: named[module] for module in named.keys() & {"_query", "_scan", "_sql", "lake"}} == {}
+    assert {module: named[module] for module in named.keys() & {"_scans", "_sources", "_duckdb", "lake"}} == {}

@@ -12,7 +12,7 @@ from typing import Any
 from headwater import lake
 from headwater._durations import Duration, seconds
 from headwater._runtime.dead_letters import BadRecord
-from headwater._scan.formats import FORMAT_OPTIONS
+from headwater._sources.formats import FORMAT_OPTIONS
 from headwater._types import Position
 from headwater.connect._connector import Connector, Context, PipelineError
 from headwater.connect._runner.delivery import await_topic

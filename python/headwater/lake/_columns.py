@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headwater._headwater import Plan, TableColumns
-from headwater._scan.names import renamings
+from headwater._sources.names import renamings
 from headwater.errors import MisuseError
 from headwater.lake._table import State, listed, warn
 

@@ -20,6 +20,7 @@ from headwater._runtime.waits import waiting
 from headwater._runtime.worker import Worker
 from headwater._types import ClusterOrFiles, Position
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
+from headwater.lake._files import Encoding
 from headwater.lake._formats import Location
 from headwater.lake._progress import Progress
 from headwater.lake._retention import DAY_SECONDS
@@ -34,7 +35,7 @@ DEAD_LETTER_BYTES_MAX = 64 << 20
 # The options that an exporter shares with `scan`.
 SCAN_OPTIONS = (
     *("partitions", "isolation_level", "columns", "batch_size", "bad_rows", "envelope", "schema_registry"),
-    *("value_format", "value_schema", "key_format", "key_schema"),
+    *("value_format", "value_schema", "key_format", "key_schema", "threads"),
 )
 
 
@@ -77,6 +78,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         zstd_level: compression level, from 1 to 22.
         config: client settings, such as those for TLS and SASL.
         options: the other arguments of `scan`, such as `value_format`, `value_schema`, `columns` and `partitions`.
+            Its `threads` also encode the files.
 
     Raises:
         MisuseError: an argument is invalid, the format is ambiguous, `to` holds something else, or `value_schema`
@@ -132,8 +134,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
         feed = Feed(topic, cluster, on_data_loss, options | {"config": self._clients.for_scans})
         kept = None if retention is None else seconds("retention", retention, DAY_SECONDS)
+        encoding = Encoding(zstd_level, options.get("threads"))
         self._settings = Settings(
-            feed, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, zstd_level, kept
+            feed, to, format, catalog, partition_by, start, end, overwrite, commit_records, merge, encoding, kept
         )
 
     @property

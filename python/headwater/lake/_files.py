@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import date, timedelta
 from pathlib import Path
+from typing import NamedTuple
 
 from headwater._headwater import Migration, TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import MisuseError, StorageError
@@ -70,6 +71,13 @@ def _named_for_table(rows: TableRows, state: State) -> TableRows:
     return rows.convert(state.fields).renamed(state.columns) if state.original_columns else rows
 
 
+class Encoding(NamedTuple):
+    """How files are written. Without `threads`, all cores are used."""
+
+    zstd_level: int
+    threads: int | None = None
+
+
 @dataclass
 class _OpenFile:
     path: Path
@@ -80,14 +88,14 @@ class _OpenFile:
 class Commit:
     """The files of one commit."""
 
-    def __init__(self, table: Table, state: State, directory: Path, zstd_level: int, first_day: date) -> None:
+    def __init__(self, table: Table, state: State, directory: Path, encoding: Encoding, first_day: date) -> None:
         self.files: list[NewFile] = []
         # The number of new rows that were left out, because their day is before `first_day`.
         self.expired_rows = 0
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
         self._first_day = first_day
-        self._table, self._state, self._directory, self._zstd_level = table, state, directory, zstd_level
+        self._table, self._state, self._directory, self._encoding = table, state, directory, encoding
         self._columns = table.begin(state)
         self._open: dict[date | None, _OpenFile] = {}
 
@@ -129,7 +137,7 @@ class Commit:
             if len(self._open) >= OPEN_FILES_MAX:
                 self._finish(next(reversed(self._open)))
             path = self._directory / f"{time.time_ns() // 1000}-{uuid.uuid4().hex[:12]}"
-            self._open[day] = _OpenFile(path, TableFile(path, self._columns, self._zstd_level))
+            self._open[day] = _OpenFile(path, TableFile(path, self._columns, *self._encoding))
         return self._open[day]
 
     def _write(self, day: date | None, rows: TableRows) -> int:
@@ -145,10 +153,10 @@ class Commit:
 
 
 @contextmanager
-def committing(table: Table, state: State, zstd_level: int, first_day: date = date.min) -> Iterator[Commit]:
+def committing(table: Table, state: State, encoding: Encoding, first_day: date = date.min) -> Iterator[Commit]:
     """Commits `state` and the files that the block writes, unless it raises."""
     with scratch_directory(table.scratch) as directory:
-        commit = Commit(table, state, directory, zstd_level, first_day)
+        commit = Commit(table, state, directory, encoding, first_day)
         try:
             yield commit
             state = replace(state, has_deleted_rows=True) if commit.expired_rows else state

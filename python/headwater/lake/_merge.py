@@ -8,7 +8,7 @@ from datetime import date
 from typing import Any
 
 from headwater._runtime.waits import interruptible, watched
-from headwater.lake._files import FILE_BYTES_MAX, committing
+from headwater.lake._files import FILE_BYTES_MAX, Encoding, committing
 from headwater.lake._formats import Location, open_existing
 from headwater.lake._retention import prune
 from headwater.lake._table import CONFLICTS_MAX, ConflictError, DataFile, MissingFileError, Table, log
@@ -38,12 +38,12 @@ def merge(table: Location, *, catalog: Any = None, zstd_level: int = 1) -> int:
         with interruptible():
             opened, _ = open_existing(table, catalog)
             prune(opened)
-            return merge_files(opened, zstd_level, only_similar=False)
+            return merge_files(opened, Encoding(zstd_level), only_similar=False)
 
     return watched("merge", merge_all, log)
 
 
-def merge_files(table: Table, zstd_level: int, *, only_similar: bool) -> int:
+def merge_files(table: Table, encoding: Encoding, *, only_similar: bool) -> int:
     replaced = conflicts = 0
     while conflicts < CONFLICTS_MAX:
         table.refresh()
@@ -53,7 +53,7 @@ def merge_files(table: Table, zstd_level: int, *, only_similar: bool) -> int:
             return replaced
         table.check_no_gap()
         try:
-            with committing(table, table.state, zstd_level) as commit:
+            with committing(table, table.state, encoding) as commit:
                 while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
                     commit.rewrite(groups.pop())
             replaced += sum(len(file.replaces) for file in commit.files)

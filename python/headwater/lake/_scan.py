@@ -12,10 +12,10 @@ import pyarrow as pa
 
 from headwater._headwater import Loss, Plan, TableColumns
 from headwater._runtime.checkpoints import accept
-from headwater._scan.names import OPTIONAL_COLUMNS
-from headwater._scan.projection import ProjectedSource, Projection, selected
-from headwater._scan.pushdown import ALL, Where, intersect
-from headwater._scan.source import TopicSource
+from headwater._sources.names import OPTIONAL_COLUMNS
+from headwater._sources.projection import ProjectedSource, Projection, selected
+from headwater._sources.pushdown import ALL, Where, intersect
+from headwater._sources.source import TopicSource
 from headwater._types import Offsets
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._files import read

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._scan.names import RecordColumns
-from headwater._scan.pushdown import Where, intersect
+from headwater._sources.names import RecordColumns
+from headwater._sources.pushdown import Where, intersect
 from headwater.lake._source import overlap
 from headwater.lake._table import EPOCH
 

@@ -11,8 +11,8 @@ from typing import Any
 from headwater._headwater import Loss, Migration, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
-from headwater._scan.formats import FORMAT_OPTIONS, needs_recognition, recognize
-from headwater._scan.names import KEY_ERRORS, VALUE_ERRORS
+from headwater._sources.formats import FORMAT_OPTIONS, needs_recognition, recognize
+from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._columns import check_chosen_json
@@ -24,7 +24,7 @@ SCHEMAS = ("value_schema", "key_schema")
 CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "schema_registry")
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 # Options that may hold secrets, or that do not affect the rows.
-NOT_STORED = ("config", "batch_size")
+NOT_STORED = ("config", "batch_size", "threads")
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
 
@@ -201,6 +201,8 @@ class Feed:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
+            if not sets_bad_aside:
+                records.prepare()
             inference = records.inference.without_counts() if records.inference else state.inference
         offsets = state.offsets | _ends(records)
         if state.is_provisional:

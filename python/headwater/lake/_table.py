@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal
 
 from headwater._headwater import Inference, TableColumns
-from headwater._scan.names import DECODED, RecordColumns, record_columns
+from headwater._sources.names import DECODED, RecordColumns, record_columns
 from headwater._types import Offsets
 from headwater.errors import HeadwaterError, MisuseError, OffsetError, StorageError
 

@@ -24,7 +24,7 @@ from headwater.lake._columns import (
     warn_about_new_names,
 )
 from headwater.lake._directory import ParquetDirectory, replacing
-from headwater.lake._files import committing
+from headwater.lake._files import Encoding, committing
 from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
@@ -59,7 +59,7 @@ class Settings:
     overwrite: bool
     commit_records: int | None
     merge: bool
-    zstd_level: int
+    encoding: Encoding
     # In seconds.
     retention: float | None
 
@@ -110,7 +110,7 @@ class Transfer:
                 prune(table, settings.retention)
                 self._pruned_for = day
             if settings.merge:
-                merge_files(table, settings.zstd_level, only_similar=is_following)
+                merge_files(table, settings.encoding, only_similar=is_following)
 
     def _fill(self, table: Table, is_following: bool) -> None:
         settings = self._settings
@@ -199,7 +199,7 @@ class Transfer:
         elif changed and state.inference and records.value_schema:
             log.info("value schema: %s", records.value_schema)
         first_day = first_kept_day(self._settings.retention)
-        with committing(table, state, self._settings.zstd_level, first_day) as commit:
+        with committing(table, state, self._settings.encoding, first_day) as commit:
             for file in outdated:
                 commit.rewrite([file])
             commit.append(self._good_rows(records))

@@ -10,10 +10,10 @@ import polars as pl
 
 from headwater._durations import Duration, milliseconds
 from headwater._headwater import InferredSchema
-from headwater._query.scan import scan, source_of
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
+from headwater._scans.scan import scan, source_of
 from headwater._types import ClusterLike, Position
 from headwater.errors import MisuseError
 from headwater.streams._mistakes import warn_of_unwritten_input

@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use headwater_env::Env;
 use tokio::time::Instant;
+
+/// How often a wait checks its interrupt.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a scan was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,21 +1,17 @@
-//! Reads topics as Arrow record batches, exports retained segments to Parquet, and sends Arrow data to topics.
+//! Reads topics as Arrow record batches, writes them as files, and sends Arrow data to topics.
+//!
+//! A record moves through the modules in one direction, and each module only uses those before it:
 //!
 //! ```text
-//!  PartitionSource ── raw batches ──> Decoder ── columns ──> RecordBatch ──> Scan (RecordBatchReader) ──> export
-//!   a Log in this process                                                     └─> FFI_ArrowArrayStream
-//!   a stopped broker's directory
-//!   a backup
-//!   a consumer over the network
-//!
-//!  the bounds of a `ScanPlan` become an `Extent`: the offsets to read in each partition
-//!  with a `ValueSchema`, JSON values are decoded into typed columns: see `typed`
-//!
-//!  RecordBatchReader ── columns by role ──> send ── borrowed records ──> RecordSink (a producer)
+//!  sources ─────► formats ─────► tables ─────► scans ─────► exports
+//!  stored         JSON, Avro,    Arrow         a topic on   Parquet and
+//!  batches        Protobuf       columns       all cores    downloads
 //! ```
 //!
-//! The input is whole Kafka batches, the output is columns; nothing is allocated per record. All calls block and run on
-//! the thread that requests the next batch, so call them outside the async runtime. An [`Interrupt`] is checked between
-//! batches.
+//! `values` and `types` are the vocabulary of all of them: single values, and the types of fields. `send` is the way
+//! back, from Arrow batches to records. Scans, exports and `send` share the threads of a [`Pool`].
+//!
+//! All calls block, so make them outside the async runtime. An [`Interrupt`] is checked between batches.
 //!
 //! Deliberately absent: Python bindings (the readers fit `FFI_ArrowArrayStream` as they are) and access control for
 //! topics.
@@ -23,6 +19,7 @@
 pub mod exports;
 mod formats;
 mod interrupt;
+mod pool;
 mod scans;
 pub mod send;
 pub mod sources;
@@ -42,19 +39,23 @@ pub use formats::schemas::Schemas;
 pub use formats::text::TextDecoder;
 pub use headwater_client::checkpoint::{Loss, LossKind, OnDataLoss};
 pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted};
+pub use pool::Pool;
 pub use scans::bound::{BoundError, OffsetBound, ScanBound};
 pub use scans::error::ScanError;
 pub use scans::extent::{Extent, PartitionExtent, accept};
-pub use scans::inference::{InferError, first_record_type};
+pub use scans::inference::{InferenceScan, Keep};
+pub use scans::inference_cache::InferenceCache;
+pub use scans::kept::Kept;
+pub use scans::peek::{Peek, first_record_type};
 pub use scans::plan::ScanPlan;
 pub use scans::scan::Scan;
 pub use send::import::{ImportedStream, import_array};
-pub use sources::error::{FilePosition, SourceError};
+pub use sources::error::{FilePosition, PartitionError, SourceError};
 pub use sources::topic_state::Needs;
 pub use tables::BadRows;
 pub use tables::decoder::{BatchLimits, Decoder, Filled};
 pub use tables::error::DecodeError;
-pub use tables::inference::{Coverage, Inference, Inferred};
+pub use tables::inferred::{Coverage, Inference, Inferred};
 pub use tables::options::{FieldSource, TableOptions};
 pub use tables::poll::{RawRange, Unread, decode_fetched};
 pub use tables::projection::{BytesLayout, Column, Projection, ProjectionError};

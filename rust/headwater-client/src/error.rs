@@ -197,12 +197,13 @@ impl Explain for ClientError {
 
 impl ClientError {
     /// Creates the error for a request about `subject` that the broker rejected.
-    pub(crate) fn rejected(code: ErrorCode, subject: impl Into<String>) -> Self {
+    pub fn rejected(code: ErrorCode, subject: impl Into<String>) -> Self {
         Self::Rejected { code, subject: subject.into(), message: None }
     }
 
     /// Adds the partitions of a fetch to an error of its connection, which does not know them.
-    pub(crate) fn in_fetch_of(mut self, partitions: &mut dyn Iterator<Item = &TopicPartition>) -> Self {
+    #[must_use]
+    pub fn in_fetch_of(mut self, partitions: &mut dyn Iterator<Item = &TopicPartition>) -> Self {
         if let Self::FetchTooLarge { request, .. } = &mut self {
             let mut names = Vec::from_iter(partitions.take(NAMED_PARTITIONS_MAX).map(ToString::to_string));
             names.extend(partitions.next().map(|_| "…".to_owned()));

@@ -75,6 +75,10 @@ mod _headwater {
     #[pymodule_export]
     use super::signals::set_stop_check;
     #[pymodule_export]
+    use super::tables::connections::Connections;
+    #[pymodule_export]
+    use super::tables::engine::forget_inferences;
+    #[pymodule_export]
     use super::tables::export::{
         Migration, TableColumns, TableFile, TableReader, TableRows, exchange_paths, manifest_file,
         manifest_text,
@@ -82,7 +86,7 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};
     #[pymodule_export]
-    use super::tables::inspect::{partition_bounds, read_records, replica_end_offset};
+    use super::tables::inspect::{partition_bounds, read_records, replica_end_offset, topic_names};
     #[pymodule_export]
     use super::tables::loss::{Loss, accept_losses};
     #[pymodule_export]

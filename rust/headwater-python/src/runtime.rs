@@ -11,6 +11,7 @@
 //! forever. So the fork handler only updates two atomics and closes inherited listeners and sockets, and the old
 //! runtime is leaked. The runtime is also leaked at exit, which is safe because its workers never touch Python.
 
+use std::mem::ManuallyDrop;
 use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 
@@ -73,6 +74,38 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
 /// Returns the environment for brokers and clients of this process.
 pub(crate) fn env() -> PyResult<Env> {
     Ok(Env::real_on(runtime()?.handle().clone()))
+}
+
+/// A value that uses threads or connections. A forked child cannot use it, and does not drop it: its destructor could
+/// wait for a lock that a thread of the parent held during the fork.
+pub(crate) struct Owned<T> {
+    owner: OwnerProcess,
+    value: ManuallyDrop<T>,
+}
+
+impl<T> Owned<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self { owner: OwnerProcess::current(), value: ManuallyDrop::new(value) }
+    }
+
+    /// Returns the value, unless this is a forked child.
+    pub(crate) fn get(&self) -> Option<&T> {
+        self.owner.is_current().then_some(&self.value)
+    }
+
+    /// Returns the value, or fails like [`OwnerProcess::check`].
+    pub(crate) fn checked(&self, what: &str) -> PyResult<&T> {
+        self.owner.check(what).map(|()| &*self.value)
+    }
+}
+
+impl<T> Drop for Owned<T> {
+    fn drop(&mut self) {
+        if self.owner.is_current() {
+            // SAFETY: this is the only place that drops the value, and it is not used afterwards.
+            unsafe { ManuallyDrop::drop(&mut self.value) };
+        }
+    }
 }
 
 /// Identifies the process that created an object, to detect use after a fork.

@@ -4,39 +4,64 @@
 //! waits here until the interruption is converted to a Python error. If another library does that conversion, the
 //! interpreter raises the exception as soon as it runs Python code again.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_arrow::{Interrupt, Interruption};
 use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
+use tokio::time::Instant;
+
+use crate::runtime::env;
+
+/// The least time between two checks. Each needs the GIL, which takes 5 ms beside a busy Python thread.
+const CHECK_INTERVAL: Duration = Duration::from_millis(90);
+
+/// See [`set_stop_check`].
+pub(crate) type StopCheck = Arc<Py<PyAny>>;
 
 thread_local! {
     /// The exception that has interrupted the work of this thread.
     static RAISED: RefCell<Option<PyErr>> = const { RefCell::new(None) };
     /// See [`set_stop_check`].
-    static STOP_CHECK: RefCell<Option<Py<PyAny>>> = const { RefCell::new(None) };
+    static STOP_CHECK: RefCell<Option<StopCheck>> = const { RefCell::new(None) };
+    /// When work on this thread has last checked whether it must stop.
+    static CHECKED_AT: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Sets a function that the waits of this thread call regularly, and that ends them by raising. Other threads than the
 /// main one need this, because they get no signals.
 #[pyfunction]
 pub(crate) fn set_stop_check(check: Option<Py<PyAny>>) {
-    STOP_CHECK.replace(check);
+    STOP_CHECK.replace(check.map(Arc::new));
+}
+
+/// Returns the stop check of this thread.
+pub(crate) fn stop_check() -> Option<StopCheck> {
+    STOP_CHECK.with_borrow(Clone::clone)
+}
+
+/// Runs `work` with the stop check of another thread, if that has one.
+pub(crate) fn with_stop_check<T>(check: Option<&StopCheck>, work: impl FnOnce() -> T) -> T {
+    let Some(check) = check else { return work() };
+    let (own, result) = (STOP_CHECK.replace(Some(check.clone())), work());
+    STOP_CHECK.set(own);
+    result
 }
 
 /// Runs Python's signal handlers, and the stop check of this thread.
 pub(crate) fn check_stop(py: Python<'_>) -> PyResult<()> {
     py.check_signals()?;
-    let check = STOP_CHECK.with_borrow(|check| check.as_ref().map(|check| check.clone_ref(py)));
-    check.map_or(Ok(()), |check| check.call0(py).map(drop))
+    stop_check().map_or(Ok(()), |check| check.call0(py).map(drop))
 }
 
 /// Returns an interrupt that stops the work if [`check_stop`] raises.
 pub(crate) fn python_interrupt() -> Arc<dyn Interrupt> {
     Arc::new(|| {
         if !has_raised()
+            && is_check_due()
             && let Some(Err(raised)) = Python::try_attach(check_stop)
         {
             RAISED.set(Some(raised));
@@ -67,6 +92,15 @@ pub(crate) fn replace_library_error() {
             interruption().restore(py);
         }
     });
+}
+
+fn is_check_due() -> bool {
+    let now = env().ok().map(|env| env.now());
+    let is_due = now.zip(CHECKED_AT.get()).is_none_or(|(now, last)| now - last >= CHECK_INTERVAL);
+    if is_due {
+        CHECKED_AT.set(now);
+    }
+    is_due
 }
 
 fn has_raised() -> bool {

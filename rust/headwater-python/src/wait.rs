@@ -1,7 +1,9 @@
 //! The only place that releases the GIL: waits for futures, handles Ctrl-C and converts errors.
 
+use std::ffi::{c_int, c_void};
 use std::future::Future;
 use std::pin::{Pin, pin};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use pyo3::prelude::*;
@@ -44,4 +46,21 @@ pub(crate) fn block_on(
 /// Runs blocking work with the GIL released.
 pub(crate) fn without_gil<T: Send>(py: Python<'_>, work: impl FnOnce() -> T + Send) -> T {
     py.detach(work)
+}
+
+/// Returns false if this thread certainly does not hold the GIL. Taking it only to release it would wait for every
+/// busy Python thread.
+pub(crate) fn may_hold_gil() -> bool {
+    type Check = unsafe extern "C" fn() -> c_int;
+    // CPython exports the function, but the stable ABI does not promise that, so it is looked up at run time.
+    static CHECK: OnceLock<Option<Check>> = OnceLock::new();
+    // SAFETY: the name is a C string, and a symbol of that name has this type. `Option<Check>` is a nullable pointer.
+    let check = CHECK.get_or_init(|| unsafe {
+        std::mem::transmute::<*mut c_void, Option<Check>>(libc::dlsym(
+            libc::RTLD_DEFAULT,
+            c"PyGILState_Check".as_ptr(),
+        ))
+    });
+    // SAFETY: any thread may call it at any time.
+    check.is_none_or(|check| unsafe { check() } != 0)
 }

@@ -8,7 +8,7 @@ from typing import Any
 
 import polars as pl
 
-from headwater._scan.names import DELETIONS
+from headwater._sources.names import DELETIONS
 from headwater.errors import MisuseError
 from headwater.streams._operators.keys import read_keys
 from headwater.streams._operators.node import REASON, Node, Output, Step

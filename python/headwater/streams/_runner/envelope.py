@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import polars as pl
 
-from headwater._scan.names import DELETIONS
+from headwater._sources.names import DELETIONS
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
 from headwater.streams._runner.topics import Settings

@@ -21,11 +21,13 @@ use super::columns::TableColumns;
 use super::file::encodings;
 use crate::scans::error::ScanError;
 use crate::scans::extent::Extent;
-use crate::scans::inference::{InferError, OpenSources};
+use crate::scans::inference::InferenceScan;
+use crate::scans::kept::Kept;
 use crate::scans::plan::ScanPlan;
 use crate::scans::scan::Scan;
 use crate::send::json::Json;
-use crate::tables::inference::Inferred;
+use crate::sources::Source;
+use crate::tables::inferred::Inferred;
 use crate::tables::options::TableOptions;
 use crate::tables::projection::{Column, ProjectionError};
 use crate::tables::requested_types::cast_batch;
@@ -70,9 +72,6 @@ pub enum DownloadError {
     /// The records could not be read.
     #[error(transparent)]
     Scan(#[from] ScanError),
-    /// No schema could be inferred.
-    #[error(transparent)]
-    Infer(#[from] InferError),
     /// The columns are invalid.
     #[error(transparent)]
     Columns(#[from] ProjectionError),
@@ -94,7 +93,6 @@ impl Explain for DownloadError {
     fn explain(&self) -> Explanation {
         match self {
             Self::Scan(error) => error.explain(),
-            Self::Infer(error) => error.explain(),
             Self::Columns(error) => error.explain(),
             Self::TooLarge(what) => {
                 format!("{what} is too large for this format").with_hint("download Arrow, or fewer columns")
@@ -134,27 +132,26 @@ impl Download {
     /// [`DownloadError`].
     pub fn begin(
         mut plan: ScanPlan,
-        open: OpenSources<'_>,
+        mut source: Source,
         table: &TableOptions,
         format: FileFormat,
     ) -> Result<Self, DownloadError> {
-        let (known, mut sources) = (table.known()?, open()?);
+        let known = table.known()?;
         // A download cannot warn after it has begun, so it skips no deleted records by default.
-        let extent = Extent { skips_deleted: false, ..Extent::of(&plan, &mut sources)? };
+        let extent = Extent { skips_deleted: false, ..Extent::of(&plan, &mut *source)? };
         let mut warnings = extent.warnings();
         plan.extent = Some(Arc::new(extent));
         plan.projection = match known {
             Some(projection) => projection,
             None => {
                 let mut inferred = Inferred::default();
-                inferred.add_scan(table, &plan, sources, table.sample())?;
+                InferenceScan::new(table, &plan).run(&mut inferred, &mut *source, &mut Kept::default())?;
                 warnings.extend(table.warnings(&inferred));
-                sources = open()?;
                 table.inferred(&inferred, table.coverage())?
             }
         };
         let bytes_max = plan.limits.decompressed;
-        let scan = Scan::new(plan, sources)?;
+        let scan = Scan::new(plan, source)?;
         let schema = scan.schema();
         let writer = match format {
             FileFormat::Arrow => Writer::Arrow(Box::new(StreamWriter::try_new(Vec::new(), &schema)?)),

@@ -1,39 +1,64 @@
 //! Writes the Parquet files of a table.
 
+use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
-use arrow_schema::{DataType, Field, Schema};
+use arrow_array::{ArrayRef, RecordBatch};
+use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use headwater_env::{Disk, DiskFile, OpenMode};
-use parquet::arrow::arrow_writer::ArrowWriterOptions;
+use parquet::arrow::arrow_writer::{
+    ArrowColumnChunk, ArrowColumnWriter, ArrowRowGroupWriterFactory, ArrowWriterOptions, compute_leaves,
+};
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter, add_encoded_arrow_schema_to_metadata};
 use parquet::basic::{Compression, Encoding, LogicalType, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
+use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::{ColumnPath, SchemaDescriptor, Type, TypePtr};
 
 use super::ExportError;
 use super::columns::TableColumns;
+use crate::interrupt::Uninterrupted;
+use crate::pool::{Pool, Task, Workers};
 use crate::tables::names::VALUE_RAW;
 use crate::tables::projection::Column;
 use crate::values::encoding::is_json;
 
 pub(super) const MANIFEST_KEY: &str = "headwater.table";
 const ROW_GROUP_ROWS_MAX: usize = 1 << 20;
-const ROW_GROUP_BYTES_MAX: usize = 128 << 20;
-/// A row group also ends at this size as Arrow. Repeated values take almost no space in the file, but readers expand them.
-const ROW_GROUP_ARROW_BYTES_MAX: usize = 256 << 20;
+/// The size of a row group as Arrow: this much for each column, within these limits. Repeated values take almost no
+/// space in the file, but readers expand them.
+const ROW_GROUP_BYTES_PER_COLUMN: usize = 1 << 20;
+const ROW_GROUP_BYTES: RangeInclusive<usize> = 32 << 20..=256 << 20;
+/// The most memory for the rows of the groups that are being encoded.
+const ENCODING_BYTES_MAX: usize = 256 << 20;
+/// A smaller row group is not worth another thread.
+const SHARED_BYTES_MIN: usize = 256 << 10;
 
 /// A Parquet file being written. Its methods fail with [`ExportError::Write`].
+///
+/// The rows of a group are collected, and then each of its columns is encoded by one task of the pool.
 pub struct TableFile {
     path: PathBuf,
-    writer: ArrowWriter<AppendFile>,
-    /// The size of the batches that have rows in the open row group.
-    arrow_bytes: usize,
+    schema: SchemaRef,
+    writer: SerializedFileWriter<AppendFile>,
+    factory: ArrowRowGroupWriterFactory,
+    workers: Workers,
+    group_bytes: usize,
+    /// The open row group, and its size as Arrow.
+    open: (Vec<RecordBatch>, usize),
+    /// The tasks of each group that is not in the file yet, and its size as Arrow.
+    encoding: VecDeque<(Vec<Task<EncodedColumn>>, usize)>,
+    /// The size as Arrow of the groups in the file.
+    written_bytes: usize,
 }
+
+/// The chunks of a column and its nested ones.
+type EncodedColumn = Result<Vec<ArrowColumnChunk>, ParquetError>;
 
 impl TableFile {
     /// Creates the file, which must not exist. Field ids in the metadata of the columns are written too.
@@ -42,40 +67,102 @@ impl TableFile {
         path: &Path,
         columns: &TableColumns,
         zstd_level: i32,
+        pool: &Pool,
     ) -> Result<Self, ExportError> {
-        let properties = encodings(&columns.0, ZstdLevel::try_new(zstd_level)?)
-            .set_max_row_group_row_count(Some(ROW_GROUP_ROWS_MAX))
-            .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX));
+        let properties = encodings(&columns.0, ZstdLevel::try_new(zstd_level)?);
         let file = disk.open(path, OpenMode::CreateNew).map_err(|error| failed(path, error.into()))?;
-        let writer = writer(AppendFile { file, position: 0 }, columns, properties)?;
-        Ok(TableFile { path: path.to_owned(), writer, arrow_bytes: 0 })
+        let (writer, factory) =
+            writer(AppendFile { file, position: 0 }, columns, properties)?.into_serialized_writer()?;
+        let group_bytes = writer.schema_descr().num_columns() * ROW_GROUP_BYTES_PER_COLUMN;
+        Ok(TableFile {
+            path: path.to_owned(),
+            schema: columns.0.clone(),
+            writer,
+            factory,
+            workers: Workers::new(pool),
+            group_bytes: group_bytes.clamp(*ROW_GROUP_BYTES.start(), *ROW_GROUP_BYTES.end()),
+            open: (Vec::new(), 0),
+            encoding: VecDeque::new(),
+            written_bytes: 0,
+        })
     }
 
     /// Appends rows, and returns the estimated size of the file in bytes.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<usize, ExportError> {
-        self.writer.write(batch).map_err(|error| failed(&self.path, error))?;
-        if self.writer.in_progress_rows() <= batch.num_rows() {
-            self.arrow_bytes = 0;
-        }
         let sizes = batch.columns().iter().flat_map(|column| column.to_data().get_slice_memory_size());
-        self.arrow_bytes += sizes.sum::<usize>();
-        if self.arrow_bytes >= ROW_GROUP_ARROW_BYTES_MAX {
-            self.end_row_group()?;
+        self.open.1 += sizes.sum::<usize>();
+        self.open.0.extend((batch.num_rows() > 0).then(|| batch.clone()));
+        let rows: usize = self.open.0.iter().map(RecordBatch::num_rows).sum();
+        if self.open.1 >= self.group_bytes || rows >= ROW_GROUP_ROWS_MAX {
+            let groups_max = (ENCODING_BYTES_MAX / self.group_bytes).min(self.workers.pool.threads());
+            self.encode_open_group(groups_max).map_err(|error| failed(&self.path, error))?;
         }
-        Ok(self.writer.bytes_written() + self.writer.in_progress_size())
+        // The other rows will probably shrink like those in the file.
+        let ratio = if self.written_bytes == 0 {
+            0.25
+        } else {
+            self.writer.bytes_written() as f64 / self.written_bytes as f64
+        };
+        let unwritten = self.open.1 + self.encoding.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        Ok(self.writer.bytes_written() + (unwritten as f64 * ratio) as usize)
     }
 
-    /// Ends the row group, which frees its memory.
+    /// Ends the row group and writes it, which frees its memory.
     pub fn end_row_group(&mut self) -> Result<(), ExportError> {
-        self.writer.flush().map_err(|error| failed(&self.path, error))
+        self.encode_open_group(0).map_err(|error| failed(&self.path, error))
     }
 
     /// Writes the footer and syncs the file. Returns its size in bytes.
     pub fn finish(&mut self) -> Result<u64, ExportError> {
+        self.end_row_group()?;
         self.writer.finish().map_err(|error| failed(&self.path, error))?;
         self.writer.inner().file.sync().map_err(|error| failed(&self.path, error.into()))?;
         Ok(self.writer.inner().position)
     }
+
+    /// Starts to encode the open group, and writes the oldest groups until at most `groups_max` are left.
+    fn encode_open_group(&mut self, groups_max: usize) -> Result<(), ParquetError> {
+        let (batches, bytes) = std::mem::take(&mut self.open);
+        if !batches.is_empty() {
+            let index = self.writer.flushed_row_groups().len() + self.encoding.len();
+            let (mut writers, alone) =
+                (self.factory.create_column_writers(index)?.into_iter(), Workers::new(&Pool::default()));
+            let workers = if bytes < SHARED_BYTES_MIN { &alone } else { &self.workers };
+            let tasks = self.schema.fields().iter().enumerate().map(|(column, field)| {
+                let mut leaves = Vec::new();
+                find_json(field, &mut leaves);
+                let (field, writers) = (field.clone(), writers.by_ref().take(leaves.len()).collect());
+                let arrays = Vec::from_iter(batches.iter().map(|batch| batch.column(column).clone()));
+                workers.spawn(move || encode(&field, arrays, writers))
+            });
+            self.encoding.push_back((tasks.collect(), bytes));
+        }
+        drop(batches);
+        while self.encoding.len() > groups_max
+            && let Some((tasks, bytes)) = self.encoding.pop_front()
+        {
+            let mut group = self.writer.next_row_group()?;
+            for task in tasks {
+                let chunks =
+                    task.wait(&Uninterrupted).map_err(|reason| ParquetError::External(reason.into()))??;
+                chunks.into_iter().try_for_each(|chunk| chunk.append_to_row_group(&mut group))?;
+            }
+            group.close()?;
+            self.written_bytes += bytes;
+        }
+        Ok(())
+    }
+}
+
+/// Encodes one column of a row group. It has one writer for each Parquet column.
+fn encode(field: &Field, arrays: Vec<ArrayRef>, mut writers: Vec<ArrowColumnWriter>) -> EncodedColumn {
+    for array in arrays {
+        writers
+            .iter_mut()
+            .zip(compute_leaves(field, &array)?)
+            .try_for_each(|(writer, leaf)| writer.write(&leaf))?;
+    }
+    writers.into_iter().map(ArrowColumnWriter::close).collect()
 }
 
 /// Returns a Parquet file without rows that has `text` in its footer.
@@ -111,7 +198,7 @@ fn writer<W: Write + Send>(
 fn find_json(field: &Field, leaves: &mut Vec<bool>) {
     match field.data_type() {
         DataType::Struct(fields) => fields.iter().for_each(|field| find_json(field, leaves)),
-        DataType::List(item) | DataType::Map(item, _) => find_json(item, leaves),
+        DataType::List(item) | DataType::LargeList(item) | DataType::Map(item, _) => find_json(item, leaves),
         _ => leaves.push(is_json(field)),
     }
 }

@@ -24,9 +24,9 @@ use super::columns::TableColumns;
 use crate::formats::conversion::Constant;
 use crate::formats::lineage::{Family, Lineage, Place};
 use crate::formats::options::Part;
-use crate::tables::fields::column_of;
-use crate::tables::fields::row::RowState;
-use crate::tables::inference::Inferred;
+use crate::tables::fields;
+use crate::tables::fields::row_state::RowState;
+use crate::tables::inferred::Inferred;
 use crate::tables::names::{VALUE_ERROR, column_of_field};
 use crate::tables::projection::{Column, TOMBSTONE, TYPE};
 use crate::values::datum::Datum;
@@ -351,7 +351,7 @@ fn build<'a>(
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<ArrayRef, ExportError> {
-    let (mut column, mut state, mut has_misfit) = (column_of(field)?, RowState::unlimited(), false);
+    let (mut column, mut state, mut has_misfit) = (fields::Column::new(field)?, RowState::unlimited(), false);
     for (row, default) in defaults.enumerate() {
         if column.put(&default, &mut state).is_err() {
             column.truncate(row);

@@ -139,14 +139,19 @@ pub(crate) fn logical(schema: &avro::Schema, ty: &avro::Type) -> Option<Logical>
     fits.then_some(logical)
 }
 
+/// Decodes a value. If it is a record, the fields that are marked in `skipped` stay null.
 pub(super) fn decode<'a>(
     model: &'a Model,
     ty: &'a Type,
     bytes: &'a [u8],
+    skipped: &[bool],
     progress: &mut Progress,
 ) -> Read<Datum<'a>> {
     let mut decoder = Decoder { model, input: Input(bytes), progress };
-    let datum = decoder.value(ty, 0)?;
+    let datum = match ty {
+        Type { kind: Kind::Record(index), logical: None, .. } => decoder.record(*index, skipped, 1)?,
+        _ => decoder.value(ty, 0)?,
+    };
     if decoder.input.0.is_empty() { Ok(datum) } else { Err("bytes are left after its end") }
 }
 
@@ -212,17 +217,58 @@ impl<'a> Decoder<'a, '_> {
                 fields[index] = self.value(branches.types.get(index).ok_or(NO_BRANCH)?, depth)?;
                 Datum::Record(&branches.names, fields)
             }
-            Kind::Record(index) => {
-                let record = &self.model.records[*index];
-                self.progress.spend(record.cells, depth)?;
-                let mut fields = nulls(record.types.len());
-                for (slot, ty) in fields.iter_mut().zip(&record.types) {
-                    self.fill(slot, ty, depth)?;
-                }
-                Datum::Record(&record.names, fields)
-            }
+            Kind::Record(index) => self.record(*index, &[], depth)?,
             _ => Datum::Null,
         })
+    }
+
+    fn record(&mut self, index: usize, skipped: &[bool], depth: usize) -> Read<Datum<'a>> {
+        let record = &self.model.records[index];
+        self.progress.spend(record.cells, depth)?;
+        let mut fields = nulls(record.types.len());
+        for (at, (slot, ty)) in fields.iter_mut().zip(&record.types).enumerate() {
+            if skipped.get(at) == Some(&true) { self.skip(ty, depth)? } else { self.fill(slot, ty, depth)? }
+        }
+        Ok(Datum::Record(&record.names, fields))
+    }
+
+    /// Passes over a value, and only checks what is needed to find its end.
+    #[inline(always)]
+    fn skip(&mut self, ty: &'a Type, depth: usize) -> Read<()> {
+        match &ty.kind {
+            Kind::Int | Kind::Long | Kind::Enum(_) => self.input.varint().map(drop),
+            Kind::Text | Kind::Bytes => self.bytes().map(drop),
+            Kind::Boolean => self.input.take(1).map(drop),
+            Kind::Float => self.input.take(4).map(drop),
+            Kind::Double => self.input.take(8).map(drop),
+            other => self.skip_other(other, depth),
+        }
+    }
+
+    fn skip_other(&mut self, kind: &'a Kind, depth: usize) -> Read<()> {
+        let inner = depth + 1;
+        match kind {
+            Kind::Fixed(size) => self.input.take(*size).map(drop),
+            Kind::Optional(null, only) => match self.branch(*null)? {
+                None => Ok(()),
+                Some(0) => self.skip(only, depth),
+                Some(_) => Err(NO_BRANCH),
+            },
+            Kind::Union(null, branches) => match self.branch(*null)? {
+                None => Ok(()),
+                Some(index) => self.skip(branches.types.get(index).ok_or(NO_BRANCH)?, inner),
+            },
+            Kind::List(item) => self.blocks(inner, |this| this.skip(item, inner)).map(drop),
+            Kind::Map(pair) => {
+                self.blocks(inner, |this| this.bytes().and_then(|_| this.skip(&pair[1], inner))).map(drop)
+            }
+            Kind::Record(index) => {
+                let record = &self.model.records[*index];
+                self.progress.spend(record.cells, inner)?;
+                record.types.iter().try_for_each(|ty| self.skip(ty, inner))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Reads the index of a union's branch among those that are not null; `None` for null.

@@ -29,13 +29,17 @@ pub(super) fn members<'a, const N: usize>(
     json.end().ok().map(|()| (found, count))
 }
 
+/// Returns false if the first key shows that a value is no envelope. The format `auto` asks this for each record.
+#[inline]
+pub(super) fn may_be_envelope(bytes: &[u8]) -> bool {
+    let mut json = Json::new(bytes);
+    let first = json.open_object().map(|_| bytes[json.position()..].trim_ascii_start());
+    first.is_some_and(|first| first.starts_with(b"\"schema\"") || first.starts_with(b"\"payload\""))
+}
+
 /// Returns the schema, unless it is null, and the payload of an envelope.
 pub(super) fn split(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
-    // Saves parsing all of a plain value, which the format `auto` would do for each record.
-    let mut json = Json::new(bytes);
-    json.open_object()?;
-    let first = bytes[json.position()..].trim_ascii_start();
-    if !first.starts_with(b"\"schema\"") && !first.starts_with(b"\"payload\"") {
+    if !may_be_envelope(bytes) {
         return None;
     }
     match members(bytes, ["schema", "payload"])? {

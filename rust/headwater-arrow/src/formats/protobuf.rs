@@ -131,13 +131,15 @@ impl Field {
     }
 }
 
+/// Decodes a message. The fields that are marked in `skipped` count as absent.
 pub(super) fn decode<'a>(
     model: &'a Model,
     layout: &Layout,
     bytes: &'a [u8],
+    skipped: &[bool],
     progress: &mut Progress,
 ) -> Read<Datum<'a>> {
-    let mut decoder = Decoder { model, layout, progress };
+    let mut decoder = Decoder { model, layout, skipped, progress };
     let mut datum = Datum::Null;
     decoder.merge(&mut datum, 0, Input(bytes), 0)?;
     decoder.complete(&mut datum, &model.root, 0).map(|()| datum)
@@ -146,6 +148,8 @@ pub(super) fn decode<'a>(
 struct Decoder<'a, 'p> {
     model: &'a Model,
     layout: &'p Layout,
+    /// The fields of the outermost message to pass over.
+    skipped: &'p [bool],
     progress: &'p mut Progress,
 }
 
@@ -166,7 +170,11 @@ impl<'a> Decoder<'a, '_> {
                 Some(field) if field.number == number => Ok(guess),
                 _ => fields.binary_search_by_key(&number, |field| field.number),
             };
-            let Ok(at) = found else {
+            // A member of a `oneof` also clears the other members.
+            let is_skipped = |at: &usize| {
+                depth == 0 && self.skipped.get(*at) == Some(&true) && fields[*at].oneof.is_none()
+            };
+            let Some(at) = found.ok().filter(|at| !is_skipped(at)) else {
                 body(&mut input, wire_type)?;
                 continue;
             };

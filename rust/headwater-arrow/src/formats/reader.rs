@@ -30,12 +30,18 @@ pub(super) const FIELD_BYTES: usize = 128;
 /// How many frames a reader that skims compares with each record.
 const SKIMMED_MAX: usize = 8;
 
+/// What a fork answers if it would have to change. The calling thread then reads the record itself.
+pub(super) const FROZEN: &str = "only the calling thread asks the registry";
+
 /// Decodes the keys or the values of records.
+#[derive(Clone)]
 pub(crate) struct Reader {
     encoding: Encoding,
     registry: Option<Schemas>,
     output: Output,
     opens_connect: bool,
+    /// Whether the format accepts JSON without a schema, and neither wraps nor flattens it.
+    reads_plain_json: bool,
     /// Whether a schema that the user may not read only makes its own records bad.
     pub(super) tolerates_denials: bool,
     /// The writer of [`Encoding::definition`].
@@ -48,6 +54,10 @@ pub(crate) struct Reader {
     had_frame: Option<bool>,
     /// For a reader that skims, the frames of the latest records that it did not decode.
     skimmed: Option<Vec<Vec<u8>>>,
+    /// The number of answers from the registry so far.
+    answers: usize,
+    /// Whether this is a fork, which fails instead of asking the registry.
+    is_fork: bool,
 }
 
 /// A schema id, and the bytes that follow it.
@@ -56,8 +66,11 @@ type Compiled = Result<Arc<Writer>, String>;
 /// A decoded key or value, and its writer if it has a schema.
 type Found<'a> = (Content<'a>, Option<&'a Arc<Writer>>);
 
+/// Decodes bytes with the schema that wrote them.
+type Decode<'a, 'f> = &'f mut dyn FnMut(&'a Arc<Writer>, &'a [u8]) -> Result<Content<'a>, String>;
+
 /// Writers by frame, or by the text of a Kafka Connect schema.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Writers {
     all: Vec<(Vec<u8>, Compiled)>,
     index: HashMap<Vec<u8>, usize>,
@@ -104,8 +117,13 @@ impl Reader {
             Writer::of_schema(&given.schema, message, "the given schema".to_owned(), output).map(Arc::new)
         });
         let opens_connect = decoding.envelope.is_some() || encoding.format == Format::Auto;
+        let reads_plain_json = matches!(encoding.format, Format::Json | Format::JsonSchema | Format::Auto)
+            && given.is_none()
+            && output.part == Part::Value
+            && !output.flattens;
         let (schemas, unknown, writers) = Default::default();
         Reader {
+            reads_plain_json,
             encoding,
             registry: decoding.registry.clone(),
             output,
@@ -117,6 +135,8 @@ impl Reader {
             writers,
             had_frame: None,
             skimmed: None,
+            answers: 0,
+            is_fork: false,
         }
     }
 
@@ -125,6 +145,27 @@ impl Reader {
     pub(crate) fn skimming(decoding: &Decoding, part: Part) -> Reader {
         let reader = Reader::new(decoding, part, true);
         Reader { skimmed: reader.given.is_none().then(Vec::new), ..reader }
+    }
+
+    /// Returns a copy for another thread.
+    pub(crate) fn fork(&self) -> Reader {
+        Reader { is_fork: true, ..self.clone() }
+    }
+
+    /// Returns what changes if the reader may read a record differently from now on.
+    #[inline]
+    pub(crate) fn version(&self) -> (usize, Option<bool>) {
+        (self.answers, self.had_frame)
+    }
+
+    /// Returns whether a key or value is JSON that [`Reader::read`] would return as it is.
+    #[inline]
+    pub(crate) fn is_plain(&self, bytes: &[u8], header: Option<&[u8]>) -> bool {
+        self.reads_plain_json
+            && header.is_none()
+            && bytes.starts_with(b"{")
+            && !self.is_too_large(bytes)
+            && !(self.opens_connect && connect::may_be_envelope(bytes))
     }
 
     /// Returns whether a record has the same schema as one that was skimmed.
@@ -197,6 +238,7 @@ impl Reader {
             self.schemas.retain(|_, answer| answer.is_err());
         }
         self.schemas.insert(id, answer);
+        self.answers += 1;
         Ok(())
     }
 
@@ -204,6 +246,7 @@ impl Reader {
     #[inline]
     pub(crate) fn prepare(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<(), Explanation> {
         match (self.missing(bytes, header), &self.registry) {
+            (Some(_), Some(_)) if self.is_fork => Err(FROZEN.into()),
             (Some(id), Some(registry)) => registry.clone().wait(self.look_up(id))?,
             _ => Ok(()),
         }
@@ -215,6 +258,16 @@ impl Reader {
         bytes: &'a [u8],
         header: Option<&'a [u8]>,
     ) -> Result<Found<'a>, Explanation> {
+        self.read_with(bytes, header, &mut |writer, bytes| writer.decode(bytes))
+    }
+
+    /// Like [`Reader::read`], but `decoder` decodes the bytes of a record that has a schema.
+    pub(crate) fn read_with<'a>(
+        &'a mut self,
+        bytes: &'a [u8],
+        header: Option<&'a [u8]>,
+        decoder: Decode<'a, '_>,
+    ) -> Result<Found<'a>, Explanation> {
         if self.is_too_large(bytes) {
             return Err(TOO_LARGE.into());
         }
@@ -222,7 +275,7 @@ impl Reader {
             format!("its first bytes can be fields or the schema id {id}")
                 .with_hint("start at an earlier record, or use a registry instead of the given schema")
         })?;
-        let Some((id, rest)) = frame else { return self.read_unframed(bytes) };
+        let Some((id, rest)) = frame else { return self.read_unframed(bytes, decoder) };
         let (schema, stands_in) = match (self.schemas.get(&id), &self.encoding.definition) {
             (Some(Ok(schema)), _) => (schema, ""),
             (_, Some(given)) => (&given.schema, "the given schema in place of "),
@@ -272,7 +325,8 @@ impl Reader {
             }
             return Ok((Content::Datum { datum: Datum::Null, has_invalid: false }, Some(writer)));
         }
-        decode(writer, if header.is_some() { bytes } else { rest.0 }).inspect(|_| self.had_frame = Some(true))
+        decode(writer, if header.is_some() { bytes } else { rest.0 }, decoder)
+            .inspect(|_| self.had_frame = Some(true))
     }
 
     /// Returns whether `bytes` exceeds the limit for one key or value.
@@ -280,13 +334,17 @@ impl Reader {
         bytes.len() > self.output.limit.input()
     }
 
-    fn read_unframed<'a>(&'a mut self, mut bytes: &'a [u8]) -> Result<Found<'a>, Explanation> {
+    fn read_unframed<'a>(
+        &'a mut self,
+        mut bytes: &'a [u8],
+        decoder: Decode<'a, '_>,
+    ) -> Result<Found<'a>, Explanation> {
         let (format, output) = (self.encoding.format, self.output);
         if let Some(content) = primitive::decode(format, bytes, output) {
             return Ok((content?, None));
         }
         if let Some(given) = &self.given {
-            return decode(given, bytes).inspect(|_| self.had_frame = Some(false));
+            return decode(given, bytes, decoder).inspect(|_| self.had_frame = Some(false));
         }
         if matches!(format, Format::Avro | Format::Protobuf) {
             return Err("no schema id".with_hint(
@@ -300,6 +358,7 @@ impl Reader {
                 return decode(
                     self.writers.get(schema, output.limit, || Writer::of_connect(schema, output)),
                     payload,
+                    decoder,
                 );
             }
             Some((None, b"null")) => {
@@ -323,9 +382,13 @@ impl Reader {
 }
 
 #[inline]
-fn decode<'a>(writer: &'a Compiled, bytes: &'a [u8]) -> Result<Found<'a>, Explanation> {
+fn decode<'a>(
+    writer: &'a Compiled,
+    bytes: &'a [u8],
+    decoder: Decode<'a, '_>,
+) -> Result<Found<'a>, Explanation> {
     let writer = writer.as_ref().map_err(String::as_str)?;
-    Ok((writer.decode(bytes)?, Some(writer)))
+    Ok((decoder(writer, bytes)?, Some(writer)))
 }
 
 /// Returns whether a key or value names a schema, itself or in the `header` that [`Part::header`] names.

@@ -35,6 +35,16 @@ pub(super) fn of_connect(schema: &[u8]) -> RecordTypes {
 }
 
 impl Writer {
+    /// Returns the name of the record type. The branches of a union need no `__type`: each has its own column.
+    pub(crate) fn only_type(&self) -> Option<String> {
+        if let [Some(name)] = &self.record_types[..] { Some(format!("{name:.1000}")) } else { None }
+    }
+
+    /// Returns whether its records have no type name, like plain JSON.
+    pub(crate) fn is_untyped(&self) -> bool {
+        self.record_types.iter().all(Option::is_none)
+    }
+
     /// Returns the full name of the type of a value that this writer has decoded.
     pub(crate) fn record_type(&self, content: &Content<'_>) -> Option<&str> {
         let is_wrapped = self.output.part == Part::Key && self.output.is_row;

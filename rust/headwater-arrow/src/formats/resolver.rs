@@ -17,7 +17,7 @@ use super::conversion::Conversion;
 use super::lineage::{ExistingColumns, Lineage, Lineages, Origin};
 use super::model::Read;
 use super::options::{Decoding, Format, Part};
-use super::reader::{FIELD_BYTES, Reader};
+use super::reader::{FIELD_BYTES, FROZEN, Reader};
 use super::rows::declared_fields;
 use super::schemas::Version;
 use super::sql_types::SqlField;
@@ -37,9 +37,12 @@ pub(crate) struct Resolved {
     pub(crate) conversion: Conversion,
     /// The columns that the guard rejects, with the reasons.
     pub(crate) misfits: Vec<(String, String)>,
+    /// For each of the [`Writer::skippable_fields`], whether no column needs it.
+    pub(crate) skipped: Vec<bool>,
 }
 
 /// Resolves the writers of the keys or the values of one topic. Its calls block.
+#[derive(Clone)]
 pub(crate) struct Resolver {
     decoding: Decoding,
     output: Output,
@@ -53,7 +56,13 @@ pub(crate) struct Resolver {
     guard: Option<Guard>,
     /// The record types whose subject was read.
     looked_up: HashSet<Option<String>>,
-    resolved: Vec<Resolved>,
+    /// The fields that a decoder has columns for.
+    selected: Option<Fields>,
+    resolved: Vec<Arc<Resolved>>,
+    /// The number of writers so far.
+    added: usize,
+    /// Whether this is a fork, which fails instead of adding a writer or asking the registry.
+    is_fork: bool,
     resolved_bytes: usize,
     /// Whether these are keys in the format `auto`, and none has shown yet that they have schemas.
     may_be_numbers: bool,
@@ -83,7 +92,10 @@ impl Resolver {
             existing: ExistingColumns::default(),
             guard,
             looked_up: HashSet::new(),
+            selected: fields.cloned(),
             resolved: Vec::new(),
+            added: 0,
+            is_fork: false,
             resolved_bytes: 0,
             may_be_numbers: part == Part::Key
                 && decoding.envelope.is_none()
@@ -97,6 +109,23 @@ impl Resolver {
 
     pub(super) fn for_sink(decoding: &Decoding, topic: &Arc<str>, output: Output) -> Resolver {
         Resolver { output, ..Resolver::new(decoding, (topic, output.part), &Lineages::new(), None, None) }
+    }
+
+    /// Returns a copy for another thread.
+    pub(crate) fn fork(&self) -> Resolver {
+        Resolver { is_fork: true, ..self.clone() }
+    }
+
+    /// Continues with another topic.
+    pub(crate) fn enter(&mut self, topic: &Arc<str>, known: &Lineages) {
+        let (fields, guard) = (self.selected.as_ref(), self.guard.clone());
+        let next = Resolver::new(&self.decoding, (topic, self.output.part), known, fields, guard);
+        *self = Resolver { added: self.added, is_fork: self.is_fork, ..next };
+    }
+
+    /// Returns what changes if the resolver may treat a record differently from now on.
+    pub(crate) fn version(&self) -> (usize, bool) {
+        (self.added, self.may_be_numbers)
     }
 
     /// Returns why a prepared key is bad if it may be a `long` that only looks like a record with a schema id. Fails if
@@ -114,6 +143,9 @@ impl Resolver {
             && reader.schema(SchemaId::Number(id)).is_some()
             && let Some(registry) = &self.decoding.registry
         {
+            if self.is_fork {
+                return Err(FROZEN.into());
+            }
             self.may_be_numbers = bytes.len() == size_of::<i64>() && !registry.has_id(&self.subject, id)?;
             return Ok(self.may_be_numbers.then(may_be_number));
         }
@@ -125,13 +157,14 @@ impl Resolver {
     pub(crate) fn resolve(&mut self, writer: &Arc<Writer>) -> Result<(usize, bool), Explanation> {
         match self.find(writer) {
             Some(index) => Ok((index, false)),
+            None if self.is_fork => Err(FROZEN.into()),
             None => self.add(writer).map(|()| (self.resolved.len() - 1, true)),
         }
     }
 
     /// Returns the index of a writer that is already resolved.
     #[inline]
-    pub(super) fn find(&self, writer: &Arc<Writer>) -> Option<usize> {
+    pub(crate) fn find(&self, writer: &Arc<Writer>) -> Option<usize> {
         self.resolved.iter().rposition(|known| Arc::ptr_eq(&known.writer, writer))
     }
 
@@ -185,7 +218,7 @@ impl Resolver {
         }
         let (fields, conversion) =
             added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
-        let misfits = self
+        let misfits: Vec<_> = self
             .guard
             .iter()
             .zip(&fields)
@@ -197,8 +230,34 @@ impl Resolver {
         let field_count = fields.as_ref().map_or(0, Objects::count) + conversion.size();
         self.resolved_bytes += writer.memory_bytes + FIELD_BYTES * field_count;
         self.declare(fields.clone());
-        self.resolved.push(Resolved { writer: writer.clone(), fields, conversion, misfits });
+        let skipped = self.skipped_fields(writer, &conversion, &misfits).unwrap_or_default();
+        self.resolved.push(Arc::new(Resolved {
+            writer: writer.clone(),
+            fields,
+            conversion,
+            misfits,
+            skipped,
+        }));
+        self.added += 1;
         Ok(())
+    }
+
+    /// Returns [`Resolved::skipped`]. The value of a misfit is needed, because only one that is not null is bad.
+    fn skipped_fields(
+        &self,
+        writer: &Writer,
+        conversion: &Conversion,
+        misfits: &[(String, String)],
+    ) -> Option<Vec<bool>> {
+        let (selected, own) = (self.selected.as_ref()?, writer.skippable_fields()?);
+        let columns = match conversion {
+            Conversion::Keep => own,
+            Conversion::Record { names, .. } => names,
+            _ => return None,
+        };
+        let needed: HashSet<_> =
+            selected.iter().map(|field| field.name()).chain(misfits.iter().map(|(name, _)| name)).collect();
+        Some(columns.iter().take(own.len()).map(|column| !needed.contains(column)).collect())
     }
 
     /// Adds a writer again, under the names that the columns have in a sink's table.

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use headwater_env::sync::Mutex;
 use headwater_error::{Explain, Explanation};
@@ -11,14 +10,11 @@ use headwater_schema::Schema;
 use tokio::runtime::Handle;
 
 use super::lineage::Lineage;
-use crate::interrupt::{Interrupt, Uninterrupted};
+use crate::interrupt::{CHECK_INTERVAL, Interrupt, Uninterrupted};
 use crate::values::limit::DecodeLimit;
 
 /// The most schemas in a cache. A full cache starts again empty.
 pub(super) const CACHED_MAX: usize = 1024;
-/// How often a wait checks the interrupt.
-const WAIT_SLICE: Duration = Duration::from_millis(100);
-
 /// The most lineages in the cache.
 const LINEAGES_MAX: usize = 64;
 
@@ -81,7 +77,10 @@ impl Schemas {
     pub(super) fn wait<T>(&self, request: impl Future<Output = T>) -> Result<T, Explanation> {
         let mut request = Box::pin(request);
         loop {
-            match self.shared.runtime.block_on(async { tokio::time::timeout(WAIT_SLICE, &mut request).await })
+            match self
+                .shared
+                .runtime
+                .block_on(async { tokio::time::timeout(CHECK_INTERVAL, &mut request).await })
             {
                 Ok(answer) => return Ok(answer),
                 Err(_) => self.interrupt.check().map_err(|reason| reason.to_string())?,

@@ -215,11 +215,32 @@ impl Writer {
         self.has_identities() && !self.model.has_database_times
     }
 
+    /// Returns the names of the fields that [`Writer::decode_only`] can skip; `None` if it cannot.
+    pub(crate) fn skippable_fields(&self) -> Option<&Names> {
+        match self.model.root {
+            Type { kind: Kind::Record(index), logical: None, .. }
+                if self.has_identities() && self.names.is_none() =>
+            {
+                Some(&self.model.records[index].names)
+            }
+            _ => None,
+        }
+    }
+
     pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
+        self.decode_only(bytes, &[])
+    }
+
+    /// Decodes a record, but leaves the fields null that are marked in `skipped`.
+    pub(crate) fn decode_only<'a>(
+        &'a self,
+        bytes: &'a [u8],
+        skipped: &[bool],
+    ) -> Result<Content<'a>, String> {
         let mut progress = Progress::new(&self.model, bytes, self.output.limit);
         let datum = match &self.codec {
-            Codec::Avro => avro::decode(&self.model, &self.model.root, bytes, &mut progress),
-            Codec::Protobuf(layout) => protobuf::decode(&self.model, layout, bytes, &mut progress),
+            Codec::Avro => avro::decode(&self.model, &self.model.root, bytes, skipped, &mut progress),
+            Codec::Protobuf(layout) => protobuf::decode(&self.model, layout, bytes, skipped, &mut progress),
             Codec::Connect => connect::decode(&self.model, bytes, &mut progress),
             Codec::Json => return self.output.json(bytes, self.names.is_some()),
         };

@@ -7,8 +7,7 @@ use headwater_client::checkpoint::{Loss, NotReached, OnDataLoss};
 use headwater_error::{Explain, Explanation};
 
 use crate::interrupt::Interruption;
-use crate::sources::PartitionSource;
-use crate::sources::error::SourceError;
+use crate::sources::error::{PartitionError, SourceError};
 use crate::tables::error::DecodeError;
 use crate::types::warnings::listed;
 
@@ -51,9 +50,6 @@ pub enum ScanError {
     /// The start of the plan lies after its end.
     #[error("the start is after the end")]
     Reversed,
-    /// The error of an [`OpenSources`](crate::scans::inference::OpenSources), which its author can downcast.
-    #[error(transparent)]
-    Open(Box<dyn std::error::Error + Send + Sync>),
     /// The plan names partitions that the topic does not have.
     #[error("topic {topic} does not have the requested partitions {partitions:?}")]
     UnknownPartitions {
@@ -79,12 +75,13 @@ impl Explain for ScanError {
 }
 
 impl ScanError {
-    /// Adds the name of the partition to the error of its source.
-    pub fn source(of: &dyn PartitionSource, source: SourceError) -> ScanError {
+    /// Adds the name of the topic to the error of its source.
+    pub fn source(topic: &Arc<str>, (partition, source): PartitionError) -> ScanError {
         match source {
             SourceError::Interrupted(reason) => ScanError::Interrupted(reason),
             SourceError::Backup(error) => ScanError::Backup(error),
-            source => ScanError::Source { topic: of.topic().clone(), partition: of.partition(), source },
+            SourceError::Recreated => ScanError::Recreated { topic: topic.clone() },
+            source => ScanError::Source { topic: topic.clone(), partition, source },
         }
     }
 }

@@ -1,3 +1,302 @@
-//! Inference.
-pub use crate::sources::OpenSources;
-pub use crate::tables::inference::{InferError, first_record_type};
+//! The pass that infers the schema of a scan. It also decodes the records, so that most are parsed only once.
+//!
+//! ```text
+//!  pieces ─► pool: Screen ─┬─ unusual records ──► Inferrer, on the calling thread, in order
+//!                          └─ rows with the types so far ──► Kept ──► the scan, unless a type has widened since
+//! ```
+
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+
+use super::error::ScanError;
+use super::inference_cache::{Fingerprint, InferenceCache, Summary};
+use super::kept::Kept;
+use super::pieces::{Piece, Pieces, Step};
+use super::pipeline::{Pipeline, Worker};
+use super::plan::ScanPlan;
+use crate::sources::{Stored, TopicSource};
+use crate::tables::decoder::{BatchLimits, Decoder};
+use crate::tables::error::DecodeError;
+use crate::tables::inferred::Inferred;
+use crate::tables::inferrer::Inferrer;
+use crate::tables::options::TableOptions;
+use crate::tables::projection::Projection;
+use crate::tables::screen::Screen;
+use crate::tables::selection::{EarlyRows, Selection};
+
+/// The first fetched bytes are kept even if their rows are too, so that a small topic is never fetched twice.
+const SPARE_FETCHED_BYTES: usize = 16 << 20;
+
+/// What inference keeps for the scan that follows it. The default keeps nothing.
+#[derive(Clone, Debug, Default)]
+pub struct Keep {
+    /// Whether it decodes rows. Otherwise it only keeps batches that have come over the network.
+    pub rows: bool,
+    /// The columns that the scan will probably read, in any case (default: those of the table).
+    pub columns: Option<Vec<String>>,
+    /// The most memory for rows and batches, in bytes. The scan reads the other records again.
+    pub bytes_max: usize,
+}
+
+/// An inference from the records of a plan. Records that are deleted meanwhile are passed over.
+pub struct InferenceScan<'a> {
+    /// The formats, and the fields that the user has fixed.
+    pub table: &'a TableOptions,
+    /// The records and the threads.
+    pub plan: &'a ScanPlan,
+    /// The number of records to look at; `None` for all.
+    pub sample: Option<usize>,
+    /// What to keep for the scan.
+    pub keep: Keep,
+    /// A cache, and a text that is only equal for inferences that read the same bytes in the same way.
+    pub cache: Option<(&'a InferenceCache, &'a str)>,
+}
+
+impl<'a> InferenceScan<'a> {
+    /// Creates an inference from the sample of `table`, which keeps and remembers nothing.
+    pub fn new(table: &'a TableOptions, plan: &'a ScanPlan) -> InferenceScan<'a> {
+        InferenceScan { table, plan, sample: table.sample(), keep: Keep::default(), cache: None }
+    }
+
+    /// Adds the records to `inferred`. Takes those that are `kept` from there, and adds others to it. Blocking.
+    ///
+    /// # Errors
+    /// [`ScanError`].
+    pub fn run(
+        &self,
+        inferred: &mut Inferred,
+        source: &mut dyn TopicSource,
+        kept: &mut Kept,
+    ) -> Result<(), ScanError> {
+        let InferenceScan { table, plan, .. } = *self;
+        let extent = plan.extent_in(source)?;
+        let reads_all = self.sample.is_none() && plan.times() == (i64::MIN..=i64::MAX);
+        let cache = self.cache.filter(|_| reads_all && *inferred == Inferred::default());
+        let summary = match cache {
+            Some((cache, options)) => cache.get(options, &extent, source, &*plan.interrupt)?,
+            None => Summary::empty(&extent, false),
+        };
+        let unread = summary.partitions.iter().zip(&extent.partitions);
+        let unread =
+            Vec::from_iter(unread.map(|(known, all)| (all.partition, known.offsets.end..all.range.end)));
+        kept.begin(extent.topic_id, plan.times());
+        let pieces = Pieces::new(&extent.topic, kept.parts(extent.topic_id, &unread, None), plan);
+        let selection = self.keep.rows.then(|| Selection::new(table, self.keep.columns.as_deref())).flatten();
+        let mut pass = Pass {
+            scan: self,
+            inferrer: Inferrer::begin(inferred, table, &extent.topic, true)?,
+            selection: selection.map(Arc::new),
+            records_left: self.sample.unwrap_or(usize::MAX),
+            summary,
+            begun: 0,
+            kept,
+            has_learned: false,
+        };
+        pass.read(Pipeline::new(pieces, plan), source)?;
+        let Pass { mut inferrer, mut summary, .. } = pass;
+        // Records outside a restricted scan may show which Protobuf message the topic holds.
+        inferrer.add_subjects(plan.whole_topic().is_none())?;
+        inferrer.end();
+        if let Some((cache, options)) = cache {
+            summary
+                .partitions
+                .iter_mut()
+                .zip(&extent.partitions)
+                .for_each(|(known, all)| known.offsets.end = all.range.end);
+            cache.put(options, &extent, summary);
+        }
+        Ok(())
+    }
+}
+
+/// What a screen has found in one batch.
+struct Finding {
+    rows: usize,
+    first_tombstone: Option<usize>,
+    /// The batch and its unusual rows, if it has any.
+    unusual: Option<(RecordBatch, Vec<usize>)>,
+    early: Option<EarlyRows>,
+}
+
+/// Screens pieces.
+struct Screener {
+    decoder: Decoder,
+    screen: Screen,
+    selection: Option<Arc<Selection>>,
+}
+
+impl Screener {
+    /// Screens the next batch of the open piece.
+    fn next(&mut self) -> Result<Option<Finding>, DecodeError> {
+        let Some(batch) = self.decoder.next_rows()? else { return Ok(None) };
+        let (rows, screened) = (batch.num_rows(), self.screen.read(&batch)?);
+        let early = self.selection.clone().zip(screened.decoded).map(|(selection, (fields, columns))| {
+            let records = batch.columns()[batch.num_columns() - selection.records.len()..].to_vec();
+            EarlyRows { selection, rows, records, fields, columns }
+        });
+        let unusual = (!screened.unusual.is_empty()).then_some((batch, screened.unusual));
+        Ok(Some(Finding { rows, first_tombstone: screened.first_tombstone, unusual, early }))
+    }
+}
+
+impl Worker for Screener {
+    type Output = (Option<Fingerprint>, Vec<Finding>);
+
+    fn run(&mut self, piece: &Piece, bytes_max: usize) -> Option<Self::Output> {
+        let (raw, mut findings, mut bytes_left) =
+            (piece.open(&mut self.decoder).ok()?, Vec::new(), bytes_max);
+        while let Some(finding) = self.next().ok()? {
+            let unusual = finding.unusual.as_ref().map_or(0, |(batch, _)| batch.get_array_memory_size());
+            bytes_left =
+                bytes_left.checked_sub(unusual + finding.early.as_ref().map_or(0, EarlyRows::bytes))?;
+            findings.push(finding);
+        }
+        (!self.screen.is_outdated()).then(|| (Fingerprint::of_last(&raw, piece.offsets.end), findings))
+    }
+}
+
+/// The state of the calling thread.
+struct Pass<'a, 'b> {
+    scan: &'a InferenceScan<'a>,
+    inferrer: Inferrer<'b>,
+    /// The columns to decode, until the memory for them is used up.
+    selection: Option<Arc<Selection>>,
+    records_left: usize,
+    summary: Summary,
+    /// The number of partitions that the pass has reached.
+    begun: usize,
+    kept: &'a mut Kept,
+    /// Whether the screens are behind.
+    has_learned: bool,
+}
+
+impl Pass<'_, '_> {
+    fn read(
+        &mut self,
+        mut pipeline: Pipeline<Screener>,
+        source: &mut dyn TopicSource,
+    ) -> Result<(), ScanError> {
+        let mut own = None;
+        while self.records_left > 0
+            && let Some((step, findings)) = pipeline.next(source, &|| self.screener())?
+        {
+            let Step::Piece(piece) = step else {
+                self.summary.is_complete = false;
+                continue;
+            };
+            let version = self.inferrer.version();
+            self.begin_partitions(Some(piece.partition))?;
+            match findings.filter(|_| self.inferrer.version() == version) {
+                Some((last_batch, findings)) => {
+                    self.add_piece(&piece, last_batch, &mut findings.into_iter().map(Ok))?
+                }
+                None => {
+                    let is_current = |own: &Screener| !self.has_learned && !own.screen.is_outdated();
+                    let current = own.take().filter(is_current).unwrap_or_else(|| self.screener());
+                    let screener = own.insert(current);
+                    let last_batch =
+                        Fingerprint::of_last(&piece.open(&mut screener.decoder)?, piece.offsets.end);
+                    self.add_piece(
+                        &piece,
+                        last_batch,
+                        &mut std::iter::from_fn(|| screener.next().transpose()),
+                    )?;
+                }
+            }
+            if std::mem::take(&mut self.has_learned) {
+                own = None;
+                if self.inferrer.version() == version { pipeline.renew_workers() } else { pipeline.restart() }
+            }
+        }
+        Ok(self.begin_partitions(None)?)
+    }
+
+    fn screener(&self) -> Screener {
+        let (plan, selection) = (self.scan.plan, self.selection.clone());
+        let records = selection.iter().flat_map(|selection| selection.records.iter().cloned());
+        let rows = if selection.is_some() { plan.limits.rows } else { BatchLimits::default().rows };
+        let limits = BatchLimits { rows: rows.min(self.scan.sample.unwrap_or(rows)), ..plan.limits };
+        let decoder = Decoder::new(Projection::viewing(&self.inferrer.columns(), records), limits);
+        Screener {
+            decoder: decoder.with_times(plan.times()),
+            screen: self.inferrer.screen(selection.as_deref()),
+            selection,
+        }
+    }
+
+    /// Adds what the cache knows about the partitions up to this one, or about all.
+    fn begin_partitions(&mut self, partition: Option<i32>) -> Result<(), DecodeError> {
+        let partitions = &self.summary.partitions;
+        while partitions[..self.begun].last().is_none_or(|current| Some(current.partition) != partition)
+            && let Some(known) = partitions.get(self.begun)
+        {
+            self.begun += 1;
+            self.inferrer.count(known.records, known.has_tombstones);
+            for examples in &known.examples {
+                self.inferrer.add_rows(examples, 0..examples.num_rows())?;
+                self.has_learned = true;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_piece(
+        &mut self,
+        piece: &Piece,
+        last_batch: Option<Fingerprint>,
+        findings: &mut dyn Iterator<Item = Result<Finding, DecodeError>>,
+    ) -> Result<(), ScanError> {
+        let (bytes_max, mut rows) = (self.scan.keep.bytes_max, self.selection.as_ref().map(|_| Vec::new()));
+        let mut bytes = self.kept.fetched_bytes + self.kept.row_bytes;
+        for finding in findings {
+            self.scan.plan.interrupt.check()?;
+            let early = self.add(finding?)?;
+            bytes += early.as_ref().map_or(0, EarlyRows::bytes);
+            match (&mut rows, early.filter(|_| bytes <= bytes_max)) {
+                (Some(rows), Some(early)) => rows.push(early),
+                _ => rows = None,
+            }
+            if self.records_left == 0 {
+                return Ok(());
+            }
+        }
+        let known = &mut self.summary.partitions[self.begun - 1];
+        known.last_batch = last_batch.or(known.last_batch);
+        self.summary.stored_bytes += piece.stored.bytes();
+        if let Stored::Loaded(raw) = &piece.stored
+            && bytes + raw.bytes.len() <= bytes_max
+            && (rows.is_none() || self.kept.fetched_bytes < SPARE_FETCHED_BYTES)
+        {
+            self.kept.add_fetched(piece.partition, piece.offsets.start, raw);
+        }
+        rows.into_iter().for_each(|rows| self.kept.add_rows(piece.partition, piece.offsets.clone(), rows));
+        self.has_learned |= bytes > bytes_max && self.selection.take().is_some();
+        Ok(())
+    }
+
+    /// Adds the records of a batch. Returns its decoded rows, if they are right for the types that are known now.
+    fn add(
+        &mut self,
+        Finding { rows, first_tombstone, unusual, early }: Finding,
+    ) -> Result<Option<EarlyRows>, DecodeError> {
+        let count = rows.min(self.records_left);
+        self.records_left -= count;
+        let (known, has_tombstones) =
+            (&mut self.summary.partitions[self.begun - 1], first_tombstone.is_some_and(|row| row < count));
+        (known.records, known.has_tombstones) =
+            (known.records + count as u64, known.has_tombstones || has_tombstones);
+        self.inferrer.count(count as u64, has_tombstones);
+        let Some((batch, unusual)) = unusual else { return Ok(early) };
+        let bad_before = self.inferrer.inferred.bad;
+        let notable = self.inferrer.add_rows(&batch, unusual.into_iter().take_while(|row| *row < count))?;
+        let bad_count = self.inferrer.inferred.bad - bad_before;
+        // Only a decoder reports the values that do not fit a table.
+        let may_have_misfits = self.inferrer.is_published() && !notable.is_empty();
+        self.has_learned |= !notable.is_empty();
+        self.summary.add_examples(self.begun - 1, &batch, self.inferrer.columns().len(), notable)?;
+        let is_current =
+            |early: &EarlyRows| early.selection.fields(&self.inferrer.inferred.fields) == early.fields;
+        Ok(early.filter(|early| bad_count == 0 && !may_have_misfits && is_current(early)))
+    }
+}

@@ -1,10 +1,24 @@
-//! Scans.
+//! Passes over the records of a topic: to infer their schema, and to return them as batches.
+//!
+//! ```text
+//!  ScanPlan ─► Extent ─► Pieces ─► Pipeline ─► pool ─► results, in order ─► InferenceScan or Scan
+//!   bounds     offsets     ▲                                                     │
+//!                          └───────────────────── Kept ◄─────────────────────────┘
+//! ```
+//!
+//! [`pipeline`] explains why the results do not depend on the number of threads.
 
 pub(crate) mod bound;
+pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod extent;
 pub(crate) mod inference;
-pub(crate) mod partition;
+pub(crate) mod inference_cache;
+pub(crate) mod kept;
+pub(crate) mod peek;
+pub(crate) mod pieces;
+pub(crate) mod pipeline;
 pub(crate) mod plan;
+pub(crate) mod planner;
 pub(crate) mod scan;
 pub(crate) mod stored_schemas;

@@ -8,6 +8,7 @@ use headwater_client::checkpoint::OnDataLoss;
 use super::bound::ScanBound;
 use super::extent::Extent;
 use crate::interrupt::{Interrupt, Uninterrupted};
+use crate::pool::Pool;
 use crate::sources::topic_state::Needs;
 use crate::tables::decoder::BatchLimits;
 use crate::tables::projection::{BytesLayout, Projection};
@@ -31,9 +32,10 @@ pub struct ScanPlan {
     pub extent: Option<Arc<Extent>>,
     /// Size of the Arrow batches (default: 64 Ki rows, 64 MiB).
     pub limits: BatchLimits,
-    /// Bytes to read at once. 0, the default, chooses by layout: 1 MiB for `Binary`, which copies, and 8 MiB for
-    /// `View`, which points into the read bytes.
-    pub read_size: usize,
+    /// The stored bytes that one thread decodes at a time; fewer if they are compressed (default: 4 MiB).
+    pub piece_bytes: usize,
+    /// The threads (default: only the calling one).
+    pub pool: Pool,
     /// Checked between batches (default: never interrupts).
     pub interrupt: Arc<dyn Interrupt>,
 }
@@ -49,21 +51,14 @@ impl Default for ScanPlan {
             needs: None,
             extent: None,
             limits: BatchLimits::default(),
-            read_size: 0,
+            piece_bytes: 4 << 20,
+            pool: Pool::default(),
             interrupt: Arc::new(Uninterrupted),
         }
     }
 }
 
 impl ScanPlan {
-    pub(crate) fn read_size(&self) -> usize {
-        match (self.read_size, self.projection.layout()) {
-            (0, BytesLayout::Binary) => 1 << 20,
-            (0, BytesLayout::View) => 8 << 20,
-            (size, _) => size,
-        }
-    }
-
     /// Returns the timestamps of the records to read, in ms.
     pub fn times(&self) -> RangeInclusive<i64> {
         let last = self.end.time_ms.map_or(i64::MAX, |end| end.saturating_sub(1));
@@ -72,8 +67,14 @@ impl ScanPlan {
 
     /// Returns a plan for all records of the topic; `None` if this is one.
     pub fn whole_topic(&self) -> Option<ScanPlan> {
-        let whole =
-            ScanPlan { interrupt: self.interrupt.clone(), limits: self.limits, ..ScanPlan::default() };
+        let (interrupt, pool) = (self.interrupt.clone(), self.pool.clone());
+        let whole = ScanPlan {
+            interrupt,
+            pool,
+            limits: self.limits,
+            piece_bytes: self.piece_bytes,
+            ..ScanPlan::default()
+        };
         (self.start != whole.start || self.end != whole.end || self.partitions.is_some()).then_some(whole)
     }
 }

@@ -5,48 +5,84 @@ use std::sync::Arc;
 
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
+use headwater_client::checkpoint::{Loss, OnDataLoss};
 
 use super::error::ScanError;
-use super::extent::Extent;
-use super::partition::PartitionScan;
+use super::extent::{Extent, accept};
+use super::kept::Kept;
+use super::pieces::{Piece, Pieces, Step};
+use super::pipeline::{Pipeline, Worker};
 use super::plan::ScanPlan;
 use crate::formats::options::Part;
-use crate::sources::Sources;
+use crate::sources::Source;
+use crate::tables::decoder::{Decoder, DecoderVersion};
+use crate::tables::error::DecodeError;
+use crate::tables::selection::EarlyRows;
 use crate::types::warnings::Warnings;
 
-/// Reads one partition after the other; each batch contains records of one partition.
+/// Returns one partition after the other; each batch contains records of one partition.
 ///
 /// Ends after the first error. Can be passed to `FFI_ArrowArrayStream::new(Box::new(scan))`.
 pub struct Scan {
-    schema: SchemaRef,
+    plan: ScanPlan,
     extent: Arc<Extent>,
-    partitions: VecDeque<PartitionScan>,
-    warnings: Option<Warnings>,
     losses: Warnings,
+    /// `None` after the end, which frees the source and the threads.
+    running: Option<Box<Running>>,
+}
+
+struct Running {
+    source: Source,
+    pipeline: Pipeline<Decoder>,
+    decoder: Decoder,
+    /// The version of the decoder that the workers have.
+    version: DecoderVersion,
+    current: Current,
+}
+
+/// The rest of the current step.
+enum Current {
+    Batches(VecDeque<RecordBatch>),
+    Early(VecDeque<EarlyRows>),
+    /// The calling thread decodes this piece itself.
+    InDecoder,
+}
+
+impl Worker for Decoder {
+    type Output = VecDeque<RecordBatch>;
+
+    fn run(&mut self, piece: &Piece, bytes_max: usize) -> Option<Self::Output> {
+        let (version, mut batches, mut bytes_left) = (self.version(), VecDeque::new(), bytes_max);
+        piece.open(self).ok()?;
+        while let Some(batch) = self.next_rows().ok()? {
+            bytes_left = bytes_left.checked_sub(batch.get_array_memory_size())?;
+            batches.push_back(batch);
+        }
+        (self.version() == version).then_some(batches)
+    }
 }
 
 impl Scan {
-    /// Begins a scan of `sources`, the partitions of one topic, and fixes its extent. Blocking.
+    /// Begins a scan, and fixes its extent. Blocking.
     ///
     /// # Errors
     /// Those of [`Extent::of`].
-    pub fn new(plan: ScanPlan, mut sources: Sources) -> Result<Scan, ScanError> {
-        let extent = match &plan.extent {
-            Some(extent) => extent.clone(),
-            None => Arc::new(Extent::of(&plan, &mut sources)?),
-        };
-        let indexes = extent.indexes_in(&sources)?;
-        let plan = ScanPlan { extent: Some(extent.clone()), ..plan };
-        let mut sources = Vec::from_iter(sources.into_iter().map(Some));
-        let (mut partitions, losses) = (VecDeque::new(), Warnings::default());
-        for (part, source) in
-            extent.partitions.iter().zip(indexes.into_iter().filter_map(|at| sources[at].take()))
-        {
-            partitions.push_back(PartitionScan::new(source, part.range.clone(), &plan, losses.clone()));
-        }
-        let typed = plan.projection.typed(Part::Value).or(plan.projection.typed(Part::Key));
-        let warnings = typed.map(|typed| typed.decoding.warnings.clone());
-        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, warnings, losses })
+    pub fn new(plan: ScanPlan, source: Source) -> Result<Scan, ScanError> {
+        Scan::after(plan, source, &Kept::default())
+    }
+
+    /// Like [`Scan::new`], but reads and decodes only the records that an earlier pass has not `kept`.
+    ///
+    /// # Errors
+    /// Those of [`Extent::of`].
+    pub fn after(plan: ScanPlan, mut source: Source, kept: &Kept) -> Result<Scan, ScanError> {
+        let extent = plan.extent_in(&mut *source)?;
+        let parts = kept.parts(extent.topic_id, &extent.ranges(), Some((&plan.projection, plan.times())));
+        let pipeline = Pipeline::new(Pieces::new(&extent.topic, parts, &plan), &plan);
+        let decoder = Decoder::new(plan.projection.clone(), plan.limits).with_times(plan.times());
+        let (version, current) = (decoder.version(), Current::Batches(VecDeque::new()));
+        let running = Some(Box::new(Running { source, pipeline, decoder, version, current }));
+        Ok(Scan { plan, extent, losses: Warnings::default(), running })
     }
 
     /// Returns the offsets that the scan reads.
@@ -56,7 +92,8 @@ impl Scan {
 
     /// Returns the warnings that decoding has found since the last call.
     pub fn take_warnings(&self) -> Vec<String> {
-        self.warnings.as_ref().map(Warnings::take).unwrap_or_default()
+        let typed = self.plan.projection.typed(Part::Value).or(self.plan.projection.typed(Part::Key));
+        typed.map(|typed| typed.decoding.warnings.take()).unwrap_or_default()
     }
 
     /// Returns the warnings about the records that were skipped since the last call.
@@ -69,23 +106,52 @@ impl Scan {
     /// # Errors
     /// [`ScanError`].
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, ScanError> {
-        while let Some(current) = self.partitions.front_mut() {
-            match current.next_batch() {
-                Ok(None) => {}
-                Ok(batch) => return Ok(batch),
-                Err(error) => {
-                    self.partitions.clear();
-                    return Err(error);
-                }
-            }
-            self.partitions.pop_front();
-        }
-        Ok(None)
+        let Some(mut running) = self.running.take() else { return Ok(None) };
+        let batch = self.advance(&mut running)?;
+        self.running = batch.is_some().then_some(running);
+        Ok(batch)
     }
 
-    /// Makes the scan pass over records that are deleted while it runs, instead of failing.
-    pub(crate) fn skip_deleted(&mut self) {
-        self.partitions.iter_mut().for_each(PartitionScan::skip_deleted);
+    fn advance(&self, running: &mut Running) -> Result<Option<RecordBatch>, ScanError> {
+        let Running { source, pipeline, decoder, version, current } = running;
+        loop {
+            self.plan.interrupt.check()?;
+            let batch = match current {
+                Current::Batches(batches) => batches.pop_front(),
+                Current::Early(rows) => rows.pop_front().map(|rows| self.complete(&rows)).transpose()?,
+                Current::InDecoder => decoder.next_rows()?,
+            };
+            if batch.is_some() {
+                return Ok(batch);
+            }
+            if std::mem::replace(version, decoder.version()) != *version {
+                pipeline.restart();
+            }
+            match pipeline.next(&mut **source, &|| decoder.fork())? {
+                None => return Ok(None),
+                Some((Step::Lost(loss), _)) => self.accept(loss)?,
+                Some((Step::Rows(rows), _)) => *current = Current::Early(rows.into()),
+                Some((Step::Piece(_), Some(batches))) => *current = Current::Batches(batches),
+                Some((Step::Piece(piece), None)) => {
+                    piece.open(decoder)?;
+                    *current = Current::InDecoder;
+                }
+            }
+        }
+    }
+
+    fn complete(&self, rows: &EarlyRows) -> Result<RecordBatch, DecodeError> {
+        let bug =
+            || ArrowError::SchemaError("kept rows do not fit the columns of the scan".to_owned()).into();
+        rows.to_batch(&self.plan.projection).ok_or_else(bug)
+    }
+
+    /// Notes a loss that the plan accepts, and fails for any other.
+    fn accept(&self, loss: Loss) -> Result<(), ScanError> {
+        let is_expected = loss.deleted.is_some() && self.extent.skips_deleted;
+        let on_data_loss = if is_expected { OnDataLoss::WARN } else { self.plan.on_data_loss };
+        accept(&[loss], on_data_loss)?.into_iter().for_each(|warning| self.losses.add(warning));
+        Ok(())
     }
 }
 
@@ -99,6 +165,6 @@ impl Iterator for Scan {
 
 impl RecordBatchReader for Scan {
     fn schema(&self) -> SchemaRef {
-        self.schema.clone()
+        self.plan.projection.schema().clone()
     }
 }

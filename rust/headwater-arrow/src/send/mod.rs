@@ -5,8 +5,11 @@
 //!                                                                                └─ row by row, borrowed ─> RecordSink
 //! ```
 //!
-//! Nothing is allocated per row: keys, values and headers are borrowed from the batch, and JSON is written into one
-//! reused buffer. The types are checked first, and then the values, so a row that cannot become a record stops a
+//! Nothing is allocated per row: keys, bytes and headers are borrowed from the batch. A pool encodes JSON and Avro, a
+//! few thousand rows at a time. If that fails, the calling thread encodes these rows itself, so that it reports the
+//! first error and registers schemas in order.
+//!
+//! The types are checked first, and then the values, so a row that cannot become a record stops a
 //! table before its first record, and a stream before that row's batch. Only the sink can still reject a record, for
 //! example for its size.
 //!
@@ -15,6 +18,7 @@
 
 mod avro;
 mod bytes;
+mod encoded;
 mod error;
 mod headers;
 pub(crate) mod import;
@@ -27,15 +31,28 @@ mod topics;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use arrow_array::{RecordBatch, RecordBatchReader};
+use encoded::EncodedValues;
 pub use error::{PlanError, RowProblem, SendError, rows_before};
 use headwater_client::{ProduceRecord, RecordHeader};
-use plan::SendPlan;
 pub use plan::{SendColumns, ValueFormat};
+use plan::{SendPlan, ValueRows};
 use topics::Topics;
+
+use crate::interrupt::Uninterrupted;
+use crate::pool::{Task, Workers};
 
 /// The maximum number of rows between two calls of [`RecordSink::check`].
 const ROWS_BETWEEN_CHECKS: usize = 4_096;
+
+/// One task encodes about this many bytes of Arrow, and at most this many rows.
+const TASK_BYTES: usize = 1 << 20;
+const TASK_ROWS_MAX: usize = 8_192;
+/// Fewer rows than this are not worth other threads.
+const SHARED_ROWS_MIN: usize = 2_048;
 
 /// Accepts records, in order.
 pub trait RecordSink {
@@ -109,7 +126,8 @@ fn send_in_parts<S: RecordSink>(
         Some(name) => Topics::One(sink.topic(name).map_err(|source| SendError::Sink { row: 0, source })?),
         None => Topics::named_by_rows(),
     };
-    let mut sender = Sender { plan, topics, sink, sent: 0 };
+    let mut sender =
+        Sender { plan: Arc::new(plan), workers: Workers::new(&columns.pool), topics, sink, sent: 0 };
     loop {
         let batches = data.by_ref().take(batches_max).map(|batch| input::batch(&batch?, &schema));
         let batches = batches.collect::<Result<Vec<_>, _>>();
@@ -117,13 +135,8 @@ fn send_in_parts<S: RecordSink>(
         if batches.is_empty() {
             return Ok(sender.sent);
         }
-        for pass in [Pass::Check, Pass::Send] {
-            let mut first = sender.sent;
-            for batch in &batches {
-                sender.run(pass, batch, first)?;
-                first += batch.num_rows() as u64;
-            }
-        }
+        sender.run(Pass::Check, &batches)?;
+        sender.run(Pass::Send, &batches)?;
     }
 }
 
@@ -135,20 +148,68 @@ enum Pass {
     Send,
 }
 
+/// Rows that wait for their turn.
+struct Rows {
+    batch: RecordBatch,
+    /// The number of the first one.
+    first: u64,
+    needs_values: bool,
+    task: Option<Task<Option<EncodedValues>>>,
+}
+
+/// Cuts a batch into the rows of tasks.
+fn slices(batch: &RecordBatch) -> Vec<RecordBatch> {
+    let bytes: usize =
+        batch.columns().iter().flat_map(|column| column.to_data().get_slice_memory_size()).sum();
+    let rows = (TASK_BYTES.saturating_mul(batch.num_rows()) / bytes.max(1)).clamp(1, TASK_ROWS_MAX);
+    (0..batch.num_rows())
+        .step_by(rows)
+        .map(|first| batch.slice(first, rows.min(batch.num_rows() - first)))
+        .collect()
+}
+
 struct Sender<'a, S: RecordSink> {
-    plan: SendPlan,
+    plan: Arc<SendPlan>,
+    workers: Workers,
     topics: Topics<S::Topic>,
     sink: &'a mut S,
     sent: u64,
 }
 
 impl<S: RecordSink> Sender<'_, S> {
-    /// Builds the records of a batch whose first row has the number `first`.
-    fn run(&mut self, pass: Pass, batch: &RecordBatch, first: u64) -> Result<(), SendError<S::Error>> {
-        let Sender { plan, topics, sink, sent } = self;
-        let readers = plan.readers(batch).map_err(|source| SendError::Data { row: *sent, source })?;
-        let mut value = readers.value().map_err(|source| SendError::Data { row: *sent, source })?;
-        let needs_values = pass == Pass::Send || readers.value_may_fail();
+    fn run(&mut self, pass: Pass, batches: &[RecordBatch]) -> Result<(), SendError<S::Error>> {
+        let is_shared = self.plan.encodes()
+            && batches.iter().map(RecordBatch::num_rows).sum::<usize>() >= SHARED_ROWS_MIN
+            && self.workers.are_available();
+        let (mut waiting, mut first) = (VecDeque::new(), self.sent);
+        for batch in batches {
+            let readers =
+                self.plan.readers(batch).map_err(|source| SendError::Data { row: self.sent, source })?;
+            let needs_values = pass == Pass::Send || readers.value_may_fail();
+            let is_encoded_ahead = is_shared && needs_values;
+            for rows in if is_encoded_ahead { slices(batch) } else { vec![batch.clone()] } {
+                let (plan, encoded) = (self.plan.clone(), rows.clone());
+                let task = is_encoded_ahead.then(|| self.workers.spawn(move || plan.encode(&encoded)));
+                let count = rows.num_rows() as u64;
+                waiting.push_back(Rows { batch: rows, first, needs_values, task });
+                first += count;
+                if waiting.len() > self.workers.pool.tasks_max() {
+                    waiting.pop_front().map(|rows| self.build(pass, rows)).transpose()?;
+                }
+            }
+        }
+        waiting.into_iter().try_for_each(|rows| self.build(pass, rows))
+    }
+
+    /// Builds the records of some rows.
+    fn build(&mut self, pass: Pass, rows: Rows) -> Result<(), SendError<S::Error>> {
+        let (Sender { plan, topics, sink, sent, .. }, Rows { batch, first, needs_values, task }) =
+            (self, rows);
+        let readers = plan.readers(&batch).map_err(|source| SendError::Data { row: *sent, source })?;
+        let mut value = match task.and_then(|task| task.wait(&Uninterrupted).ok()?) {
+            Some(encoded) => ValueRows::Encoded(encoded),
+            None => readers.value().map_err(|source| SendError::Data { row: *sent, source })?,
+        };
         let mut headers: Vec<RecordHeader<'_>> = Vec::new();
         for (row, number) in (0..batch.num_rows()).zip(first..) {
             if row % ROWS_BETWEEN_CHECKS == ROWS_BETWEEN_CHECKS - 1 {

@@ -10,12 +10,14 @@ use headwater_client::RecordHeader;
 use super::avro;
 use super::avro::AvroRows;
 use super::bytes::{BytesColumn, is_bytes, is_text};
+use super::encoded::EncodedValues;
 use super::error::{PlanError, RowProblem};
 use super::headers::{HeadersColumn, is_headers};
 use super::input::{index_level, unknown_extension};
 use super::json::{Json, JsonColumn, JsonRows};
 use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestamp};
 use crate::formats::schemas::Schemas;
+use crate::pool::Pool;
 use crate::tables::names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, field_of_column};
 use crate::tables::projection::{Column, KEY_BYTES, TOMBSTONE};
 
@@ -54,6 +56,8 @@ pub struct SendColumns {
     pub partition: Option<String>,
     /// The timestamp column: timestamps, or 64-bit milliseconds since the epoch; null means now.
     pub timestamp: Option<String>,
+    /// The threads that encode the values (default: only the calling one).
+    pub pool: Pool,
 }
 
 impl SendColumns {
@@ -195,7 +199,7 @@ impl SendPlan {
         Ok(Readers {
             topic: of(&self.topic, batch, BytesColumn::new)?.map(|(column, _)| column),
             key: of(&self.key, batch, BytesColumn::new)?.map(|(column, _)| column),
-            value: self.value_column(batch)?,
+            value: self.value_column(batch, &self.json)?,
             bad_keys: of(&self.bad_keys, batch, BytesColumn::new)?.map(|(column, _)| column),
             bad_values: of(&self.bad_values, batch, BytesColumn::new)?.map(|(column, _)| column),
             headers: headers.and_then(|(column, name)| Some((column?, name))),
@@ -204,10 +208,34 @@ impl SendPlan {
         })
     }
 
-    fn value_column<'a>(&'a self, batch: &RecordBatch) -> Result<ValueColumn<'a>, ArrowError> {
+    /// Returns whether the values must be encoded, and are not just bytes.
+    pub(super) fn encodes(&self) -> bool {
+        !matches!(self.value, ValuePlan::Bytes(_))
+    }
+
+    /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
+    pub(super) fn encode(&self, batch: &RecordBatch) -> Option<EncodedValues> {
+        let (json, mut encoded) = (Json::default(), EncodedValues::default());
+        let topics =
+            self.topic.as_ref().map(|at| BytesColumn::new(batch.column(at.index))).transpose().ok()?;
+        let column = self.value_column(batch, &json).ok()?;
+        let mut values = column.rows(false).ok()?;
+        for row in 0..batch.num_rows() {
+            let topic =
+                topics.as_ref().and_then(|topics| topics.get(row)).unwrap_or(self.only_topic.as_bytes());
+            encoded.push(values.of(row, topic).ok()?, batch.num_rows())?;
+        }
+        Some(encoded)
+    }
+
+    fn value_column<'a>(
+        &'a self,
+        batch: &RecordBatch,
+        json: &'a Json,
+    ) -> Result<ValueColumn<'a>, ArrowError> {
         let encoded = |field, array| match &self.format {
             ValueFormat::Avro(registry) => ValueColumn::Avro(registry, array),
-            _ => ValueColumn::Json(self.json.column(field, array)),
+            _ => ValueColumn::Json(json.column(field, array)),
         };
         Ok(match &self.value {
             ValuePlan::Bytes(at) => ValueColumn::Bytes(BytesColumn::new(batch.column(at.index))?),
@@ -309,6 +337,18 @@ enum ValueColumn<'a> {
     Avro(&'a Schemas, ArrayRef),
 }
 
+impl ValueColumn<'_> {
+    fn rows(&self, may_register: bool) -> Result<ValueRows<'_>, ArrowError> {
+        Ok(match self {
+            ValueColumn::Bytes(column) => ValueRows::Bytes(column),
+            ValueColumn::Json(column) => ValueRows::Json(column.rows()?),
+            ValueColumn::Avro(registry, array) => {
+                ValueRows::Avro(AvroRows::new(registry, array, may_register))
+            }
+        })
+    }
+}
+
 /// The columns of one batch, read row by row.
 pub(super) struct Readers<'a> {
     topic: Option<BytesColumn>,
@@ -368,11 +408,7 @@ impl Readers<'_> {
 
     /// Returns the reader of the values. It is separate from the others because it needs a mutable buffer for JSON.
     pub(super) fn value(&self) -> Result<ValueRows<'_>, ArrowError> {
-        Ok(match &self.value {
-            ValueColumn::Bytes(column) => ValueRows::Bytes(column),
-            ValueColumn::Json(column) => ValueRows::Json(column.rows()?),
-            ValueColumn::Avro(registry, array) => ValueRows::Avro(AvroRows::new(registry, array)),
-        })
+        self.value.rows(true)
     }
 }
 
@@ -381,6 +417,8 @@ pub(super) enum ValueRows<'a> {
     Bytes(&'a BytesColumn),
     Json(JsonRows<'a>),
     Avro(AvroRows<'a>),
+    /// Another thread has encoded them.
+    Encoded(EncodedValues),
 }
 
 impl ValueRows<'_> {
@@ -391,6 +429,7 @@ impl ValueRows<'_> {
             Self::Bytes(column) => Ok(column.get(row)),
             Self::Json(rows) => rows.of(row),
             Self::Avro(rows) => rows.of(row, topic),
+            Self::Encoded(values) => Ok(values.get(row)),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use headwater_client::ClientError;
 use headwater_error::{Explain, Explanation};
-use headwater_log::{OpenError, StorageError};
+use headwater_log::{OpenError, ReadError, StorageError};
 
 use crate::interrupt::Interruption;
 
@@ -46,6 +46,9 @@ pub enum SourceError {
         /// The end of the partition according to its bounds.
         end: i64,
     },
+    /// The topic has another id than when the source was opened.
+    #[error("the topic was recreated")]
+    Recreated,
     /// A backup has never had these records: accept the loss, and continue after them.
     #[error("offsets {} to {} were deleted before they were backed up", .0.start, .0.end - 1)]
     Gap(Range<i64>),
@@ -74,4 +77,26 @@ impl Explain for SourceError {
             _ => self.to_string().into(),
         }
     }
+}
+
+impl From<ReadError> for SourceError {
+    fn from(error: ReadError) -> SourceError {
+        match error {
+            ReadError::OffsetOutOfRange { offset, log_start, log_end } => {
+                SourceError::OffsetOutOfRange { offset, start: log_start, end: log_end }
+            }
+            ReadError::Storage(error) => SourceError::Storage(error),
+        }
+    }
+}
+
+/// The error of a call about several partitions, with the first partition that it affects.
+pub type PartitionError = (i32, SourceError);
+
+/// Answers a call about several partitions one by one.
+pub(super) fn for_each<T>(
+    partitions: &[i32],
+    mut answer: impl FnMut(i32) -> Result<T, SourceError>,
+) -> Result<Vec<T>, PartitionError> {
+    partitions.iter().map(|partition| answer(*partition).map_err(|error| (*partition, error))).collect()
 }

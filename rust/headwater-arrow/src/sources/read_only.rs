@@ -1,18 +1,21 @@
 //! Reads the data directory of a stopped broker: locks it, and writes nothing except the lock.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use headwater_client::IsolationLevel;
 use headwater_env::Env;
-use headwater_log::{FoundLog, OpenDirError, ReadOnlyDir, ReadOnlyLog};
+use headwater_log::{OpenDirError, ReadOnlyDir, ReadOnlyLog};
 use headwater_record::{TopicPartition, Uuid};
 
-use super::error::SourceError;
-use super::log::{SegmentReader, bounds_of, log_isolation};
-use super::{Bounds, PartitionSource, RawBatches, Sources};
+use super::batches::{SegmentReader, Stored};
+use super::error::{PartitionError, SourceError, for_each};
+use super::log::{bounds_of, log_isolation};
+use super::source::{Bounds, Reading, Source, Topic, TopicSource};
 use crate::interrupt::Interrupt;
-use crate::tables::projection::BytesLayout;
 
 /// The topics of a stopped broker. The directory stays locked as long as this, or a source created from it, exists.
 pub struct ReadOnlySources {
@@ -60,86 +63,91 @@ impl ReadOnlySources {
         Ok(topics)
     }
 
-    /// Returns the partitions of `topic`, sorted by number. The end of each log is validated when it is first read.
+    /// Returns the source of `topic`. The end of each log is validated when it is first used.
     ///
     /// # Errors
     /// [`StoppedDirError::UnknownTopic`].
-    pub fn of_topic(
-        &self,
-        topic: &str,
-        isolation: IsolationLevel,
-        layout: BytesLayout,
-    ) -> Result<Sources, StoppedDirError> {
-        let mut partitions = self.directory.partitions()?;
-        partitions.retain(|found| &*found.topic_partition.topic == topic);
-        partitions.sort_unstable_by_key(|found| found.topic_partition.partition);
-        if partitions.is_empty() {
+    pub fn of_topic(&self, topic: &str, isolation: IsolationLevel) -> Result<Source, StoppedDirError> {
+        let mut found = self.directory.partitions()?;
+        found.retain(|found| &*found.topic_partition.topic == topic);
+        found.sort_unstable_by_key(|found| found.topic_partition.partition);
+        let Some(first) = found.first() else {
             return Err(StoppedDirError::UnknownTopic {
                 topic: topic.to_owned(),
                 directory: self.path.clone(),
             });
-        }
-        let source = |found: FoundLog| -> Box<dyn PartitionSource> {
-            Box::new(ReadOnlySource {
-                directory: self.directory.clone(),
-                topic_id: found.topic_id.unwrap_or(Uuid::ZERO),
-                partition: found.topic_partition,
-                log: None,
-                isolation,
-                reader: SegmentReader::new(layout),
-            })
         };
-        Ok(partitions.into_iter().map(source).collect())
+        let partitions = found.iter().map(|found| found.topic_partition.partition).collect();
+        Ok(Box::new(ReadOnlySource {
+            directory: self.directory.clone(),
+            topic: Topic { name: topic.into(), id: first.topic_id.unwrap_or(Uuid::ZERO), partitions },
+            logs: BTreeMap::new(),
+            isolation,
+            reader: SegmentReader::default(),
+        }))
     }
 }
 
 struct ReadOnlySource {
     directory: Arc<ReadOnlyDir>,
-    topic_id: Uuid,
-    partition: TopicPartition,
-    log: Option<ReadOnlyLog>,
+    topic: Topic,
+    /// Those that were used so far.
+    logs: BTreeMap<i32, ReadOnlyLog>,
     isolation: IsolationLevel,
     reader: SegmentReader,
 }
 
 impl ReadOnlySource {
-    fn log(&mut self) -> Result<&ReadOnlyLog, SourceError> {
-        if self.log.is_none() {
-            self.log = Some(self.directory.open_log(&self.partition)?);
-        }
-        self.log.as_ref().ok_or(SourceError::Storage(headwater_log::StorageError::Closed))
+    fn log(&mut self, partition: i32) -> Result<&ReadOnlyLog, SourceError> {
+        Ok(match self.logs.entry(partition) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(place) => place
+                .insert(self.directory.open_log(&TopicPartition::new(self.topic.name.clone(), partition))?),
+        })
     }
 }
 
-impl PartitionSource for ReadOnlySource {
-    fn topic(&self) -> &Arc<str> {
-        &self.partition.topic
+impl TopicSource for ReadOnlySource {
+    fn topic(&self) -> &Topic {
+        &self.topic
     }
 
-    fn topic_id(&self) -> Uuid {
-        self.topic_id
-    }
-
-    fn partition(&self) -> i32 {
-        self.partition.partition
-    }
-
-    fn bounds(&mut self, _: &dyn Interrupt) -> Result<Bounds, SourceError> {
-        let isolation = self.isolation;
-        Ok(bounds_of(self.log()?.progress(), isolation))
-    }
-
-    fn offset_for_timestamp(
+    fn bounds(
         &mut self,
-        timestamp: i64,
-        _: &dyn Interrupt,
-    ) -> Result<Option<i64>, SourceError> {
-        Ok(self.log()?.offset_for_timestamp(timestamp)?.map(|found| found.offset))
+        partitions: &[i32],
+        interrupt: &dyn Interrupt,
+    ) -> Result<Vec<Bounds>, PartitionError> {
+        for_each(partitions, |partition| {
+            interrupt.check()?;
+            Ok(bounds_of(self.log(partition)?.progress(), self.isolation))
+        })
     }
 
-    fn read(&mut self, offset: i64, bytes_max: usize, _: &dyn Interrupt) -> Result<RawBatches, SourceError> {
+    fn offsets_for_time(
+        &mut self,
+        partitions: &[i32],
+        time_ms: i64,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Vec<Option<i64>>, PartitionError> {
+        for_each(partitions, |partition| {
+            interrupt.check()?;
+            Ok(self.log(partition)?.offset_for_timestamp(time_ms)?.map(|found| found.offset))
+        })
+    }
+
+    fn announce(&mut self, reading: &Reading) {
+        self.reader.maps_files = reading.maps_files;
+    }
+
+    fn read(
+        &mut self,
+        partition: i32,
+        offsets: Range<i64>,
+        bytes_max: usize,
+        _: &dyn Interrupt,
+    ) -> Result<Stored, SourceError> {
         let isolation = log_isolation(self.isolation);
-        let slice = self.log()?.read(offset, bytes_max as u64, true, isolation)?;
-        self.reader.read(slice)
+        let found = self.log(partition)?.read_whole_batches(offsets.start, bytes_max as u64, isolation)?;
+        self.reader.read(found)
     }
 }

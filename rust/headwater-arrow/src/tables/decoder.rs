@@ -19,6 +19,7 @@ use headwater_record::{
 use super::error::DecodeError;
 use super::projection::Projection;
 use super::records::{Block, Columns};
+use super::value_decoder::Version;
 use crate::sources::RawBatches;
 
 /// The maximum size of an Arrow batch.
@@ -39,6 +40,9 @@ impl Default for BatchLimits {
         BatchLimits { rows: 65_536, bytes: 64 << 20, decompressed: DECOMPRESSED_BYTES_MAX }
     }
 }
+
+/// The versions of the decoders of keys and values.
+pub(crate) type DecoderVersion = [Option<Version>; 2];
 
 /// Why filling stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +71,8 @@ struct Input {
     topic: Arc<str>,
     partition: i32,
     raw: RawBatches,
+    /// Whether the bytes must end with a whole batch.
+    is_whole: bool,
     range: Range<i64>,
     at: usize,
     open: Option<OpenBatch>,
@@ -115,6 +121,55 @@ impl Decoder {
         Decoder { times, ..self }
     }
 
+    /// Returns a decoder for another thread. It fails at a schema that this one has not seen, and has its own warnings.
+    /// If its [version](Decoder::version) stays the same, it has decoded exactly what this one would have.
+    pub(crate) fn fork(&self) -> Decoder {
+        let (times, columns) = (self.times.clone(), self.columns.fork());
+        Decoder {
+            limits: self.limits,
+            times,
+            columns,
+            buffer: DecompressBuffer::new(),
+            input: None,
+            position: 0,
+            expanded: 0,
+        }
+    }
+
+    /// Returns what changes when the decoder learns a schema or finds a warning.
+    pub(crate) fn version(&self) -> DecoderVersion {
+        self.columns.version()
+    }
+
+    /// Like [`Decoder::begin`], for bytes that end with a whole batch. An incomplete one is damaged.
+    pub(crate) fn begin_whole(
+        &mut self,
+        topic: &Arc<str>,
+        partition: i32,
+        raw: RawBatches,
+        range: Range<i64>,
+    ) {
+        self.begin(topic, partition, raw, range);
+        self.input.iter_mut().for_each(|input| input.is_whole = true);
+    }
+
+    /// Returns the next rows of the range; `None` once it is used up. Fails like [`Decoder::fill`] and [`Decoder::take`].
+    pub(crate) fn next_rows(&mut self) -> Result<Option<RecordBatch>, DecodeError> {
+        loop {
+            let filled = self.fill()?;
+            if self.rows() > 0 {
+                return self.take().map(Some);
+            }
+            if self.expanded > 0 || filled == Filled::Full {
+                // Frees the buffers of the records that were left out.
+                self.take()?;
+            }
+            if filled == Filled::UsedUp {
+                return Ok(None);
+            }
+        }
+    }
+
     /// Returns the columns it fills.
     pub fn projection(&self) -> &Projection {
         self.columns.projection()
@@ -129,6 +184,7 @@ impl Decoder {
             partition,
             aborted: AbortedFilter::new(raw.aborted.clone()),
             raw,
+            is_whole: false,
             range,
             at: 0,
             open: None,
@@ -210,10 +266,14 @@ impl Decoder {
 
     /// Opens the next batch with requested records. Returns false at the end.
     fn open_next(&mut self, input: &mut Input) -> Result<bool, DecodeError> {
-        loop {
+        while self.position < input.range.end {
             let batch = match BatchView::new(&input.raw.bytes[input.at..]) {
                 Ok(batch) => batch,
-                Err(BatchError::Incomplete { .. }) => return Ok(false),
+                Err(BatchError::Incomplete { .. })
+                    if !input.is_whole || input.at == input.raw.bytes.len() =>
+                {
+                    return Ok(false);
+                }
                 Err(error) => return Err(input.corrupt(error, self.position)),
             };
             let header = *batch.header();
@@ -247,6 +307,7 @@ impl Decoder {
             input.open = Some(OpenBatch { header, records, position: None });
             return Ok(true);
         }
+        Ok(false)
     }
 
     /// Returns whether the header proves that no record of the batch has a requested timestamp.

@@ -9,6 +9,7 @@ use headwater_record::BatchError;
 
 use crate::formats::options::Part;
 use crate::sources::error::FilePosition;
+use crate::types::shape::FIELDS_MAX;
 
 /// Why bytes could not be decoded. No records of a damaged batch are returned.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +45,9 @@ pub enum DecodeError {
         /// What is wrong with it.
         reason: Explanation,
     },
+    /// No schema can be inferred: choose the fields.
+    #[error("{}", self.explain())]
+    TooManyFields,
     /// The schema registry has failed, so it is unknown whether the records are valid: try again.
     #[error("{0}")]
     Registry(Explanation),
@@ -58,6 +62,11 @@ impl Explain for DecodeError {
             Self::TooLarge(error) => error.explain(),
             Self::BadValue { part, topic, partition, offset, reason } => {
                 reason.context(&format!("{topic}-{partition}: the {} at offset {offset} is bad", part.name()))
+            }
+            Self::TooManyFields => {
+                format!("no schema can be inferred: the values have more than {FIELDS_MAX} different fields")
+                    .with_hint("choose the fields with `value_schema`")
+                    .mentions("value_schema", None)
             }
             Self::Registry(error) => error.explain(),
             _ => self.to_string().into(),

@@ -1,34 +1,31 @@
-//! Decodes keys and values into typed columns, one Arrow column per field.
+//! Turns batches into tables: a column for each part of a record, and typed columns for its decoded key and value.
 //!
 //! ```text
-//!  "carrier string, delay long" ──┐
-//!  an Arrow schema ───────────────┼─> ValueSchema ── chosen fields ──> TypedValues ──> ValueDecoder
-//!  the records (infer) ───────────┘                                                     value bytes ─> columns
-//!                                                                                                   └> errors
+//!  "carrier string, delay long" ─┐
+//!  an Arrow schema ──────────────┼─► ValueSchema ─► Projection ─► Decoder ─► record columns ─► ValueDecoder ─► fields
+//!  records ─► Screen ─► Inferrer ┘
 //! ```
 //!
-//! Each value is read once, from [`json`] text into a [`row`] of [`columns`]. The reader can find the end of any value,
+//! Each value is read once, from JSON text into the columns of its [`fields`]. The reader can find the end of any value,
 //! so a value that does not match its type only makes its own field null, and fields that are not selected are skipped.
-//! [`primitives`] lists what each type accepts. `arrow-json` is not used for reading: it stops at the first invalid
-//! value of a batch, and supports neither `NaN` nor unpaired surrogates, which other writers produce.
+//! `arrow-json` is not used for reading: it stops at the first invalid value of a batch, and supports neither `NaN` nor
+//! unpaired surrogates, which other writers produce. Avro, Protobuf and envelopes fill the same columns.
 //!
-//! Avro, Protobuf and envelopes fill the same columns through [`formats`].
-//!
-//! A decoded record can be far larger than its bytes, so each step has a [`limit`].
-//!
-//! Deliberately absent: writing (see [`crate::send`]).
+//! Deliberately absent: where the batches come from, and threads. Polls and scans both use this module.
 
 pub(crate) mod decoder;
 pub(crate) mod error;
 pub(crate) mod fields;
-pub(crate) mod inference;
+pub(crate) mod inferred;
+pub(crate) mod inferrer;
 pub(crate) mod names;
 pub(crate) mod options;
 pub(crate) mod poll;
 pub(crate) mod projection;
 pub(crate) mod records;
 pub(crate) mod requested_types;
-pub(crate) mod sample;
+pub(crate) mod screen;
+pub(crate) mod selection;
 pub(crate) mod value_decoder;
 pub(crate) mod value_schema;
 

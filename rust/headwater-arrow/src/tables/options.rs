@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_schema::Fields;
 
-use super::inference::{Coverage, Inferred};
+use super::inferred::{Coverage, Inferred};
 use super::names::{ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW};
 use super::projection::{BytesLayout, Projection, ProjectionError, optional_column};
 use super::value_schema::ValueSchema;
@@ -100,7 +100,7 @@ impl TableOptions {
             && self.names().is_none_or(|names| names.iter().any(|name| self.part_of(name) == Some(part)))
     }
 
-    fn part_of(&self, name: &str) -> Option<Part> {
+    pub(super) fn part_of(&self, name: &str) -> Option<Part> {
         if self.decoding.key.is_some()
             && (["__key", KEY_ERROR, KEY_RAW].contains(&name) || name.starts_with("__key."))
         {

@@ -184,6 +184,12 @@ impl Projection {
         empty.with_slots(columns.iter().map(|column| (Slot::Record(*column), column.field(layout))))
     }
 
+    /// Selects views of the columns `viewed`, and then `others`. Unlike with [`BytesLayout::View`], no file is mapped.
+    pub(crate) fn viewing(viewed: &[Column], others: impl IntoIterator<Item = (Slot, Field)>) -> Projection {
+        let views = viewed.iter().map(|column| (Slot::Record(*column), column.field(BytesLayout::View)));
+        Projection::of_records(&[], BytesLayout::Binary).with_slots(views.chain(others))
+    }
+
     /// Selects these columns.
     ///
     /// # Errors
@@ -387,6 +393,17 @@ impl Projection {
     /// Returns the layout of keys and values.
     pub fn layout(&self) -> BytesLayout {
         self.layout
+    }
+
+    /// Returns how to collect the keys or the values. Bytes that are only decoded are not copied.
+    pub(crate) fn layout_of(&self, column: Column) -> BytesLayout {
+        let mut own =
+            self.slots.iter().zip(self.schema.fields()).filter(|(slot, _)| **slot == Slot::Record(column));
+        if own.all(|(_, field)| *field.data_type() == DataType::BinaryView) {
+            BytesLayout::View
+        } else {
+            self.layout
+        }
     }
 
     /// Returns the schema of the batches.

@@ -9,14 +9,16 @@ use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray, ListArray};
 use arrow_schema::ArrowError;
 use headwater_error::Explanation;
 
-use super::fields::row::{Row, RowState, width};
-use super::sample::SampleCheck;
+use super::fields::fast_path::FastPath;
+use super::fields::row::Row;
+use super::fields::row_state::{RowState, width};
 use super::{BadRows, TypedValues};
-use crate::formats::options::Part;
+use crate::formats::options::{Decoding, Part};
 use crate::formats::reader::{Reader, framing_hint};
 use crate::formats::resolver::Resolver;
 use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
+use crate::types::guard::Guard;
 use crate::types::shape::{FIELDS_MAX, Objects, Survey};
 use crate::types::warnings::SAMPLE_RECORDS;
 use crate::types::widening::clear_misfits;
@@ -55,7 +57,7 @@ pub(crate) struct ValueDecoder {
     /// For the topic of the current row.
     resolver: Resolver,
     comparison: Comparison,
-    sample: Option<SampleCheck>,
+    fast_path: FastPath,
     names_schemas: bool,
     /// The first two record types of the current topic, if the schema is chosen.
     record_types: Vec<String>,
@@ -67,13 +69,12 @@ impl<T: Into<Explanation>> From<T> for Undecodable {
     }
 }
 
-fn resolver(typed: &TypedValues, topic: &Arc<str>, part: Part) -> Resolver {
-    let known = typed.lineages.clone().unwrap_or_default();
-    Resolver::new(&typed.decoding, (topic, part), &known, Some(&typed.fields), typed.guard.clone())
-}
+/// Changes whenever a decoder may decode a record differently, or report something else about it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Version((usize, Option<bool>), (usize, bool), usize);
 
 /// A sequence of nullable values.
-trait Values {
+pub(super) trait Values {
     fn get(&self, row: usize) -> Option<&[u8]>;
 }
 
@@ -89,27 +90,65 @@ impl Values for BinaryViewArray {
     }
 }
 
+/// Returns the keys or values in a column of either layout.
+pub(super) fn values_of(column: &dyn Array) -> &dyn Values {
+    match column.as_binary_opt::<i32>() {
+        Some(values) => values,
+        None => column.as_binary_view(),
+    }
+}
+
 impl ValueDecoder {
     pub(crate) fn new(typed: &TypedValues, part: Part, names_schemas: bool) -> ValueDecoder {
-        let reader = Reader::new(&typed.decoding, part, true);
-        let sampled = typed.guard.as_ref().and_then(|guard| guard.allowed.as_ref());
+        let (reader, known) =
+            (Reader::new(&typed.decoding, part, true), typed.lineages.clone().unwrap_or_default());
+        let place = (&Arc::default(), part);
+        let resolver =
+            Resolver::new(&typed.decoding, place, &known, Some(&typed.fields), typed.guard.clone());
+        ValueDecoder::with(typed.clone(), part, reader, resolver, names_schemas && part == Part::Value)
+    }
+
+    fn with(
+        typed: TypedValues,
+        part: Part,
+        reader: Reader,
+        resolver: Resolver,
+        names_schemas: bool,
+    ) -> ValueDecoder {
+        let guard = typed.guard.as_ref();
+        let new_fields =
+            guard.filter(|guard| guard.allows_new_fields).map(|_| typed.decoding.warnings.clone());
+        let ignores_others = guard.is_none_or(|guard| guard.is_partial);
         ValueDecoder {
-            typed: typed.clone(),
+            fast_path: FastPath::new(&typed.fields, guard.map(Guard::widest).as_ref(), ignores_others),
+            typed,
             row: None,
             part,
             reader,
-            resolver: resolver(typed, &Arc::default(), part),
-            comparison: Comparison::new(
-                typed
-                    .guard
-                    .as_ref()
-                    .filter(|guard| guard.allows_new_fields)
-                    .map(|_| typed.decoding.warnings.clone()),
-            ),
-            sample: sampled.map(|fields| SampleCheck::new(fields, &typed.fields, typed.decoding.limit)),
-            names_schemas: names_schemas && part == Part::Value,
+            resolver,
+            comparison: Comparison::new(new_fields),
+            names_schemas,
             record_types: Vec::new(),
         }
+    }
+
+    /// Returns a decoder for another thread. It has its own warnings, and fails at a schema that this one has not seen.
+    pub(crate) fn fork(&self) -> ValueDecoder {
+        let decoding =
+            Decoding { warnings: self.typed.decoding.warnings.fork(), ..self.typed.decoding.clone() };
+        let typed = TypedValues { decoding, ..self.typed.clone() };
+        let fork = ValueDecoder::with(
+            typed,
+            self.part,
+            self.reader.fork(),
+            self.resolver.fork(),
+            self.names_schemas,
+        );
+        ValueDecoder { record_types: self.record_types.clone(), ..fork }
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        Version(self.reader.version(), self.resolver.version(), self.typed.decoding.warnings.version())
     }
 
     /// Begins a batch with some of `values`, which are bytes.
@@ -122,13 +161,10 @@ impl ValueDecoder {
         Ok(RowsInProgress {
             columns,
             width: self.typed.fields.iter().map(width).sum(),
-            errors: StringBuilder::with_capacity(values.len(), 0),
-            raw: BinaryBuilder::with_capacity(values.len(), 0),
+            errors: StringBuilder::with_capacity(0, 0),
+            raw: BinaryBuilder::with_capacity(0, 0),
             schemas: self.names_schemas.then(Default::default),
-            values: match values.as_binary_opt::<i32>() {
-                Some(values) => values,
-                None => values.as_binary_view(),
-            },
+            values: values_of(values),
             headers,
             state: RowState::default(),
             decoder: self,
@@ -143,13 +179,25 @@ impl ValueDecoder {
         header: Option<&[u8]>,
         state: &mut RowState,
         types: Option<&mut StringBuilder>,
+        has_tried_fast_path: bool,
     ) -> Result<(), Undecodable> {
         if let Some(reason) =
             self.resolver.ambiguity(&self.reader, value, header).map_err(Undecodable::Registry)?
         {
             return Err(Undecodable::Row(reason));
         }
-        let found = self.reader.read(value, header)?;
+        let mut failure = None;
+        let found = self.reader.read_with(value, header, &mut |writer, bytes| match writer
+            .skippable_fields()
+            .map(|_| self.resolver.resolve(writer))
+            .transpose()
+        {
+            Ok(resolved) => writer
+                .decode_only(bytes, resolved.map_or(&[], |(index, _)| &self.resolver.get(index).skipped)),
+            Err(reason) => Err(failure.insert(reason).to_string()),
+        });
+        let found =
+            found.map_err(|reason| failure.map_or(Undecodable::Row(reason), Undecodable::Registry))?;
         if let (Some(types), (content, Some(writer))) = (types, &found) {
             let name = writer.record_type(content);
             state.add_bytes(name.map_or(0, str::len))?;
@@ -171,9 +219,8 @@ impl ValueDecoder {
             self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
         }
         match found {
-            (Content::Json(text), _) if let Some(sample) = &mut self.sample => {
-                sample.read(&text, columns, state)?
-            }
+            (Content::Json(text), _)
+                if !has_tried_fast_path && self.fast_path.read(&text, columns, state) => {}
             (Content::Json(text), _) => {
                 let (mut json, rows) = (Json::new(&text), columns.rows());
                 let read = columns
@@ -223,6 +270,7 @@ pub(crate) struct RowsInProgress<'a> {
     headers: Option<&'a ListArray>,
     columns: Row,
     width: usize,
+    /// This and `raw` end with the last bad row.
     errors: StringBuilder,
     raw: BinaryBuilder,
     /// The schema ids and the record types.
@@ -238,54 +286,62 @@ impl RowsInProgress<'_> {
     /// Sets the topic of the following rows.
     pub(crate) fn enter(&mut self, topic: &Arc<str>) {
         if self.decoder.resolver.topic != *topic {
-            self.decoder.resolver = resolver(&self.decoder.typed, topic, self.decoder.part);
+            self.decoder.resolver.enter(topic, &self.decoder.typed.lineages.clone().unwrap_or_default());
             self.decoder.record_types.clear();
         }
     }
 
     /// Adds the value with this index, and returns the size of its row. In [`BadRows::Fail`] mode, a bad value fails.
-    pub(crate) fn add(&mut self, index: usize) -> Result<usize, Undecodable> {
-        let size = self.add_value(index)?;
-        if let Some((ids, types)) = &mut self.schemas {
-            ids.append_nulls(self.errors.len() - ids.len());
-            types.append_nulls(self.errors.len() - types.len());
-        }
-        Ok(size)
-    }
-
     #[inline]
-    fn add_value(&mut self, index: usize) -> Result<usize, Undecodable> {
+    pub(crate) fn add(&mut self, index: usize) -> Result<usize, Undecodable> {
         let RowsInProgress { decoder, columns, state, .. } = self;
         let Some(value) = self.values.get(index) else {
             columns.null();
-            self.raw.append_null();
-            self.errors.append_null();
             return Ok(self.width);
         };
         let header = self.headers.and_then(|headers| schema_header(headers, index, decoder.part));
-        decoder.reader.prepare(value, header).map_err(Undecodable::Registry)?;
         state.begin(value.len(), decoder.typed.decoding.limit);
+        let is_plain = decoder.reader.is_plain(value, header);
+        if is_plain && decoder.fast_path.read(value, columns, state) {
+            return Ok(self.width + state.bytes);
+        }
+        self.add_other(value, header, is_plain)
+    }
+
+    fn add_other(
+        &mut self,
+        value: &[u8],
+        header: Option<&[u8]>,
+        is_plain: bool,
+    ) -> Result<usize, Undecodable> {
+        let RowsInProgress { decoder, columns, state, .. } = self;
+        decoder.reader.prepare(value, header).map_err(Undecodable::Registry)?;
+        let row = columns.rows();
         let types = self.schemas.as_mut().map(|(ids, types)| {
+            ids.append_nulls(row - ids.len());
+            types.append_nulls(row - types.len());
             ids.append_option(decoder.reader.schema_number(value, header));
             types
         });
-        let reason = match decoder.read(columns, value, header, state, types) {
-            Ok(()) => (!state.problems.is_empty()).then(|| state.problems.to_string().into()),
+        let reason: Explanation = match decoder.read(columns, value, header, state, types, is_plain) {
+            Ok(()) if state.problems.is_empty() => return Ok(self.width + state.bytes),
+            Ok(()) => state.problems.to_string().into(),
             Err(failure @ Undecodable::Registry(_)) => return Err(failure),
             Err(Undecodable::Row(reason)) => {
                 columns.null();
-                Some(reason)
+                reason
             }
         };
-        match reason.map(|reason: Explanation| reason.map_text(&shortened)) {
-            Some(reason) if decoder.typed.bad_rows == BadRows::Fail => Err(Undecodable::Row(reason)),
-            reason => {
-                let reason = reason.map(String::from);
-                self.raw.append_option(reason.is_some().then_some(value));
-                self.errors.append_option(reason.as_ref());
-                Ok(self.width + state.bytes + reason.map_or(0, |reason| reason.len()))
-            }
+        let reason = reason.map_text(&shortened);
+        if decoder.typed.bad_rows == BadRows::Fail {
+            return Err(Undecodable::Row(reason));
         }
+        let (reason, good_rows) = (String::from(reason), row - self.errors.len());
+        self.errors.append_nulls(good_rows);
+        self.errors.append_value(&reason);
+        self.raw.append_nulls(good_rows);
+        self.raw.append_value(value);
+        Ok(self.width + state.bytes + reason.len())
     }
 
     /// Warns of chosen fields that have no values in `columns`, and that the records in `rows` do not have.
@@ -317,7 +373,11 @@ impl RowsInProgress<'_> {
 
     /// Ends the batch, whose values were those with the indexes `rows`.
     pub(crate) fn finish(mut self, rows: Range<usize>) -> Result<Decoded, ArrowError> {
-        let columns = self.columns.finish()?;
+        let (count, columns) = (rows.len(), self.columns.finish()?);
+        if self.decoder.typed.bad_rows == BadRows::Column {
+            self.raw.append_nulls(count - self.errors.len());
+            self.errors.append_nulls(count - self.errors.len());
+        }
         if self.decoder.typed.lineages.is_none() && self.decoder.typed.decoding.warnings.checks_spelling() {
             self.check_spelling(&columns, rows);
         }
@@ -329,9 +389,11 @@ impl RowsInProgress<'_> {
             ));
         }
         self.decoder.row = Some(self.columns);
-        let schemas = self
-            .schemas
-            .map(|(mut ids, mut types)| (Arc::new(ids.finish()) as _, Arc::new(types.finish()) as _));
+        let schemas = self.schemas.map(|(mut ids, mut types)| {
+            ids.append_nulls(count - ids.len());
+            types.append_nulls(count - types.len());
+            (Arc::new(ids.finish()) as _, Arc::new(types.finish()) as _)
+        });
         Ok(Decoded {
             columns,
             schemas,

@@ -8,6 +8,7 @@ use arrow_schema::DataType;
 use super::problems::Problems;
 use super::shape::{Objects, Shape};
 use super::warnings::Warnings;
+use crate::values::decimal::Decimal;
 use crate::values::iso_times::{Times, date};
 use crate::values::json::{Json, Malformed, Text, Value, mismatch};
 use crate::values::scalar::Scalar;
@@ -26,7 +27,7 @@ pub(crate) struct Comparison {
     misfits: Vec<Range<usize>>,
     /// The index of each known field of the value, and the position of its value. While a nested object is compared,
     /// its fields follow. The keys of a map have their hash as the index.
-    pub(crate) found: Vec<(usize, usize)>,
+    found: Vec<(usize, usize)>,
     scratch: String,
     /// Where to report the fields in which inference has seen no values. Without it, they are problems.
     new_fields: Option<Warnings>,
@@ -38,6 +39,11 @@ impl Comparison {
     /// Creates a comparison. With `new_fields`, the fields in which inference has seen no values only cause a warning.
     pub(crate) fn new(new_fields: Option<Warnings>) -> Comparison {
         Comparison { new_fields, ..Comparison::default() }
+    }
+
+    /// Returns whether the compared value is valid and adds nothing to the shape.
+    pub(crate) fn is_covered(&self) -> bool {
+        !self.is_new && !self.has_invalid_time && self.problems.is_empty()
     }
 
     pub(super) fn clear(&mut self) {
@@ -160,11 +166,21 @@ impl Objects {
 }
 
 impl Shape {
+    /// Reads the next value. Returns whether it is valid and adds nothing to the shape.
+    pub(crate) fn covers(&self, json: &mut Json<'_>, result: &mut Comparison) -> bool {
+        (result.is_new, result.has_invalid_time) = (false, false);
+        result.clear();
+        self.compare(json, result) == Ok(None) && result.is_covered()
+    }
+
     /// Skips the next value if it has a common form and adds nothing to the shape. Returns whether it did.
     #[inline]
     fn skip_usual(&self, json: &mut Json<'_>) -> bool {
         match self {
-            Shape::Number(numbers) => json.skip_with(|rest| numbers.covered_length(rest)),
+            Shape::Number(numbers) => json.skip_with(|rest| {
+                let (number, end) = Decimal::parse(rest, 0)?;
+                (matches!(rest.get(end), Some(b',' | b'}' | b']')) && numbers.cover(number)).then_some(end)
+            }),
             Shape::Text => json.skip_ascii_text(|_| true),
             Shape::Time(times) => {
                 json.skip_ascii_text(|text| Times::of(text).is_some_and(|one| times.and(one) == *times))

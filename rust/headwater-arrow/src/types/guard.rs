@@ -15,9 +15,7 @@ use crate::values::json::Json;
 pub(crate) struct Guard {
     fields: Arc<Objects>,
     /// Whether the user has selected some fields, so that the values of the others do not matter.
-    is_partial: bool,
-    /// All inferred fields, if they are checked even after a selection.
-    pub(crate) allowed: Option<Arc<Objects>>,
+    pub(crate) is_partial: bool,
     /// Whether these are the columns of a table, which also take the values of another declared type that fit them.
     pub(crate) is_table: bool,
     /// Whether a field in which inference has seen no values only causes a warning.
@@ -25,10 +23,20 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(fields: Objects, is_strict: bool) -> Guard {
-        let fields = Arc::new(fields);
-        let allowed = is_strict.then(|| Arc::clone(&fields));
-        Guard { fields, is_partial: false, allowed, is_table: false, allows_new_fields: false }
+    pub(crate) fn new(fields: Objects) -> Guard {
+        Guard { fields: Arc::new(fields), is_partial: false, is_table: false, allows_new_fields: false }
+    }
+
+    /// Returns the widest shapes that have the guarded types. A value that adds nothing to them passes the guard.
+    pub(crate) fn widest(&self) -> Objects {
+        let mut fields = Objects::clone(&self.fields);
+        fields.visit(&|shape| match shape {
+            Shape::Number(numbers) => *numbers = numbers.of_same_type(),
+            Shape::Undeclared(objects) => objects.keys_max = usize::MAX,
+            Shape::Chosen(chosen) => chosen.is_seen = true,
+            _ => {}
+        });
+        fields
     }
 
     /// Returns the shape of a table's column.
@@ -46,8 +54,8 @@ impl Guard {
     /// Returns the names of the fields of a schema that the inferred types cannot hold, with the reasons.
     pub(crate) fn misfits(&self, declared: &Objects, warnings: &Warnings) -> Vec<(String, String)> {
         let reason = |(name, shape): (&String, &Shape)| {
-            let known = self.allowed.as_ref().unwrap_or(&self.fields).0.get(name);
-            if known.is_none() && self.allowed.is_none() && self.is_partial {
+            let known = self.fields.0.get(name);
+            if known.is_none() && self.is_partial {
                 return None;
             }
             let kept = self.allows_new_fields.then(|| shape.without_new_fields(known, name, warnings));

@@ -26,7 +26,7 @@ pub(crate) const SAMPLE_RECORDS: usize = 100;
 #[derive(Clone, Debug, Default)]
 pub struct Warnings(Arc<Mutex<State>>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct State {
     seen: HashSet<String>,
     pending: Vec<String>,
@@ -46,6 +46,17 @@ impl Warnings {
     /// Returns the warnings since the last call, as sentences.
     pub fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().pending)
+    }
+
+    /// Returns warnings that know the same, but share nothing with these.
+    pub(crate) fn fork(&self) -> Warnings {
+        Warnings(Arc::new(Mutex::new(self.0.lock().clone())))
+    }
+
+    /// Returns a number that grows with each warning, and with each step of the searches that can lead to one.
+    pub(crate) fn version(&self) -> usize {
+        let State { seen, searched, new_fields, record_types, .. } = &*self.0.lock();
+        seen.len() + searched.values().sum::<usize>() + new_fields.len() + record_types.len()
     }
 
     /// Turns off the search for misspelled fields.

@@ -7,11 +7,12 @@ use std::ops::RangeInclusive;
 
 use arrow_array::types::Date32Type;
 use arrow_cast::parse::Parser;
-use arrow_schema::DataType;
+use arrow_schema::{DataType, TimeUnit};
 use chrono::{Datelike, NaiveDate};
 use serde::{Deserialize, Serialize};
 
 use super::scalar::Scalar;
+use super::search::{POWERS_OF_TEN, append_digits};
 
 /// The years that 64 bits of nanoseconds cover in every time zone.
 const NANOSECOND_YEARS: RangeInclusive<i32> = 1678..=2261;
@@ -37,30 +38,82 @@ pub(crate) struct Times {
     pub(crate) allows_nanos: bool,
 }
 
-impl Times {
-    /// Returns the properties of one string; `None` if it is not a valid date or timestamp.
-    #[inline]
-    pub(crate) fn of(text: &[u8]) -> Option<Times> {
+/// A date or a timestamp.
+#[derive(Clone, Copy)]
+pub(crate) struct Moment {
+    pub(crate) times: Times,
+    day: NaiveDate,
+    /// Since the start of the day; in UTC if the text has a zone.
+    seconds: i32,
+    nanos: u32,
+}
+
+impl Moment {
+    /// Returns `None` if the text is not a valid date or timestamp.
+    #[inline(always)]
+    pub(crate) fn parse(text: &[u8]) -> Option<Moment> {
         let (day, rest) = text.split_at_checked("2024-05-01".len())?;
         let day = calendar_day(day).filter(|day| day.year() > 0)?;
-        let allows_nanos = NANOSECOND_YEARS.contains(&day.year());
-        let (fraction, zone) = match rest {
-            [] => return Some(Times { kind: Kind::Date, needs_nanos: false, allows_nanos }),
-            [b'T' | b' ', time @ ..] => fraction_and_zone(time)?,
+        let (seconds, nanos, zone) = match rest {
+            [] => (0, 0, rest),
+            [b'T' | b' ', time @ ..] => time_of_day(time)?,
             _ => return None,
         };
-        let kind = match (zone, (day.year(), day.ordinal())) {
-            ([], _) => Kind::Local,
-            (b"Z" | b"+00:00", _) => Kind::Zoned,
+        let (kind, ahead) = match (zone, (day.year(), day.ordinal())) {
+            ([], _) => (if rest.is_empty() { Kind::Date } else { Kind::Local }, 0),
+            (b"Z" | b"+00:00", _) => (Kind::Zoned, 0),
             // In UTC, these can lie outside the years 1 to 9999.
             ([b'+', ..], (1, 1)) | ([b'-', ..], (9999, 365)) => return None,
-            ([b'+' | b'-', offset @ ..], _) if is_offset(offset) => Kind::Zoned,
+            ([b'+', offset @ ..], _) => (Kind::Zoned, offset_seconds(offset)?),
+            ([b'-', offset @ ..], _) => (Kind::Zoned, -offset_seconds(offset)?),
             _ => return None,
         };
-        Some(Times { kind, needs_nanos: fraction.iter().skip(6).any(|digit| *digit != b'0'), allows_nanos })
+        let (needs_nanos, allows_nanos) = (nanos % 1000 != 0, NANOSECOND_YEARS.contains(&day.year()));
+        Some(Moment {
+            times: Times { kind, needs_nanos, allows_nanos },
+            day,
+            seconds: seconds - ahead,
+            nanos,
+        })
+    }
+
+    pub(crate) fn has_zone(self) -> bool {
+        self.times.kind == Kind::Zoned
+    }
+
+    /// Returns the days since 1970, if it is a date.
+    #[inline]
+    pub(crate) fn days(self) -> Option<i32> {
+        (self.times.kind == Kind::Date).then(|| self.day.to_epoch_days())
+    }
+
+    /// Returns the time since 1970 in `unit`, if that keeps all its digits.
+    #[inline(always)]
+    pub(crate) fn count(self, unit: TimeUnit) -> Option<i64> {
+        let seconds = i64::from(self.day.to_epoch_days()) * 86_400 + i64::from(self.seconds);
+        let in_unit = |per_second: u32| {
+            let nanos_per_unit = 1_000_000_000 / per_second;
+            let fraction =
+                self.nanos.is_multiple_of(nanos_per_unit).then_some(self.nanos / nanos_per_unit)?;
+            seconds.checked_mul(per_second.into())?.checked_add(fraction.into())
+        };
+        match unit {
+            TimeUnit::Second => in_unit(1),
+            TimeUnit::Millisecond => in_unit(1_000),
+            TimeUnit::Microsecond => in_unit(1_000_000),
+            TimeUnit::Nanosecond => in_unit(1_000_000_000),
+        }
+    }
+}
+
+impl Times {
+    /// Returns the properties of one string; `None` if it is not a valid date or timestamp.
+    pub(crate) fn of(text: &[u8]) -> Option<Times> {
+        Moment::parse(text).map(|moment| moment.times)
     }
 
     /// Combines the properties of two sets of strings.
+    #[inline]
     pub(crate) fn and(self, other: Times) -> Times {
         let kind = match (self.kind, other.kind) {
             (one, other) if one == other => one,
@@ -103,37 +156,43 @@ pub(crate) fn date(text: &str) -> Option<i32> {
     (bytes.len() == 10 && bytes[4] == b'-' && bytes[7] == b'-').then(|| Date32Type::parse(text))?
 }
 
-#[inline]
+#[inline(always)]
 fn calendar_day(text: &[u8]) -> Option<NaiveDate> {
-    let [_, _, _, _, b'-', _, _, b'-', _, _] = text else { return None };
-    NaiveDate::from_ymd_opt(number(&text[..4])? as i32, number(&text[5..7])?, number(&text[8..])?)
+    let (century, rest) = two_digits(text, 100)?;
+    let (year, rest) = two_digits(rest, 100)?;
+    let (month, rest) = two_digits(rest.strip_prefix(b"-")?, 100)?;
+    let (day, _) = two_digits(rest.strip_prefix(b"-")?, 100)?;
+    NaiveDate::from_ymd_opt(100 * century + year, month as u32, day as u32)
 }
 
-/// Checks a time of day. Returns the digits after its point, and what follows the time.
-fn fraction_and_zone(time: &[u8]) -> Option<(&[u8], &[u8])> {
-    let rest = skip_below(60, skip_below(24, time)?.strip_prefix(b":")?)?;
-    let Some(seconds) = rest.strip_prefix(b":") else { return Some((&[], rest)) };
-    let rest = skip_below(60, seconds)?;
-    let Some(fraction) = rest.strip_prefix(b".") else { return Some((&[], rest)) };
-    let length = fraction.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    (1..=9).contains(&length).then(|| fraction.split_at(length))
+/// Reads a time of day. Returns its seconds, its further nanoseconds, and what follows it.
+#[inline(always)]
+fn time_of_day(time: &[u8]) -> Option<(i32, u32, &[u8])> {
+    let (hour, rest) = two_digits(time, 24)?;
+    let (minute, rest) = two_digits(rest.strip_prefix(b":")?, 60)?;
+    let seconds = 3600 * hour + 60 * minute;
+    let Some(rest) = rest.strip_prefix(b":") else { return Some((seconds, 0, rest)) };
+    let (second, rest) = two_digits(rest, 60)?;
+    let Some(rest) = rest.strip_prefix(b".") else { return Some((seconds + second, 0, rest)) };
+    let start = time.len() - rest.len();
+    let (fraction, end) = append_digits(0, time, start);
+    let missing = 9usize.checked_sub(end - start).filter(|_| end > start)?;
+    Some((seconds + second, (fraction * POWERS_OF_TEN[missing]) as u32, &time[end..]))
 }
 
-fn is_offset(text: &[u8]) -> bool {
-    match skip_below(24, text) {
-        None => false,
-        Some([]) => true,
-        Some([b':', minutes @ ..] | minutes) => matches!(skip_below(60, minutes), Some([])),
+/// Reads `02`, `0200` or `02:00`.
+fn offset_seconds(text: &[u8]) -> Option<i32> {
+    match two_digits(text, 24)? {
+        (hours, []) => Some(3600 * hours),
+        (hours, [b':', minutes @ ..] | minutes) => two_digits(minutes, 60)
+            .filter(|(_, rest)| rest.is_empty())
+            .map(|(minutes, _)| 3600 * hours + 60 * minutes),
     }
 }
 
-/// Returns what follows a number of two digits, if that is below `limit`.
-fn skip_below(limit: u32, text: &[u8]) -> Option<&[u8]> {
-    let (digits, rest) = text.split_at_checked(2)?;
-    (number(digits)? < limit).then_some(rest)
-}
-
-#[inline]
-fn number(digits: &[u8]) -> Option<u32> {
-    digits.iter().try_fold(0, |number, digit| Some(number * 10 + char::from(*digit).to_digit(10)?))
+/// Reads a number of two digits that is below `limit`, and returns it with what follows.
+#[inline(always)]
+fn two_digits(text: &[u8], limit: i32) -> Option<(i32, &[u8])> {
+    let [tens @ b'0'..=b'9', ones @ b'0'..=b'9', rest @ ..] = text else { return None };
+    Some((i32::from(10 * (tens - b'0') + (ones - b'0')), rest)).filter(|(number, _)| *number < limit)
 }

@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use super::numbers;
+use super::{numbers, search};
 
 /// Maximum number of characters of an invalid value in an error message.
 const SHOWN_CHARS: usize = 200;
@@ -104,6 +104,12 @@ impl<'a> Json<'a> {
         Json { text, at: mark }
     }
 
+    /// Creates a reader at a position in `text`.
+    #[inline]
+    pub(crate) fn at(text: &'a [u8], at: usize) -> Json<'a> {
+        Json { text, at }
+    }
+
     /// Returns the current position, for [`Json::rewind`].
     pub(crate) fn position(&self) -> usize {
         self.at
@@ -120,13 +126,8 @@ impl<'a> Json<'a> {
     /// Returns the next byte that is not whitespace.
     #[inline]
     fn peek(&mut self) -> Option<u8> {
-        while let Some(&byte) = self.text.get(self.at) {
-            if !matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {
-                return Some(byte);
-            }
-            self.at += 1;
-        }
-        None
+        self.at = after_space(self.text, self.at);
+        self.text.get(self.at).copied()
     }
 
     /// Skips `expected` if it comes next, and returns whether it did.
@@ -220,9 +221,8 @@ impl<'a> Json<'a> {
     #[inline]
     pub(crate) fn skip_ascii_text(&mut self, accepts: impl FnOnce(&[u8]) -> bool) -> bool {
         self.skip_with(|rest| {
-            let rest = rest.strip_prefix(b"\"")?;
-            let (text, rest) = rest.split_at(ascii_length(rest));
-            (rest.first() == Some(&b'"') && accepts(text)).then_some(text.len() + 2)
+            let text = ascii_text(rest, 0)?;
+            accepts(text.as_bytes()).then_some(text.len() + 2)
         })
     }
 
@@ -257,20 +257,17 @@ impl<'a> Json<'a> {
     fn text(&mut self) -> Result<Text<'a>, Malformed> {
         let start = self.at;
         let mut escaped = false;
-        let mut at = start + 1 + ascii_length(&self.text[start + 1..]);
+        let mut at = start + 1;
         loop {
-            match self.text.get(at) {
-                Some(b'"') => break,
-                Some(b'\\') => {
-                    escaped = true;
-                    at += 2;
-                }
-                Some(_) => at += 1,
-                None => {
-                    self.at = self.text.len();
-                    return Err(self.malformed("expected `\"`"));
-                }
+            let Some(found) = search::find(self.text, at, [b'"', b'\\']) else {
+                self.at = self.text.len();
+                return Err(self.malformed("expected `\"`"));
+            };
+            if self.text[found] == b'"' {
+                at = found;
+                break;
             }
+            (escaped, at) = (true, found + 2);
         }
         self.at = at + 1;
         Ok(Text { quoted: &self.text[start..self.at], escaped })
@@ -280,7 +277,9 @@ impl<'a> Json<'a> {
     fn nested(&mut self, open: u8, close: u8) -> Result<&'a [u8], Malformed> {
         let start = self.at;
         let mut depth = 0usize;
-        while let Some(&byte) = self.text.get(self.at) {
+        while let Some(found) = search::find(self.text, self.at, [b'"', open, close]) {
+            let byte = self.text[found];
+            self.at = found;
             if byte == b'"' {
                 self.text()?;
                 continue;
@@ -288,13 +287,14 @@ impl<'a> Json<'a> {
             self.at += 1;
             if byte == open {
                 depth += 1;
-            } else if byte == close {
+            } else {
                 depth -= 1;
                 if depth == 0 {
                     return Ok(&self.text[start..self.at]);
                 }
             }
         }
+        self.at = self.text.len();
         Err(self.malformed(if close == b'}' { "expected `}`" } else { "expected `]`" }))
     }
 
@@ -371,23 +371,20 @@ impl<'a> Json<'a> {
     }
 }
 
-/// Returns the number of bytes before the first quote, backslash, control character or byte outside ASCII.
-#[inline]
-fn ascii_length(text: &[u8]) -> usize {
-    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
-    let mut rest = text;
-    while let Some((chunk, next)) = rest.split_first_chunk() {
-        // A byte that goes below zero gets its high bit set. Its borrow only affects later bytes.
-        let bytes = u64::from_le_bytes(*chunk);
-        let equal = |byte| (bytes ^ each(byte)).wrapping_sub(each(1));
-        let ends = (bytes | bytes.wrapping_sub(each(b' ')) | equal(b'"') | equal(b'\\')) & each(0x80);
-        if ends != 0 {
-            return text.len() - rest.len() + ends.trailing_zeros() as usize / 8;
-        }
-        rest = next;
+/// Returns the contents of the string at `at`, if it is ASCII without escapes.
+#[inline(always)]
+pub(crate) fn ascii_text(text: &[u8], at: usize) -> Option<&str> {
+    let contents = (text.get(at) == Some(&b'"')).then(|| search::plain_ascii(text, at + 1))?;
+    (text.get(at + 1 + contents.len()) == Some(&b'"')).then_some(contents)
+}
+
+/// Returns the position of the first byte from `at` on that is not whitespace.
+#[inline(always)]
+pub(crate) fn after_space(text: &[u8], mut at: usize) -> usize {
+    while let Some(b' ' | b'\n' | b'\r' | b'\t') = text.get(at) {
+        at += 1;
     }
-    let last = rest.iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..));
-    text.len() - rest.len() + last.count()
+    at
 }
 
 /// Returns the text up to the next byte that ends a word.
@@ -433,7 +430,7 @@ impl<'a> Text<'a> {
     pub(crate) fn resolve_to(&self, out: &mut String) -> Result<(), &'static str> {
         let mut rest = self.inner();
         if self.escaped {
-            while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+            while let Some(at) = search::find(rest, 0, [b'\\']) {
                 out.push_str(checked(&rest[..at])?);
                 let (char, length) = escape(&rest[at + 1..]).ok_or("invalid escape")?;
                 out.push(char);

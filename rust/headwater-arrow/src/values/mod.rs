@@ -1,6 +1,7 @@
 //! Single values, without a schema: JSON text, numbers, times, and the decoded values of binary formats.
 
 pub(crate) mod datum;
+pub(crate) mod decimal;
 pub(crate) mod encoding;
 pub(crate) mod filter;
 pub(crate) mod iso_times;
@@ -8,5 +9,6 @@ pub(crate) mod json;
 pub(crate) mod limit;
 pub(crate) mod numbers;
 pub(crate) mod scalar;
+pub(crate) mod search;
 pub(crate) mod time_zone;
 pub(crate) mod times;

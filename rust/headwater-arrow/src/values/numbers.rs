@@ -7,6 +7,8 @@ use arrow_cast::parse::parse_decimal;
 use arrow_schema::DataType;
 use serde::{Deserialize, Serialize};
 
+use super::decimal::Decimal;
+
 /// Returns whether `word` is a valid JSON number.
 pub(crate) fn is_number(word: &[u8]) -> bool {
     let word = word.strip_prefix(b"-").unwrap_or(word);
@@ -141,6 +143,13 @@ impl Numbers {
     pub(crate) const NOT_FINITE: Numbers =
         Numbers { integers: false, longs: false, doubles: true, whole_digits: u8::MAX, scale: 0 };
 
+    /// All integers of 64 bits.
+    pub(crate) const LONGS: Numbers =
+        Numbers { integers: true, longs: true, doubles: false, whole_digits: 19, scale: 0 };
+    /// Numbers that keep their digits as a `double`, and as a `long` if they are integers.
+    pub(crate) const DOUBLES: Numbers =
+        Numbers { integers: false, longs: false, doubles: true, whole_digits: 18, scale: u8::MAX };
+
     /// Returns the properties of one number; `None` if the word is not a number.
     pub(crate) fn of(word: &[u8]) -> Option<Numbers> {
         if word.len() <= f64::DIGITS as usize
@@ -164,20 +173,22 @@ impl Numbers {
         })
     }
 
-    /// Returns the length of the number that `text` starts with, if it is short and changes no property.
-    #[inline]
-    pub(crate) fn covered_length(self, text: &[u8]) -> Option<usize> {
-        let (whole, rest) = digits(text.strip_prefix(b"-").unwrap_or(text));
-        let (fraction, rest) = match rest {
-            [b'.', b'0'..=b'9', ..] if !self.integers => digits(&rest[1..]),
-            _ => (&[][..], rest),
-        };
-        let is_covered = matches!(whole, [_] | [b'1'..=b'9', ..])
-            && matches!(rest, [b',' | b'}' | b']', ..])
-            && whole.len() + fraction.len() <= f64::DIGITS as usize
-            && whole.len() <= self.whole_digits.into()
-            && fraction.iter().skip(self.scale.into()).all(|digit| *digit == b'0');
-        is_covered.then_some(text.len() - rest.len())
+    /// Returns these properties, widened as far as possible without changing the type.
+    pub(crate) fn of_same_type(self) -> Numbers {
+        match self.data_type() {
+            DataType::Int64 => Numbers::LONGS,
+            DataType::Float64 if !self.integers => Numbers { whole_digits: u8::MAX, scale: u8::MAX, ..self },
+            _ => self,
+        }
+    }
+
+    /// Returns true if `number` certainly changes no property.
+    #[inline(always)]
+    pub(crate) fn cover(self, number: Decimal) -> bool {
+        number.whole_digits <= self.whole_digits.into()
+            && (number.places == 0 || !self.integers && number.has_places(self.scale.into()))
+            && (!self.longs || number.long().is_some())
+            && (!self.doubles || number.survives_double())
     }
 
     /// Combines the properties of two sets of numbers.
@@ -209,6 +220,53 @@ impl Numbers {
             0..=38 if self.integers || !self.doubles => DataType::Decimal128(38, self.scale as i8),
             _ if self.doubles => DataType::Float64,
             _ => DataType::Utf8,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Returns numbers as writers print them, and random digits that only look like those.
+    fn numbers() -> impl Strategy<Value = String> {
+        let double = (-1.0f64..1.0, -7i32..18).prop_map(|(size, exponent)| size * 10f64.powi(exponent));
+        let near_power = (-22i32..60, -3i64..4).prop_map(|(exponent, step)| {
+            f64::from_bits(2f64.powi(exponent).to_bits().wrapping_add_signed(step))
+        });
+        prop_oneof![
+            prop_oneof![double.clone(), near_power].prop_map(|double| double.to_string()),
+            (double, 0usize..24).prop_map(|(double, places)| format!("{double:.places$}")),
+            r"-?(0|[0-9]{1,21})(\.0{0,5}[0-9]{0,20})?",
+        ]
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(20_000))]
+        #[test]
+        fn a_decimal_agrees_with_the_general_rules(text in numbers(), other in numbers()) {
+            let Some((number, end)) = Decimal::parse(text.as_bytes(), 0) else { return Ok(()) };
+            prop_assert_eq!(end, text.len());
+            let own = Numbers::of(text.as_bytes()).unwrap();
+            prop_assert!(number.long().is_none_or(|long| Ok(long) == text.parse()));
+            if let Some((double, survives)) = number.double() {
+                prop_assert_eq!(double.to_bits(), text.parse::<f64>().unwrap().to_bits());
+                prop_assert!(own.doubles || !survives);
+            }
+            if let Some(known) = Numbers::of(other.as_bytes()) {
+                prop_assert!(!known.cover(number) || known.and(own) == known);
+                prop_assert!(!known.of_same_type().cover(number) || known.and(own).data_type() == known.data_type());
+            }
+        }
+    }
+
+    #[test]
+    fn doubles_with_17_digits_need_no_printing() {
+        for text in ["0.30000000000000004", "-1234.5678901234567", "0.00012345678901234567", "0.5", "17"] {
+            let number = Decimal::parse(text.as_bytes(), 0).unwrap().0;
+            assert!(Numbers::of(text.as_bytes()).unwrap().cover(number), "{text}");
         }
     }
 }

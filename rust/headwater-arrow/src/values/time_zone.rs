@@ -26,6 +26,12 @@ impl Zone {
         zone.map(|zone| Zone(Some(zone))).map_err(|error| ArrowError::ParseError(error.to_string()))
     }
 
+    /// Returns whether a time with or without a zone is stored as it is written, after subtracting its own offset.
+    #[inline]
+    pub(crate) fn needs_no_rules(&self, has_zone: bool) -> bool {
+        self.0.as_ref().map_or(!has_zone, |zone| has_zone || *zone == TimeZone::UTC)
+    }
+
     /// Parses an ISO-8601 text, also without seconds or with `UTC`, like Spark. A text without a time zone is in the
     /// column's. A column without a zone only accepts texts without one.
     pub(crate) fn time(&self, text: &str) -> Option<DateTime<Utc>> {

@@ -1,7 +1,7 @@
 //! Crafted records and schemas stay within a small multiple of their limits.
 
 use bytes::Bytes;
-use headwater_arrow::sources::{MemorySource, PartitionSource};
+use headwater_arrow::sources::MemorySource;
 use headwater_arrow::{BatchLimits, BytesAsText, Download, DownloadError, FileFormat, ScanPlan};
 use headwater_client::json::JsonRecord;
 use headwater_record::RecordHeader;
@@ -64,7 +64,7 @@ fn headers_of_a_rest_body() {
 /// Downloads `count` copies of a batch as JSON, and returns the number of rows.
 fn download(batch: &Bytes, count: i64, schema: &str, column: &str) -> Result<usize, DownloadError> {
     let bytes = Bytes::from_iter((0..count).flat_map(|offset| [&offset.to_be_bytes(), &batch[8..]].concat()));
-    let open = || Ok(vec![Box::new(MemorySource::new("t", 0, bytes.clone())) as Box<dyn PartitionSource>]);
+    let source = Box::new(MemorySource::new("t", [(0, bytes)]));
     let plan = ScanPlan {
         limits: BatchLimits { decompressed: LIMIT, ..BatchLimits::default() },
         ..ScanPlan::default()
@@ -72,7 +72,7 @@ fn download(batch: &Bytes, count: i64, schema: &str, column: &str) -> Result<usi
     let mut table = crafted::table(schema, None).unwrap();
     table.columns = Some([column, "__partition", "__offset"].map(String::from).into());
     within("a download", BYTES_MAX, || {
-        let mut download = Download::begin(plan, &open, &table, FileFormat::JsonLines(BytesAsText::Utf8))?;
+        let mut download = Download::begin(plan, source, &table, FileFormat::JsonLines(BytesAsText::Utf8))?;
         let pieces = std::iter::from_fn(|| download.next_piece().transpose());
         pieces.map(|piece| Ok(piece?.iter().filter(|byte| **byte == b'\n').count())).sum()
     })

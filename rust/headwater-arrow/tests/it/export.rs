@@ -29,11 +29,11 @@ fn records() -> (Scan, Vec<Row>) {
     batches[0].records[4].2 = None;
     batches[1].records[0].3 = vec![("h".into(), Some(b"1".to_vec())), ("h".into(), None)];
     let (bytes, rows) = partition("t", 1, 7, &batches);
-    (Scan::new(ScanPlan::default(), vec![source("t", 1, &bytes)]).unwrap(), rows)
+    (Scan::new(ScanPlan::default(), source("t", 1, &bytes)).unwrap(), rows)
 }
 
 fn write(disk: &Disk, scan: Scan, columns: &TableColumns) -> Result<u64, ExportError> {
-    let mut file = TableFile::create(disk, Path::new(FILE), columns, 1)?;
+    let mut file = TableFile::create(disk, Path::new(FILE), columns, 1, &Pool::new(2))?;
     for batch in scan {
         file.write(&columns.convert(&batch?, &mut Vec::new())?)?;
     }

@@ -67,12 +67,14 @@ fn scanned_with(inferred: &Inferred, objects: &[Value]) -> RecordBatch {
     Scan::new(plan, sources_of(&values, Compression::None)).unwrap().next().unwrap().unwrap()
 }
 
-/// Returns whether the field `id` can be read with the schema of a sample.
-fn passes_strictly(values: &[Option<Vec<u8>>], sample: &Inferred) -> bool {
+/// Returns whether the last value has the types of those before it, if only the field `id` is decoded.
+fn keeps_the_types(values: &[Option<Vec<u8>>]) -> bool {
     let options = TableOptions { columns: Some(vec!["id".into()]), ..only_values(None) };
-    let projection = options.inferred(sample, Coverage::StrictSample).unwrap();
-    let plan = ScanPlan { projection, ..ScanPlan::default() };
-    Scan::new(plan, sources_of(values, Compression::None)).unwrap().all(|batch| batch.is_ok())
+    let mut inferred = Inferred::default();
+    crate::typed::add_records(&mut inferred, &options, sources_of(values, Compression::None)).unwrap();
+    let before = infer(values, values.len() - 1).unwrap();
+    inferred.bad == 0
+        && inferred.schema(Coverage::All).to_string() == before.schema(Coverage::All).to_string()
 }
 
 /// Returns the type of a field with these values, which must all be readable, in both orders.
@@ -150,10 +152,10 @@ fn a_key_that_occurs_twice_in_a_map_is_bad() {
 }
 
 #[test]
-fn a_strict_sample_checks_the_fields_that_are_not_selected() {
+fn inference_checks_the_fields_that_are_not_selected() {
     let passes = |usual: &str, late: &str| {
         let values = [usual, late].map(|text| Some(format!(r#"{{"a":{text},"id":1}}"#).into_bytes()));
-        passes_strictly(&values, &infer(&values, 1).unwrap())
+        keeps_the_types(&values)
     };
     assert!(passes("20", "-3000") && passes("0.5", "1e3") && passes("20", "null"));
     for late in ["19.5", "20.0", "2e1", "02", "-", "2.", r#"1,"a":1"#, r#"1,"b":null"#] {
@@ -185,23 +187,12 @@ proptest! {
     }
 
     #[test]
-    fn a_strict_sample_fails_or_has_the_schema_of_all_records(mut objects in objects(), sample in 1usize..4) {
-        objects.iter_mut().for_each(|object| object["id"] = json!(1));
-        let values = encoded(&objects);
-        let [some, all] = [sample, values.len()].map(|count| infer(&values, count).unwrap());
-        if passes_strictly(&values, &some) {
-            prop_assert_eq!(some.schema(Coverage::All).to_string(), all.schema(Coverage::All).to_string());
-        }
-        prop_assert!(passes_strictly(&values, &all));
-    }
-
-    #[test]
     fn a_table_widens_without_changing_a_value(first in objects(), second in objects()) {
         let mut inferred = infer(&encoded(&first), first.len()).unwrap();
         let old = scanned_with(&inferred, &first);
         inferred.publish(&["a", "b", "c"].map(String::from), &[]);
         let sources = sources_of(&encoded(&second), Compression::None);
-        inferred.add_scan(&only_values(None), &ScanPlan::default(), sources, None).unwrap();
+        crate::typed::add_records(&mut inferred, &only_values(None), sources).unwrap();
         let new = scanned_with(&inferred, &second);
         prop_assert_eq!(inferred.misfits.is_empty(), new["__value_raw"].null_count() == second.len());
         for (row, object) in second.iter().enumerate().filter(|(row, _)| new["__value_raw"].is_null(*row)) {
@@ -230,7 +221,7 @@ fn the_stored_form_does_not_change() {
 fn an_inference_without_counts_changes_only_with_the_columns() {
     let stored = |texts: &[&str]| {
         let inferred = infer(&values(texts), texts.len()).unwrap().into();
-        let inference = Inference { inferred, coverage: Coverage::StrictSample }.without_counts();
+        let inference = Inference { inferred, coverage: Coverage::Sample }.without_counts();
         assert_eq!(Inference::from_json(&inference.to_json()).as_ref(), Some(&inference));
         inference
     };

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use arrow_array::RecordBatch;
-use headwater_arrow::sources::{LogSource, PartitionSource, ReadOnlySources, StoppedDirError};
+use headwater_arrow::sources::{LogSource, ReadOnlySources, Source, StoppedDirError};
 use headwater_arrow::*;
 use headwater_client::IsolationLevel;
 use headwater_env::{Env, OpenMode};
@@ -41,16 +41,16 @@ fn batches() -> Vec<Batch> {
 }
 
 fn plan(layout: BytesLayout) -> ScanPlan {
-    ScanPlan { projection: Projection::all(layout), read_size: 3000, ..ScanPlan::default() }
+    ScanPlan { projection: Projection::all(layout), piece_bytes: 3000, ..ScanPlan::default() }
 }
 
-fn rows(plan: ScanPlan, sources: Vec<Box<dyn PartitionSource>>) -> Vec<Row> {
+fn rows(plan: ScanPlan, sources: Source) -> Vec<Row> {
     let batches: Vec<RecordBatch> = Scan::new(plan, sources).unwrap().collect::<Result<_, _>>().unwrap();
     batches.iter().flat_map(rows_of).collect()
 }
 
-fn own(log: &Log, layout: BytesLayout) -> Vec<Box<dyn PartitionSource>> {
-    vec![Box::new(LogSource::new("t", 0, log.clone(), IsolationLevel::ReadUncommitted, layout))]
+fn own(log: &Log) -> Source {
+    Box::new(LogSource::new("t", [(0, log.clone())], IsolationLevel::ReadUncommitted))
 }
 
 #[test]
@@ -59,9 +59,9 @@ fn a_log_is_read_across_segments() {
     let (log, expected) = filled(folder.path(), &batches());
     assert!(log.segment_count() > 3);
     for layout in [BytesLayout::Binary, BytesLayout::View] {
-        assert_eq!(rows(plan(layout), own(&log, layout)), expected);
+        assert_eq!(rows(plan(layout), own(&log)), expected);
         let part = ScanPlan { start: ScanBound::offset(15), end: ScanBound::time(2000), ..plan(layout) };
-        assert_eq!(rows(part, own(&log, layout)), expected[15..200]);
+        assert_eq!(rows(part, own(&log)), expected[15..200]);
     }
 }
 
@@ -71,17 +71,17 @@ fn uncommitted_records_are_not_visible() {
     let (log, expected) = filled(folder.path(), &batches()[..4]);
     let bytes = partition("t", 0, 0, &[simple("late", 5, 0, Compression::None)]).0;
     log.append_as_leader(bytes.to_vec(), 1, Origin::Client, 0).unwrap();
-    assert_eq!(rows(plan(BytesLayout::Binary), own(&log, BytesLayout::Binary)), expected);
+    assert_eq!(rows(plan(BytesLayout::Binary), own(&log)), expected);
     // Records below the log start offset are deleted, so the scan starts there.
     log.delete_records_before(12).unwrap();
-    assert_eq!(rows(plan(BytesLayout::View), own(&log, BytesLayout::View)), expected[12..]);
+    assert_eq!(rows(plan(BytesLayout::View), own(&log)), expected[12..]);
 }
 
 #[test]
 fn views_outlive_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let (log, expected) = filled(folder.path(), &batches());
-    let scan = Scan::new(plan(BytesLayout::View), own(&log, BytesLayout::View)).unwrap();
+    let scan = Scan::new(plan(BytesLayout::View), own(&log)).unwrap();
     let batches: Vec<RecordBatch> = scan.collect::<Result<_, _>>().unwrap();
     log.close().unwrap();
     drop(log);
@@ -105,8 +105,8 @@ fn only_read_committed_hides_aborted_transactions() {
     }
     log.set_high_watermark(log.log_end());
     let read = |isolation| {
-        let source = LogSource::new("t", 0, log.clone(), isolation, BytesLayout::Binary);
-        rows(plan(BytesLayout::Binary), vec![Box::new(source)])
+        let source = LogSource::new("t", [(0, log.clone())], isolation);
+        rows(plan(BytesLayout::Binary), Box::new(source))
             .iter()
             .map(|row| row.offset.unwrap())
             .collect::<Vec<_>>()
@@ -122,13 +122,13 @@ fn a_stopped_brokers_directory_is_read_under_its_lock() {
     log.close().unwrap();
     let stopped = ReadOnlySources::open(Env::real(), folder.path()).unwrap();
     assert_eq!(stopped.topics().unwrap().iter().map(|topic| &**topic).collect::<Vec<_>>(), ["t"]);
-    let unknown = stopped.of_topic("u", IsolationLevel::default(), BytesLayout::Binary);
+    let unknown = stopped.of_topic("u", IsolationLevel::default());
     assert!(matches!(unknown, Err(StoppedDirError::UnknownTopic { .. })));
     for layout in [BytesLayout::Binary, BytesLayout::View] {
-        let sources = stopped.of_topic("t", IsolationLevel::default(), layout).unwrap();
+        let sources = stopped.of_topic("t", IsolationLevel::default()).unwrap();
         assert_eq!(rows(plan(layout), sources), expected);
     }
-    let sources = stopped.of_topic("t", IsolationLevel::default(), BytesLayout::Binary).unwrap();
+    let sources = stopped.of_topic("t", IsolationLevel::default()).unwrap();
     drop(stopped);
     let second = ReadOnlySources::open(Env::real(), folder.path());
     assert!(
@@ -149,7 +149,7 @@ fn errors_name_file_and_position() {
     file.read_exact_at(&mut byte, 100).unwrap();
     file.write_all_at(&[byte[0] ^ 1], 100).unwrap();
     for layout in [BytesLayout::Binary, BytesLayout::View] {
-        let mut scan = Scan::new(plan(layout), own(&log, layout)).unwrap();
+        let mut scan = Scan::new(plan(layout), own(&log)).unwrap();
         let error = scan.next().unwrap().unwrap_err().to_string();
         assert!(error.contains("t-0") && error.contains(path.to_str().unwrap()), "{error}");
     }

@@ -4,7 +4,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Int32Type, Int64Type, TimestampMillisecondType};
 use arrow_array::{Array, RecordBatch};
 use bytes::Bytes;
-use headwater_arrow::sources::{MemorySource, PartitionSource};
+use headwater_arrow::sources::{MemorySource, Source};
 use headwater_record::{BatchBuilder, Compression, RecordHeader, patch};
 use proptest::collection::vec;
 use proptest::option;
@@ -89,8 +89,8 @@ pub(crate) fn simple(prefix: &str, count: usize, timestamp: i64, codec: Compress
     Batch { codec, append_time: None, gap: 0, records: (0..count).map(record).collect() }
 }
 
-pub(crate) fn source(topic: &str, number: i32, bytes: &Bytes) -> Box<dyn PartitionSource> {
-    Box::new(MemorySource::new(topic, number, bytes.clone()))
+pub(crate) fn source(topic: &str, number: i32, bytes: &Bytes) -> Source {
+    Box::new(MemorySource::new(topic, [(number, bytes.clone())]))
 }
 
 fn binary(array: &dyn Array, row: usize) -> Option<Vec<u8>> {

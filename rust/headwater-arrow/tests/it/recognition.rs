@@ -94,7 +94,8 @@ fn the_schema_id_can_be_in_a_header() {
 fn the_search_for_a_record_type_skips_tombstones_but_ends_in_plain_json() {
     let after = |filler: Option<&[u8]>| {
         let values = [vec![filler.map(<[u8]>::to_vec); 300], vec![Some(AVRO_ROW.to_vec())]].concat();
-        first_record_type(&registry(), &ScanPlan::default(), sources_of(&values, Compression::None)).unwrap()
+        let mut source = sources_of(&values, Compression::None);
+        first_record_type(&registry(), &ScanPlan::default(), &mut *source, &mut Kept::default()).unwrap()
     };
     assert_eq!((after(None).as_deref(), after(Some(ROW))), (Some("R"), None));
 }

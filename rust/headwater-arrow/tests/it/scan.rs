@@ -6,7 +6,7 @@ use arrow_array::ffi_stream::{FFI_ArrowArrayStream, RecordBatchStreamReader};
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::ArrowError;
 use bytes::Bytes;
-use headwater_arrow::sources::{Bounds, MemorySource, PartitionSource, RawBatches};
+use headwater_arrow::sources::{Bounds, MemorySource, RawBatches, Source, Stored, Topic, TopicSource};
 use headwater_arrow::*;
 use headwater_record::Compression;
 use proptest::collection::vec;
@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use crate::model::*;
 
 /// Three partitions of 30 records in batches of 10; each timestamp is ten times the offset.
-fn sources() -> Vec<Box<dyn PartitionSource>> {
+fn sources() -> Source {
     let batches: Vec<_> = Compression::ALL[..3]
         .iter()
         .enumerate()
@@ -28,7 +28,7 @@ fn sources() -> Vec<Box<dyn PartitionSource>> {
             batch
         })
         .collect();
-    (0..3).map(|number| source("t", number, &partition("t", number, 0, &batches).0)).collect()
+    Box::new(MemorySource::new("t", (0..3).map(|number| (number, partition("t", number, 0, &batches).0))))
 }
 
 fn found(plan: ScanPlan) -> Vec<(i32, i64)> {
@@ -47,7 +47,7 @@ fn everything_by_default() {
     assert_eq!(found(ScanPlan::default()), expected(&[0, 1, 2], 0..30));
     let small = BatchLimits { rows: 7, ..BatchLimits::default() };
     assert_eq!(
-        found(ScanPlan { limits: small, read_size: 1, ..ScanPlan::default() }),
+        found(ScanPlan { limits: small, piece_bytes: 1, ..ScanPlan::default() }),
         expected(&[0, 1, 2], 0..30)
     );
 }
@@ -91,10 +91,10 @@ proptest! {
             start: ScanBound::time(start),
             end: ScanBound::time(start + length),
             limits: BatchLimits { rows, ..BatchLimits::default() },
-            read_size: 200,
+            piece_bytes: 200,
             ..ScanPlan::default()
         };
-        let scan = Scan::new(plan, vec![source("t", 0, &bytes)]).unwrap();
+        let scan = Scan::new(plan, source("t", 0, &bytes)).unwrap();
         prop_assert_eq!(scan.flat_map(|batch| rows_of(&batch.unwrap())).collect::<Vec<_>>(), expected);
     }
 }
@@ -106,28 +106,47 @@ fn unknown_partitions_are_reported() {
     assert_eq!(error.to_string(), "topic t does not have the requested partitions [7, 9]");
 }
 
+/// A source whose reads are changed by a function.
+struct Faulty(Source, fn(RawBatches) -> Result<RawBatches, SourceError>);
+
+impl TopicSource for Faulty {
+    fn topic(&self) -> &Topic {
+        self.0.topic()
+    }
+
+    fn bounds(
+        &mut self,
+        partitions: &[i32],
+        interrupt: &dyn Interrupt,
+    ) -> Result<Vec<Bounds>, PartitionError> {
+        self.0.bounds(partitions, interrupt)
+    }
+
+    fn offsets_for_time(
+        &mut self,
+        partitions: &[i32],
+        time_ms: i64,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Vec<Option<i64>>, PartitionError> {
+        self.0.offsets_for_time(partitions, time_ms, interrupt)
+    }
+
+    fn read(
+        &mut self,
+        partition: i32,
+        offsets: std::ops::Range<i64>,
+        bytes_max: usize,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Stored, SourceError> {
+        (self.1)(self.0.read(partition, offsets, bytes_max, interrupt)?.load()?).map(Stored::Loaded)
+    }
+}
+
 #[test]
 fn nothing_is_read_before_the_first_batch() {
-    struct Untouchable(Arc<str>);
-    impl PartitionSource for Untouchable {
-        fn topic(&self) -> &Arc<str> {
-            &self.0
-        }
-        fn partition(&self) -> i32 {
-            0
-        }
-        fn bounds(&mut self, _: &dyn Interrupt) -> Result<Bounds, SourceError> {
-            Ok(Bounds { start: 1, end: 3, high_watermark: 3 })
-        }
-        fn offset_for_timestamp(&mut self, _: i64, _: &dyn Interrupt) -> Result<Option<i64>, SourceError> {
-            Ok(None)
-        }
-        fn read(&mut self, _: i64, _: usize, _: &dyn Interrupt) -> Result<RawBatches, SourceError> {
-            Err(SourceError::OffsetOutOfRange { offset: 1, start: 2, end: 3 })
-        }
-    }
+    let deleted = Faulty(sources(), |_| Err(SourceError::OffsetOutOfRange { offset: 1, start: 2, end: 30 }));
     let plan = ScanPlan { start: ScanBound::offset(1), ..ScanPlan::default() };
-    let mut scan = Scan::new(plan, vec![Box::new(Untouchable("t".into()))]).unwrap();
+    let mut scan = Scan::new(plan, Box::new(deleted)).unwrap();
     assert_eq!(scan.schema(), *Projection::all(BytesLayout::Binary).schema());
     let error = scan.next().unwrap().unwrap_err();
     assert!(error.to_string().contains("t-0: offset 1 was deleted, the partition starts at 2"), "{error}");
@@ -151,41 +170,19 @@ fn interruption_ends_a_scan_between_batches() {
 #[test]
 fn a_source_without_progress_is_an_error() {
     let whole = partition("t", 0, 0, &[simple("v", 10, 0, Compression::None)]).0;
-    struct TruncatingSource(MemorySource);
-    impl PartitionSource for TruncatingSource {
-        fn topic(&self) -> &Arc<str> {
-            self.0.topic()
-        }
-        fn partition(&self) -> i32 {
-            0
-        }
-        fn bounds(&mut self, interrupt: &dyn Interrupt) -> Result<Bounds, SourceError> {
-            self.0.bounds(interrupt)
-        }
-        fn offset_for_timestamp(&mut self, _: i64, _: &dyn Interrupt) -> Result<Option<i64>, SourceError> {
-            Ok(None)
-        }
-        fn read(
-            &mut self,
-            offset: i64,
-            size: usize,
-            interrupt: &dyn Interrupt,
-        ) -> Result<RawBatches, SourceError> {
-            let raw = self.0.read(offset, size, interrupt)?;
-            Ok(RawBatches { bytes: raw.bytes.slice(..raw.bytes.len() - 1), ..raw })
-        }
-    }
-    let cut = TruncatingSource(MemorySource::new("t", 0, whole));
-    let mut scan = Scan::new(ScanPlan::default(), vec![Box::new(cut)]).unwrap();
+    let cut = Faulty(source("t", 0, &whole), |raw| {
+        Ok(RawBatches { bytes: raw.bytes.slice(..raw.bytes.len() - 1), ..raw })
+    });
+    let mut scan = Scan::new(ScanPlan::default(), Box::new(cut)).unwrap();
     let error = scan.next().unwrap().unwrap_err().to_string();
     assert!(error.contains("t-0: the batch at offset 0 is damaged"), "{error}");
 }
 
 #[test]
 fn empty_partitions() {
-    let scan = Scan::new(ScanPlan::default(), vec![source("t", 0, &Bytes::new())]).unwrap();
+    let scan = Scan::new(ScanPlan::default(), source("t", 0, &Bytes::new())).unwrap();
     assert_eq!(scan.count(), 0);
-    assert_eq!(Scan::new(ScanPlan::default(), vec![]).unwrap().count(), 0);
+    assert_eq!(Scan::new(ScanPlan::default(), Box::new(MemorySource::new("t", []))).unwrap().count(), 0);
 }
 
 #[test]

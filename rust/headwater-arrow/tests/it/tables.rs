@@ -43,7 +43,7 @@ pub(crate) fn scan_until(
     let sources = || sources_of(values, Compression::None);
     let mut inferred = Inferred::default();
     if options.infers(Part::Value) {
-        inferred.add_scan(options, &ScanPlan::default(), sources(), options.sample()).unwrap();
+        crate::typed::add_records(&mut inferred, options, sources()).unwrap();
     }
     let projection = options.inferred(&inferred, options.coverage()).unwrap();
     let mut scan = Scan::new(ScanPlan { projection, end, ..ScanPlan::default() }, sources()).unwrap();

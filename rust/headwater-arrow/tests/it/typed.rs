@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Decimal128Type, Float64Type, Int32Type, Int64Type};
 use arrow_array::{Array, RecordBatch};
 use arrow_schema::{DataType, Field, TimeUnit};
-use headwater_arrow::sources::PartitionSource;
+use headwater_arrow::sources::Source;
 use headwater_arrow::*;
 use headwater_record::Compression;
 use proptest::collection::{btree_map, vec};
@@ -24,7 +24,7 @@ fn schema() -> ValueSchema {
 }
 
 /// Returns partition 0 with these values, starting at offset 100, in batches of seven records.
-pub(crate) fn sources_of(values: &[Option<Vec<u8>>], codec: Compression) -> Vec<Box<dyn PartitionSource>> {
+pub(crate) fn sources_of(values: &[Option<Vec<u8>>], codec: Compression) -> Source {
     let batches: Vec<Batch> = values
         .chunks(7)
         .map(|values| Batch {
@@ -34,7 +34,7 @@ pub(crate) fn sources_of(values: &[Option<Vec<u8>>], codec: Compression) -> Vec<
             records: values.iter().map(|value| (0, None, value.clone(), vec![])).collect(),
         })
         .collect();
-    vec![source("t", 0, &partition("t", 0, 100, &batches).0)]
+    source("t", 0, &partition("t", 0, 100, &batches).0)
 }
 
 fn plan_of(projection: Projection, rows: usize) -> ScanPlan {
@@ -55,15 +55,22 @@ pub(crate) fn read(
 }
 
 /// Infers the schema of the first `sample` values.
-pub(crate) fn infer(values: &[Option<Vec<u8>>], sample: usize) -> Result<Inferred, InferError> {
+pub(crate) fn infer(values: &[Option<Vec<u8>>], sample: usize) -> Result<Inferred, ScanError> {
     let mut inferred = Inferred::default();
-    inferred.add_scan(
-        &TableOptions { fields: Some(FieldSource::Records { sample: None }), ..TableOptions::default() },
-        &ScanPlan::default(),
-        sources_of(values, Compression::Zstd),
-        Some(sample),
-    )?;
-    Ok(inferred)
+    let table = TableOptions {
+        fields: Some(FieldSource::Records { sample: Some(sample) }),
+        ..TableOptions::default()
+    };
+    add_records(&mut inferred, &table, sources_of(values, Compression::Zstd)).map(|()| inferred)
+}
+
+/// Adds the records of a source to an inference.
+pub(crate) fn add_records(
+    inferred: &mut Inferred,
+    table: &TableOptions,
+    mut source: Source,
+) -> Result<(), ScanError> {
+    InferenceScan::new(table, &ScanPlan::default()).run(inferred, &mut *source, &mut Kept::default())
 }
 
 /// Returns a cell as JSON.
@@ -595,7 +602,10 @@ fn schemas_are_inferred_in_order_of_appearance() {
     assert_eq!(infer(&["{}", "[]", "1"], 1000).unwrap().summary(Coverage::All), "from 3 records: no fields");
 
     let wide: String = (0..5000).map(|index| format!("\"f{index}\": 0, ")).collect();
-    assert!(matches!(infer(&[&format!("{{{wide}\"last\": 0}}")], 10), Err(InferError::TooMany)));
+    assert!(matches!(
+        infer(&[&format!("{{{wide}\"last\": 0}}")], 10),
+        Err(ScanError::Decode(DecodeError::TooManyFields))
+    ));
     let deep = format!("{{\"a\": {}{}}}", "[".repeat(100), "]".repeat(100));
     let text = infer(&[&deep], 10).unwrap().schema(Coverage::All).to_string();
     assert_eq!(text, format!("a {}variant{}", "array<".repeat(16), ">".repeat(16)));
@@ -650,7 +660,7 @@ fn microseconds_are_used_if_requested() {
     let records = times.map(|time| (time, None, None, vec![])).to_vec();
     let bytes =
         partition("t", 0, 0, &[Batch { codec: Compression::None, append_time: None, gap: 0, records }]).0;
-    let mut scan = Scan::new(plan_of(projection, 10), vec![source("t", 0, &bytes)]).unwrap();
+    let mut scan = Scan::new(plan_of(projection, 10), source("t", 0, &bytes)).unwrap();
     let batch = scan.next_batch().unwrap().unwrap();
     let found = batch.column(0).as_primitive::<TimestampMicrosecondType>().values().to_vec();
     assert_eq!(found, times.map(|time| time.saturating_mul(1000)));

@@ -101,6 +101,9 @@ pub(crate) struct Export {
     /// read_committed]
     #[arg(long, value_name = "LEVEL", help_heading = "Records to read")]
     isolation_level: Option<IsolationLevel>,
+    /// Threads that decode the records and encode the files [default: one for each core]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), help_heading = "Records to read")]
+    threads: Option<u16>,
     /// Leave the values as bytes, in the column `value`
     #[arg(long, conflicts_with = "decoded", help_heading = "Typed values")]
     raw: bool,

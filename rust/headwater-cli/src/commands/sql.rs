@@ -57,6 +57,9 @@ pub(crate) struct Sql {
     /// read_committed]
     #[arg(long, value_name = "LEVEL", help_heading = "Records to read")]
     isolation_level: Option<IsolationLevel>,
+    /// Threads that decode the records and run the query [default: one for each core]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), help_heading = "Records to read")]
+    threads: Option<u16>,
     /// Leave the values as bytes, in the column `value`
     #[arg(long, conflicts_with = "decoded", help_heading = "Typed values")]
     raw: bool,
@@ -87,6 +90,6 @@ pub(crate) struct Sql {
 
 impl Sql {
     pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("headwater sql", "headwater._sql.cli", self)
+        PythonCommand::new("headwater sql", "headwater._duckdb.cli", self)
     }
 }

@@ -50,7 +50,8 @@ impl IsolationLevel {
         }
     }
 
-    pub(crate) fn wire(self) -> i8 {
+    /// Returns its number in requests.
+    pub fn wire(self) -> i8 {
         match self {
             Self::ReadUncommitted => 0,
             Self::ReadCommitted => 1,

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use headwater_arrow::sources::ClusterSources;
 use headwater_arrow::{
     BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource,
-    FileFormat, Format, InferError, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
+    FileFormat, Format, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
 };
 use headwater_client::{ClientError, ErrorCode, IsolationLevel};
 use hyper::body::Frame;
@@ -110,6 +110,7 @@ pub(crate) async fn download(
         end: parameters.end,
         partitions: parameters.partitions.map(|partitions| partitions.0.into_iter().collect()),
         limits: BatchLimits { rows: BATCH_ROWS, bytes: BATCH_BYTES, decompressed: table.decoding.limit.0 },
+        piece_bytes: BATCH_BYTES,
         interrupt: Arc::new(move || match own_env.now() < deadline {
             _ if client.is_closed() => Err(Interruption::Cancelled),
             true => Ok(()),
@@ -179,20 +180,11 @@ fn begin(
     table: &TableOptions,
     format: FileFormat,
 ) -> Result<Download> {
-    let interrupt = Arc::clone(&plan.interrupt);
-    let open = || {
-        let consumer = ClusterSources::consumer(
-            call.env.clone(),
-            call.brokers(),
-            consumer_config(call, isolation_level),
-        );
-        let consumer = consumer.map_err(|error| ScanError::Open(error.into()))?;
-        let sources = ClusterSources::new(consumer, Handle::current()).of_topic(topic, &*interrupt);
-        sources
-            .map_err(|error| ScanError::Open(error.into()))?
-            .ok_or_else(|| ScanError::Open("the topic is gone".into()))
-    };
-    Ok(Download::begin(plan, &open, table, format)?)
+    let consumer =
+        ClusterSources::consumer(call.env.clone(), call.brokers(), consumer_config(call, isolation_level))?;
+    let source = ClusterSources::new(consumer, Handle::current()).of_topic(topic, &*plan.interrupt);
+    let source = source.map_err(Error::not_ready)?.ok_or_else(|| Error::not_ready("the topic is gone"))?;
+    Ok(Download::begin(plan, source, table, format)?)
 }
 
 fn ascii(text: &str) -> String {
@@ -205,7 +197,7 @@ fn ascii(text: &str) -> String {
 impl From<DownloadError> for Error {
     fn from(error: DownloadError) -> Self {
         match error {
-            DownloadError::Scan(error) | DownloadError::Infer(InferError::Scan(error)) => error.into(),
+            DownloadError::Scan(error) => error.into(),
             DownloadError::TooLarge(_) => Self::unprocessable(error),
             DownloadError::NotText(_) => {
                 Self::unprocessable(error).hint("add `encoding=base64`, or download Arrow or Parquet")
@@ -227,13 +219,14 @@ impl From<ScanError> for Error {
                 .hint("correct `value_schema`, set it to `infer`, or add `bad_rows=column`"),
             ScanError::Decode(DecodeError::Registry(_)) => Self::unprocessable(error)
                 .hint("check that you may read the schemas, or download the values as bytes"),
+            ScanError::Decode(DecodeError::TooManyFields) => Self::invalid(error),
             ScanError::Decode(DecodeError::TooLarge(error)) => ClientError::from(error).into(),
             ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error),
             ScanError::UnknownPartitions { .. } => {
                 Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
             }
             ScanError::Reversed => Self::invalid(error),
-            ScanError::Open(_) | ScanError::Backup(_) | ScanError::Interrupted(_) => Self::not_ready(error),
+            ScanError::Backup(_) | ScanError::Interrupted(_) => Self::not_ready(error),
         }
     }
 }

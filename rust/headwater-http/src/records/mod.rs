@@ -212,11 +212,15 @@ pub(crate) async fn decode<T: Send + 'static>(
 
 /// Returns the settings of a consumer that serves one request.
 fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> ConsumerConfig {
+    /// Less than a scan may use, because a server has many readers.
+    const FETCH_BYTES: usize = 2 << 20;
     let client = caller.admin.client().config().clone();
     ConsumerConfig {
         fetch_max_bytes: client.headwater_receive_bytes_max / 2,
         client,
         isolation_level,
+        max_partition_fetch_bytes: FETCH_BYTES,
+        headwater_queued_bytes_max: 2 * FETCH_BYTES,
         default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64,
         ..ConsumerConfig::from_pairs(headwater_arrow::sources::SCAN_SETTINGS)
             .expect("the settings of scans are valid")

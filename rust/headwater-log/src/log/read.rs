@@ -4,10 +4,11 @@
 //! up the offset in the index, and returns a file, a position and a length. One read never crosses a segment boundary.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_env::DiskFile;
-use headwater_record::AbortedTransaction;
+use headwater_record::{AbortedTransaction, BatchHeader};
 
 use super::{Inner, Log, Published};
 use crate::buffered::Buffered;
@@ -59,9 +60,54 @@ impl Log {
             }
         })
     }
+
+    /// Like [`Log::read`], but the slice ends with a whole batch, whose header is returned too. Only the last headers are
+    /// read, so a caller can divide a log among threads without reading it. There is no header if the slice is empty.
+    ///
+    /// # Errors
+    /// As for [`Log::read`].
+    pub fn read_whole_batches(
+        &self,
+        offset: i64,
+        max_bytes: u64,
+        isolation: Isolation,
+    ) -> Result<(Slice, Option<BatchHeader>), ReadError> {
+        let mut slice = self.read(offset, max_bytes, true, isolation)?;
+        let (start, end) = (slice.position, slice.position + slice.length);
+        let last_from = |position| {
+            let (file, path) = (slice.file.clone(), PathBuf::new());
+            Slice { file, path, position, length: end - position, aborted: Vec::new(), ..slice }
+                .batches()
+                .last()
+        };
+        // The index only saves time, so its errors do not matter here.
+        let near_end =
+            self.0.indexed_near_end(&slice).ok().flatten().filter(|at| (start + 1..end).contains(at));
+        let last = near_end.and_then(last_from).or_else(|| last_from(start));
+        if let Some(last) = &last {
+            slice.length = last.position + last.header.size() as u64 - start;
+        }
+        Ok((slice, last.map(|last| last.header)))
+    }
 }
 
 impl Inner {
+    /// Returns the position of the last but one indexed batch before the end of `slice`. The last one may be cut off.
+    fn indexed_near_end(&self, slice: &Slice) -> Result<Option<u64>, StorageError> {
+        let segments = self.segments.load();
+        let segment = Self::floor(&segments, slice.segment_base).map(|index| &segments[index]);
+        let Some((segment, file)) = segment.zip(slice.file.as_ref()) else { return Ok(None) };
+        // Compaction may have replaced the segment since the slice was read.
+        if !Arc::ptr_eq(file, &segment.log_file(&self.context)?) {
+            return Ok(None);
+        }
+        let before = |position| {
+            let next = segment.first_indexed_from(&self.context, position)?;
+            segment.position_below(&self.context, next.unwrap_or(i64::MAX))
+        };
+        before(before(slice.position + slice.length)?).map(Some)
+    }
+
     /// Returns the offsets and the list of segments of one moment, given a list that was loaded before. An older list
     /// could lack the marker of a transaction below the last stable offset.
     pub(super) fn with_offsets(&self, mut segments: SegmentList) -> (SegmentList, Published) {

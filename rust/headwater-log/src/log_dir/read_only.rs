@@ -203,6 +203,19 @@ impl ReadOnlyLog {
         self.log.read(offset, max_bytes, at_least_one, isolation)
     }
 
+    /// Like [`Log::read_whole_batches`].
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub fn read_whole_batches(
+        &self,
+        offset: i64,
+        max_bytes: u64,
+        isolation: Isolation,
+    ) -> Result<(Slice, Option<headwater_record::BatchHeader>), ReadError> {
+        self.log.read_whole_batches(offset, max_bytes, isolation)
+    }
+
     /// Like [`Log::offset_for_timestamp`].
     ///
     /// # Errors

@@ -220,7 +220,8 @@ fn decode(
     let (projection, widened) = match known {
         Some(projection) => (projection, None),
         None => {
-            let end = inferred.add_fetched(table, fetched.iter().cloned()).map_err(failure)?;
+            let end = inferred.add_fetched(table, fetched.iter().cloned());
+            let end = end.map_err(|error| failure(ScanError::from(error)))?;
             unread.extend(end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
             let mut projection = table.inferred(&inferred, Coverage::SoFar);
             if projection.is_err() && fetched.is_empty() {

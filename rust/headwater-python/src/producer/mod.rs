@@ -36,6 +36,7 @@ use crate::hints;
 use crate::producer::delivery::{Delivery, Reports};
 use crate::producer::queue::{Place, SendQueue};
 use crate::runtime::{OwnerProcess, env, runtime};
+use crate::tables::engine;
 use crate::tables::schema_registry::LastRegistry;
 
 /// Default time that `close` waits for records in flight.
@@ -238,7 +239,7 @@ impl Producer {
 
     #[pyo3(signature = (
         topic, data, *, key=None, value=None, headers=None, partition=None, timestamp=None, value_format=None,
-        schema_registry=None
+        schema_registry=None, threads=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "one argument per column role")]
     fn send_arrow(
@@ -253,13 +254,15 @@ impl Producer {
         timestamp: Option<String>,
         value_format: Option<&str>,
         schema_registry: Option<&Bound<'_, PyAny>>,
+        threads: Option<&Bound<'_, PyAny>>,
     ) -> Outcome {
         let this = slf.get();
         this.check_open(py)?;
+        let pool = engine::pool(py, threads)?;
         let value_format = send_arrow::value_format(py, value_format, schema_registry.is_some(), || {
             this.registry.get(schema_registry, this.inner.client())
         })?;
-        let columns = SendColumns { topic, key, value, value_format, headers, partition, timestamp };
+        let columns = SendColumns { topic, key, value, value_format, headers, partition, timestamp, pool };
         call(slf, async move |py, this| {
             let sent = send_arrow::run(py, this, data, columns).await?;
             this.reports.run_while_sending(py)?;

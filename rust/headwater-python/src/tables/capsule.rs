@@ -11,6 +11,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple};
 
 use crate::errors::misuse;
+use crate::wait::may_hold_gil;
 
 const STREAM: &std::ffi::CStr = c"arrow_array_stream";
 const ARRAY: &std::ffi::CStr = c"arrow_array";
@@ -138,7 +139,10 @@ impl<R: RecordBatchReader + Send> Iterator for WithoutGil<R> {
     type Item = Result<RecordBatch, ArrowError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        // Attach first, because only an attached thread can detach; the caller may or may not hold the GIL.
+        if !may_hold_gil() {
+            return self.0.next();
+        }
+        // Attach first, because only an attached thread can detach.
         let next = Python::try_attach(|py| py.detach(|| self.0.next()));
         next.unwrap_or_else(|| {
             Some(Err(ArrowError::IoError(

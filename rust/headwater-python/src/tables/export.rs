@@ -14,9 +14,11 @@ use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyCapsule, PyDict, PyTuple};
 
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::runtime::Owned;
 use crate::signals::check_stop;
 use crate::tables::inference::Inference;
-use crate::tables::{capsule, loss, values};
+use crate::tables::scan::RunningScan;
+use crate::tables::{capsule, engine, values};
 use crate::wait::without_gil;
 
 /// Runs `work` without the GIL, and issues the warnings that it adds to its argument.
@@ -200,13 +202,13 @@ impl Migration {
 pub(crate) struct TableReader(Batches);
 
 enum Batches {
-    Scan(Mutex<headwater_arrow::Scan>),
+    Scan(Box<RunningScan>),
     File(Box<Mutex<FileRows>>),
 }
 
 impl From<headwater_arrow::Scan> for TableReader {
     fn from(scan: headwater_arrow::Scan) -> Self {
-        Self(Batches::Scan(Mutex::new(scan)))
+        Self(Batches::Scan(Box::new(RunningScan::new(scan))))
     }
 }
 
@@ -237,12 +239,7 @@ impl TableReader {
     fn __next__(&self, py: Python<'_>) -> PyResult<Option<TableRows>> {
         check_stop(py)?;
         let batch = match &self.0 {
-            Batches::Scan(scan) => {
-                let batch = without_gil(py, || scan.lock().next_batch());
-                values::warn(py, &without_gil(py, || scan.lock().take_warnings()))?;
-                loss::warn(py, &without_gil(py, || scan.lock().take_losses()))?;
-                batch.map_err(|error| error.into_py_err(py))
-            }
+            Batches::Scan(scan) => without_gil(py, || scan.advance())?.report(py),
             Batches::File(file) => run(py, |_| file.lock().next_batch()),
         };
         Ok(batch?.map(TableRows))
@@ -251,27 +248,38 @@ impl TableReader {
 
 /// A Parquet file being written.
 #[pyclass(frozen, module = "headwater._headwater")]
-pub(crate) struct TableFile(Mutex<exports::TableFile>);
+pub(crate) struct TableFile(Owned<Mutex<exports::TableFile>>);
 
 #[pymethods]
 impl TableFile {
     #[new]
-    fn new(py: Python<'_>, path: PathBuf, columns: &TableColumns, zstd_level: i32) -> PyResult<Self> {
-        run(py, |_| exports::TableFile::create(&Disk::REAL, &path, &columns.0, zstd_level))
-            .map(Mutex::new)
-            .map(Self)
+    #[pyo3(signature = (path, columns, zstd_level, threads=None))]
+    fn new(
+        py: Python<'_>,
+        path: PathBuf,
+        columns: &TableColumns,
+        zstd_level: i32,
+        threads: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Self> {
+        let pool = engine::pool(py, threads)?;
+        let file =
+            run(py, |_| exports::TableFile::create(&Disk::REAL, &path, &columns.0, zstd_level, &pool))?;
+        Ok(Self(Owned::new(Mutex::new(file))))
     }
 
     fn write(&self, py: Python<'_>, rows: &TableRows) -> PyResult<usize> {
-        run(py, |_| self.0.lock().write(&rows.0))
+        let file = self.0.checked("Exporter")?;
+        run(py, |_| file.lock().write(&rows.0))
     }
 
     fn end_row_group(&self, py: Python<'_>) -> PyResult<()> {
-        run(py, |_| self.0.lock().end_row_group())
+        let file = self.0.checked("Exporter")?;
+        run(py, |_| file.lock().end_row_group())
     }
 
     fn finish(&self, py: Python<'_>) -> PyResult<u64> {
-        run(py, |_| self.0.lock().finish())
+        let file = self.0.checked("Exporter")?;
+        run(py, |_| file.lock().finish())
     }
 }
 

@@ -1,12 +1,10 @@
 //! The results of inference, which a `Plan` returns. The stub documents them.
 
-use headwater_arrow::{Ambiguity, DecodeError, Envelope, Format, Part, Recognizer, ScanError};
+use headwater_arrow::{Ambiguity, Envelope, Format, Recognizer};
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 
-use crate::consumer::record::Record;
-use crate::errors::{IntoPyErr, misuse};
-use crate::wait::without_gil;
+use crate::errors::misuse;
 
 /// The fields and the record types that a plan has inferred.
 #[pyclass(frozen, eq, module = "headwater._headwater")]
@@ -96,20 +94,4 @@ pub(crate) fn sql_type_of_text(text: &str) -> &'static str {
 #[pyfunction]
 pub(crate) fn wider_sql_type(column: &str, new: &str) -> Option<String> {
     headwater_arrow::wider_sql_type(column, new).map(str::to_owned)
-}
-
-/// Adds the values of records.
-pub(super) fn add_values(
-    py: Python<'_>,
-    recognizer: &mut Recognizer,
-    records: &[Bound<'_, Record>],
-) -> PyResult<()> {
-    let mut values = Vec::new();
-    for record in records.iter().map(Bound::get) {
-        values.extend(
-            record.bytes(py, Part::Value)?.map(|value| (value, record.last_header(Part::Value.header()))),
-        );
-    }
-    without_gil(py, || values.into_iter().try_for_each(|(value, header)| recognizer.add(value, header)))
-        .map_err(|reason| ScanError::from(DecodeError::Registry(reason)).into_py_err(py))
 }

@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_arrow::sources::{PartitionSource, RawBatches};
-use headwater_arrow::{BytesLayout, Interrupt, ScanError, SourceError};
+use headwater_arrow::sources::{RawBatches, Reading, TopicSource};
+use headwater_arrow::{Interrupt, ScanError, SourceError};
 use headwater_client::{ClientError, FetchedPartition};
 use headwater_env::Disk;
 use headwater_record::{BatchError, batches};
@@ -19,8 +19,8 @@ use pyo3::types::PyString;
 use crate::consumer::record::{Deserializers, Record, decode};
 use crate::errors::IntoPyErr;
 use crate::signals::python_interrupt;
-use crate::tables::sources::{self, ReadConfig};
-use crate::wait::without_gil;
+use crate::tables::sources::{Metadata, Origin};
+use crate::wait::{wait, without_gil};
 
 /// Bytes per read. Small, because only a few records are needed; a read always returns at least one whole batch.
 const READ_BYTES: usize = 64 << 10;
@@ -32,23 +32,30 @@ pub(crate) fn partition_bounds(
     cluster: &Bound<'_, PyAny>,
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<Vec<(i32, i64, i64)>> {
-    let py = cluster.py();
-    let interrupt = python_interrupt();
-    let sources = sources::open(
-        cluster,
-        topic,
-        BytesLayout::Binary,
-        &ReadConfig::read(cluster, config, Some("read_uncommitted"))?,
-        &interrupt,
-    )?;
-    let bounds = without_gil(py, || {
-        let read_bounds = |mut source: Box<dyn PartitionSource>| {
-            let bounds = source.bounds(&*interrupt)?;
-            Ok((source.partition(), bounds.start, bounds.end))
-        };
-        sources.into_iter().map(read_bounds).collect::<Result<Vec<_>, SourceError>>()
-    });
-    bounds.map_err(|error| error.into_py_err(py))
+    let (py, interrupt) = (cluster.py(), python_interrupt());
+    let origin = Origin::read(cluster, config, Some("read_uncommitted"))?;
+    let mut source = origin.open(py, topic, Metadata::Current, &*interrupt)?;
+    let partitions = source.topic().partitions.clone();
+    let bounds = without_gil(py, || source.bounds(&partitions, &*interrupt))
+        .map_err(|(_, error)| error.into_py_err(py))?;
+    Ok(partitions
+        .into_iter()
+        .zip(bounds)
+        .map(|(partition, bounds)| (partition, bounds.start, bounds.end))
+        .collect())
+}
+
+/// Returns the names of the topics of a running cluster, without internal ones.
+#[pyfunction]
+#[pyo3(signature = (cluster, config, isolation_level=None))]
+pub(crate) fn topic_names(
+    cluster: &Bound<'_, PyAny>,
+    config: Option<&Bound<'_, PyAny>>,
+    isolation_level: Option<&str>,
+) -> PyResult<Vec<String>> {
+    let (py, origin) = (cluster.py(), Origin::read(cluster, config, isolation_level)?);
+    let topics = origin.connected(py, |connection| wait(py, connection.cluster.admin.list_topics(false)))?;
+    Ok(topics.into_iter().map(|topic| topic.name).collect())
 }
 
 /// Returns the offset after the last record in the folder of a replica; `None` if it has no log.
@@ -67,36 +74,42 @@ pub(crate) fn read_records(
     limit: usize,
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<BTreeMap<i32, Vec<Py<Record>>>> {
-    let interrupt = python_interrupt();
-    let (py, config) = (cluster.py(), ReadConfig::read(cluster, config, None)?);
-    let sources = sources::open(cluster, topic, BytesLayout::Binary, &config, &interrupt)?;
-    let mut found = BTreeMap::new();
-    for mut source in sources {
-        if let Some((start, end)) = ranges.get(&source.partition()) {
-            let bounds =
-                without_gil(py, || source.bounds(&*interrupt)).map_err(|error| error.into_py_err(py))?;
-            let records = read(py, &mut *source, *start, bounds.end.min(*end), limit, &config, &*interrupt)?;
-            found.insert(source.partition(), records);
-        }
-    }
-    Ok(found)
+    let (py, interrupt, origin) = (cluster.py(), python_interrupt(), Origin::read(cluster, config, None)?);
+    let mut source = origin.open(py, topic, Metadata::Current, &*interrupt)?;
+    let partitions =
+        Vec::from_iter(source.topic().partitions.iter().copied().filter(|at| ranges.contains_key(at)));
+    let bounds = without_gil(py, || source.bounds(&partitions, &*interrupt))
+        .map_err(|(_, error)| error.into_py_err(py))?;
+    let visible = partitions
+        .into_iter()
+        .zip(bounds)
+        .map(|(at, bounds)| (at, ranges[&at].0..ranges[&at].1.min(bounds.end)));
+    let (visible, room) = (Vec::from_iter(visible), i64::try_from(limit).unwrap_or(i64::MAX));
+    let firsts =
+        visible.iter().map(|(at, all)| (*at, all.start..all.end.min(all.start.saturating_add(room))));
+    source.announce(&Reading { ranges: firsts.collect(), ..Reading::default() });
+    let records =
+        |(at, offsets)| Ok((at, read(py, &mut *source, (at, offsets), limit, &origin, &*interrupt)?));
+    visible.into_iter().map(records).collect()
 }
 
 fn read(
     py: Python<'_>,
-    source: &mut dyn PartitionSource,
-    start: i64,
-    end: i64,
+    source: &mut dyn TopicSource,
+    (partition, Range { start, end }): (i32, Range<i64>),
     limit: usize,
-    config: &ReadConfig,
+    origin: &Origin,
     interrupt: &dyn Interrupt,
 ) -> PyResult<Vec<Py<Record>>> {
-    let (topic, partition) = (Arc::clone(source.topic()), source.partition());
+    let topic = Arc::clone(&source.topic().name);
     let name = PyString::new(py, &topic).unbind();
     let mut records = Vec::new();
     let mut next = start;
     while next < end && records.len() < limit {
-        let raw = without_gil(py, || source.read(next, READ_BYTES, interrupt));
+        // A range of this many offsets contains at most this many records.
+        let room = i64::try_from(limit - records.len()).unwrap_or(i64::MAX);
+        let wanted = next..end.min(next.saturating_add(room));
+        let raw = without_gil(py, || source.read(partition, wanted.clone(), READ_BYTES, interrupt)?.load());
         if let Err(
             SourceError::Gap(Range { end: first, .. }) | SourceError::OffsetOutOfRange { start: first, .. },
         ) = raw
@@ -105,18 +118,16 @@ fn read(
             next = first;
             continue;
         }
-        let raw = raw.map_err(|error| ScanError::source(source, error).into_py_err(py))?;
+        let raw = raw.map_err(|error| ScanError::source(&topic, (partition, error)).into_py_err(py))?;
         let (whole, after) = check(&raw, next).map_err(|(offset, reason)| {
             let reason = reason.to_string();
             ClientError::CorruptBatch { topic: Arc::clone(&topic), partition, offset, reason }.into_py_err(py)
         })?;
-        // A range of this many offsets contains at most this many records.
-        let room = i64::try_from(limit - records.len()).unwrap_or(i64::MAX);
-        let until = after.min(end).min(next.saturating_add(room));
+        let until = after.min(wanted.end);
         let bytes = raw.bytes.slice(..whole);
         let mut fetched = FetchedPartition::from_batches(Arc::clone(&topic), partition, bytes, next, until);
         fetched.aborted = raw.aborted;
-        fetched.decoded_bytes_max = config.limit().0;
+        fetched.decoded_bytes_max = origin.limit().0;
         // Like a table, the result has all requested records.
         let mut bytes_left = usize::MAX;
         decode(py, &fetched, &name, &Deserializers::default(), None, &mut records, &mut bytes_left)?;

@@ -1,6 +1,8 @@
 //! Topics as tables: scans, exports and their arguments.
 
 pub(crate) mod capsule;
+pub(crate) mod connections;
+pub(crate) mod engine;
 pub(crate) mod export;
 pub(crate) mod inference;
 pub(crate) mod inspect;

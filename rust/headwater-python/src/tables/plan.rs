@@ -6,29 +6,29 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use headwater_arrow::sources::Sources;
+use headwater_arrow::sources::Source;
 use headwater_arrow::{
-    BatchLimits, BytesLayout, Coverage, Extent, FieldSource, Inferred, Needs, Part, PartitionExtent,
-    Projection, Recognizer, ScanBound, ScanPlan, TableOptions,
+    BatchLimits, Coverage, Extent, FieldSource, InferenceScan, Inferred, Keep, Kept, Needs, Part,
+    PartitionExtent, Peek, Projection, Recognizer, ScanBound, ScanError, ScanPlan, TableOptions,
 };
+use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use pyo3::conversion::FromPyObjectOwned;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
 
 use crate::broker::Broker;
-use crate::consumer::record::Record;
 use crate::errors::{IntoPyErr, choice, invalid_argument, misuse};
 use crate::runtime::OwnerProcess;
 use crate::signals::python_interrupt;
+use crate::tables::connections::Recent;
 use crate::tables::export::TableReader;
-use crate::tables::inference::{self, Inference, Recognition};
+use crate::tables::inference::{Inference, Recognition};
 use crate::tables::loss::Loss;
 use crate::tables::scan::{ROWS, Stream};
-use crate::tables::snapshot::pinned;
-use crate::tables::sources::{self, ReadConfig};
+use crate::tables::sources::{Metadata, Origin};
 use crate::tables::values::{self, InferredSchema, TableArguments};
-use crate::tables::{capsule, selection};
+use crate::tables::{capsule, engine, selection};
 use crate::wait::without_gil;
 
 /// Maximum bytes of an Arrow batch of a scan, unless a single record is larger. Small enough for the batch to be in
@@ -36,6 +36,8 @@ use crate::wait::without_gil;
 const BATCH_BYTES: usize = 8 << 20;
 /// Records of the topic that give a scan without records its columns.
 const SAMPLE_IF_EMPTY: usize = 10_000;
+/// What inference keeps if no read is announced: enough for a small topic on a distant cluster.
+const FETCHED_ONLY: Keep = Keep { rows: false, columns: None, bytes_max: 16 << 20 };
 
 /// The start and the end of a period, in ms.
 type Times = (Option<i64>, Option<i64>);
@@ -43,17 +45,16 @@ type Times = (Option<i64>, Option<i64>);
 type PickledExtent = (String, bool, Vec<(i32, i64, i64, i64)>);
 
 /// The records and the columns that a scan reads from a topic.
-#[pyclass(frozen, module = "headwater._headwater")]
+#[pyclass(frozen, from_py_object, module = "headwater._headwater")]
 #[derive(Clone)]
 pub(crate) struct Plan {
     #[pyo3(get)]
     topic: String,
-    cluster: Arc<Py<PyAny>>,
+    origin: Arc<Origin>,
     /// The keyword arguments, from which another process can create the plan.
     options: Arc<Py<PyDict>>,
     records: ScanPlan,
     table: TableOptions,
-    config: ReadConfig,
     coverage: Coverage,
     /// What earlier plans have inferred, if this one continues them.
     earlier: Option<Arc<Inferred>>,
@@ -63,6 +64,8 @@ pub(crate) struct Plan {
     extent: OnceLock<Arc<Extent>>,
     inferred: OnceLock<Arc<Inferred>>,
     projection: OnceLock<Projection>,
+    /// What inference has left for the next read of this plan, or of one that is derived from it.
+    kept: Arc<Mutex<Recent>>,
     owner: OwnerProcess,
 }
 
@@ -84,7 +87,7 @@ impl<'py> Options<'py> {
         self.typed(name, "a str")
     }
 
-    fn records(&self, topic: &str, config: &ReadConfig) -> PyResult<ScanPlan> {
+    fn records(&self, topic: &str, origin: &Origin) -> PyResult<ScanPlan> {
         let py = self.0.py();
         let rows = self.typed("batch_size", "a positive number")?.unwrap_or(ROWS);
         if rows == 0 || rows > ROWS {
@@ -105,13 +108,14 @@ impl<'py> Options<'py> {
             needs: self
                 .text("needs")?
                 .map(|needs| if needs == "state" { Needs::State } else { Needs::History }),
-            limits: BatchLimits { rows, bytes: BATCH_BYTES, decompressed: config.limit().0 },
+            limits: BatchLimits { rows, bytes: BATCH_BYTES, decompressed: origin.limit().0 },
+            pool: engine::pool(py, self.object("threads")?.as_ref())?,
             interrupt: python_interrupt(),
             ..ScanPlan::default()
         })
     }
 
-    fn table(&self, cluster: &Bound<'py, PyAny>, config: &ReadConfig) -> PyResult<TableOptions> {
+    fn table(&self, origin: &Origin) -> PyResult<TableOptions> {
         let mut table = TableArguments {
             columns: self.typed("columns", "a list of names")?,
             value: (self.text("value_format")?.as_deref(), self.object("value_schema")?.as_ref()),
@@ -121,8 +125,8 @@ impl<'py> Options<'py> {
             bad_rows: self.text("bad_rows")?.as_deref(),
             sample: self.typed("sample", "a number of records")?,
         }
-        .read(cluster.py(), |given| sources::registry(given, cluster, config))?;
-        table.decoding.limit = config.limit();
+        .read(self.0.py(), |given| origin.registry(self.0.py(), given))?;
+        table.decoding.limit = origin.limit();
         Ok(table)
     }
 }
@@ -136,24 +140,20 @@ impl Plan {
         cluster: &Bound<'py, PyAny>,
         options: Option<Bound<'py, PyDict>>,
     ) -> PyResult<Plan> {
-        let (py, cluster) = (cluster.py(), pinned(cluster)?);
+        let py = cluster.py();
         let options = options.unwrap_or_else(|| PyDict::new(py));
         let left = Options(options.copy()?);
-        let config = ReadConfig::read(
-            &cluster,
-            left.object("config")?.as_ref(),
-            left.text("isolation_level")?.as_deref(),
-        )?;
-        let (records, table) = (left.records(&topic, &config)?, left.table(&cluster, &config)?);
+        let origin =
+            Origin::read(cluster, left.object("config")?.as_ref(), left.text("isolation_level")?.as_deref())?;
+        let (records, table) = (left.records(&topic, &origin)?, left.table(&origin)?);
         if let Some((name, _)) = left.0.iter().next() {
             return Err(misuse(py, &format!("unknown option `{name}`")));
         }
         Ok(Plan {
             topic,
-            cluster: Arc::new(cluster.unbind()),
+            origin: Arc::new(origin),
             options: Arc::new(options.unbind()),
             records,
-            config,
             coverage: table.coverage(),
             earlier: None,
             nanoseconds: true,
@@ -161,13 +161,14 @@ impl Plan {
             inferred: OnceLock::new(),
             projection: known_projection(py, &table)?,
             table,
+            kept: Arc::default(),
             owner: OwnerProcess::current(),
         })
     }
 
     #[getter]
     fn cluster(&self, py: Python<'_>) -> Py<PyAny> {
-        self.cluster.clone_ref(py)
+        self.origin.cluster.clone_ref(py)
     }
 
     #[getter]
@@ -266,15 +267,16 @@ impl Plan {
         Ok(inferred.map(|inferred| Inference(headwater_arrow::Inference { inferred, coverage })))
     }
 
+    #[getter]
+    fn value_bytes(&self, py: Python<'_>) -> PyResult<usize> {
+        Ok(self.peek(py)?.value_bytes())
+    }
+
     #[pyo3(signature = (records, *, must_decode))]
-    fn recognize(
-        &self,
-        py: Python<'_>,
-        records: Vec<Bound<'_, Record>>,
-        must_decode: bool,
-    ) -> PyResult<Recognition> {
-        let mut recognizer = Recognizer::new(&self.table.decoding);
-        inference::add_values(py, &mut recognizer, &records)?;
+    fn recognize(&self, py: Python<'_>, records: &Plan, must_decode: bool) -> PyResult<Recognition> {
+        let (mut recognizer, peek) = (Recognizer::new(&self.table.decoding), records.peek(py)?);
+        let shown = without_gil(py, || peek.show_to(&mut recognizer));
+        shown.map_err(|error| ScanError::from(error).into_py_err(py))?;
         if recognizer.is_empty() {
             self.inferred(py)?.show_to(&mut recognizer);
         }
@@ -286,9 +288,34 @@ impl Plan {
         if self.table.infers(Part::Value) || !decoding.values_name_types() {
             return Ok(None);
         }
-        let (plan, sources) = self.open(py, BytesLayout::Binary)?;
-        without_gil(py, || headwater_arrow::first_record_type(decoding, &plan, sources))
-            .map_err(|error| error.into_py_err(py))
+        self.pass(py, |plan, source, kept| {
+            headwater_arrow::first_record_type(decoding, plan, &mut **source, kept)
+        })
+    }
+
+    #[pyo3(signature = (columns=None, *, keeps_all=false))]
+    fn prepare(&self, py: Python<'_>, columns: Option<Vec<String>>, keeps_all: bool) -> PyResult<()> {
+        if self.projection.get().is_none() {
+            let bytes_max = if keeps_all { usize::MAX } else { self.origin.limit().0 };
+            self.inferred_keeping(py, Keep { rows: true, columns, bytes_max })?;
+        }
+        Ok(())
+    }
+
+    #[pyo3(signature = (parts, columns=None))]
+    fn inferred_from(
+        &self,
+        py: Python<'_>,
+        parts: Vec<Plan>,
+        columns: Option<Vec<String>>,
+    ) -> PyResult<Plan> {
+        let mut inferred = Inferred::default();
+        let keep = Keep { rows: true, columns, bytes_max: self.origin.limit().0 };
+        for (index, part) in parts.iter().enumerate() {
+            let keep = if index + 1 == parts.len() { keep.clone() } else { FETCHED_ONLY };
+            Plan { table: self.table.clone(), ..part.clone() }.add_records(py, &mut inferred, None, keep)?;
+        }
+        Plan { coverage: Coverage::Sample, ..self.clone() }.with_inferred(py, Some(Arc::new(inferred)))
     }
 
     #[pyo3(signature = (inference, *, nanoseconds=false))]
@@ -297,6 +324,7 @@ impl Plan {
         Ok(Plan {
             earlier,
             nanoseconds,
+            kept: Arc::default(),
             inferred: OnceLock::new(),
             projection: known_projection(py, &self.table)?,
             ..self.clone()
@@ -317,13 +345,6 @@ impl Plan {
         Ok(plan)
     }
 
-    fn with_sample(&self, py: Python<'_>, inference: &Inference) -> PyResult<Plan> {
-        self.extent(py)?;
-        // If the user has not asked for a sample, it must not change a result.
-        let coverage = if self.table.sample().is_some() { Coverage::Sample } else { Coverage::StrictSample };
-        Plan { coverage, ..self.clone() }.with_inferred(py, Some(inference.0.inferred.clone()))
-    }
-
     fn select(&self, py: Python<'_>, columns: Option<Vec<String>>) -> PyResult<Plan> {
         self.extent(py)?;
         if columns.as_ref().is_none_or(|columns| !columns.is_empty()) {
@@ -340,9 +361,9 @@ impl Plan {
         let mut extent = self.extent(py)?.within(&ranges.collect());
         let (start, end) = self.times();
         if let Some(time_ms) = times.0.filter(|_| times.0 > start && !extent.partitions.is_empty()) {
-            let (_, mut sources) = self.open(py, BytesLayout::Binary)?;
+            let (_, mut source) = self.open(py)?;
             let skipped =
-                without_gil(py, || extent.skip_before(time_ms, &mut sources, &*self.records.interrupt));
+                without_gil(py, || extent.skip_before(time_ms, &mut *source, &*self.records.interrupt));
             skipped.map_err(|error| error.into_py_err(py))?;
         }
         Ok(self.clone().with_extent(extent, (start.max(times.0), end.into_iter().chain(times.1).min())))
@@ -350,6 +371,7 @@ impl Plan {
 
     #[pyo3(signature = (*, with_records=false))]
     fn batches(&self, py: Python<'_>, with_records: bool) -> PyResult<TableReader> {
+        self.prepare(py, None, false)?;
         let projection = self.projection(py)?;
         Ok(self.begin(py, if with_records { projection.with_records() } else { projection.clone() })?.into())
     }
@@ -360,15 +382,16 @@ impl Plan {
         requested_schema: Option<&Bound<'py, PyCapsule>>,
         failures: Py<PyList>,
     ) -> PyResult<Bound<'py, PyCapsule>> {
+        self.prepare(py, None, false)?;
         let projection = match capsule::requested(requested_schema)? {
             Some(requested) => self.projection(py)?.with_requested(&requested),
             None => self.projection(py)?.clone(),
         };
-        capsule::stream(py, Stream { scan: self.begin(py, projection)?, failures })
+        capsule::stream(py, Stream::new(self.begin(py, projection)?, failures))
     }
 
     fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, Bound<'py, PyTuple>)> {
-        if self.cluster.bind(py).is_instance_of::<Broker>() {
+        if self.origin.cluster.bind(py).is_instance_of::<Broker>() {
             let problem =
                 "a scan of a `Broker` cannot be pickled, because the broker belongs to this process";
             return Err(misuse(py, &problem.with_hint("scan its address, `broker.bootstrap_servers`")));
@@ -430,45 +453,109 @@ impl Plan {
         Ok(Plan { inferred: inferred.into(), projection: projection.into(), ..self })
     }
 
-    /// Opens the sources for one pass over the records, and returns the plan with their extent.
-    fn open(&self, py: Python<'_>, layout: BytesLayout) -> PyResult<(ScanPlan, Sources)> {
+    /// Opens the source for one pass over the records, and returns the plan with their extent.
+    fn open(&self, py: Python<'_>) -> PyResult<(ScanPlan, Source)> {
         self.owner.check("Scan")?;
-        let mut sources =
-            sources::open(self.cluster.bind(py), &self.topic, layout, &self.config, &self.records.interrupt)?;
+        let metadata = if self.extent.get().is_some() { Metadata::Known } else { Metadata::Current };
+        let mut source = self.origin.open(py, &self.topic, metadata, &*self.records.interrupt)?;
         if self.extent.get().is_none() {
-            let extent = without_gil(py, || Extent::of(&self.records, &mut sources));
+            let extent = without_gil(py, || Extent::of(&self.records, &mut *source));
             let extent = extent.map_err(|error| error.into_py_err(py))?;
             self.extent.get_or_init(|| Arc::new(extent));
         }
-        Ok((ScanPlan { extent: self.extent.get().cloned(), ..self.records.clone() }, sources))
+        Ok((ScanPlan { extent: self.extent.get().cloned(), ..self.records.clone() }, source))
     }
 
     fn extent(&self, py: Python<'_>) -> PyResult<&Extent> {
         if self.extent.get().is_none() {
-            self.open(py, BytesLayout::Binary)?;
+            self.open(py)?;
         }
         Ok(self.extent.get().expect("`open` sets the extent"))
     }
 
+    /// Takes what the last pass of this plan has kept, or else what recognizing the format has fetched.
+    fn take_kept(&self, py: Python<'_>) -> PyResult<Kept> {
+        let shared = self.origin.shared(py)?;
+        let peeked = shared.and_then(|shared| shared.get()?.peeked.lock().remove(&self.topic));
+        let own = self.kept.lock().take()?;
+        Ok(own.or(peeked.unwrap_or_default().take()?).unwrap_or_default())
+    }
+
+    /// Runs a pass without the GIL, and stores what it keeps for the next one.
+    fn pass<T: Send>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&ScanPlan, &mut Source, &mut Kept) -> Result<T, ScanError> + Send,
+    ) -> PyResult<T> {
+        let ((plan, mut source), mut kept) = (self.open(py)?, self.take_kept(py)?);
+        let result =
+            without_gil(py, || work(&plan, &mut source, &mut kept)).map_err(|error| error.into_py_err(py))?;
+        *self.kept.lock() = Recent::new(kept)?;
+        Ok(result)
+    }
+
+    /// Reads the first and last records. The next pass over this topic on the same connections gets their batches.
+    fn peek(&self, py: Python<'_>) -> PyResult<Peek> {
+        let peek = self.pass(py, |plan, source, kept| Peek::read(plan, &mut **source, kept))?;
+        if let Some(connection) = self.origin.shared(py)?.as_ref().and_then(|shared| shared.get()) {
+            connection.peeked.lock().insert(self.topic.clone(), std::mem::take(&mut self.kept.lock()));
+        }
+        Ok(peek)
+    }
+
     fn begin(&self, py: Python<'_>, projection: Projection) -> PyResult<headwater_arrow::Scan> {
-        let (plan, sources) = self.open(py, projection.layout())?;
-        headwater_arrow::Scan::new(ScanPlan { projection, ..plan }, sources)
-            .map_err(|error| error.into_py_err(py))
+        let (plan, source) = self.open(py)?;
+        let scan =
+            headwater_arrow::Scan::after(ScanPlan { projection, ..plan }, source, &self.take_kept(py)?);
+        scan.map_err(|error| error.into_py_err(py))
+    }
+
+    /// Returns the options that decide what inference makes of a record; `None` if they include the content of a file.
+    fn inference_options(&self, py: Python<'_>) -> PyResult<Option<String>> {
+        let TableOptions { fields, bad_rows, decoding, .. } = &self.table;
+        if decoding.key.iter().chain([&decoding.value]).any(|encoding| encoding.definition.is_some()) {
+            return Ok(None);
+        }
+        let formats = (decoding.value.format, decoding.key.as_ref().map(|key| key.format), decoding.envelope);
+        let (parts, registry) = (
+            [Part::Key, Part::Value].map(|part| self.table.infers(part)),
+            self.options.bind(py).get_item("schema_registry")?,
+        );
+        let (registry, fields) =
+            (registry.filter(|given| !given.is_none()), fields.as_ref().filter(|_| parts[1]));
+        Ok(Some(format!(
+            "{} {formats:?} {parts:?} {fields:?} {bad_rows:?} {registry:?}",
+            self.origin.identity(py)?
+        )))
+    }
+
+    fn add_records(
+        &self,
+        py: Python<'_>,
+        inferred: &mut Inferred,
+        sample: Option<usize>,
+        keep: Keep,
+    ) -> PyResult<()> {
+        let (cache, options) = (engine::inference_cache(py), self.inference_options(py)?);
+        let cache = options.as_deref().map(|options| (&cache, options));
+        self.pass(py, |plan, source, kept| {
+            InferenceScan { table: &self.table, plan, sample, keep, cache }.run(inferred, &mut **source, kept)
+        })
     }
 
     fn inferred(&self, py: Python<'_>) -> PyResult<&Arc<Inferred>> {
+        self.inferred_keeping(py, FETCHED_ONLY)
+    }
+
+    fn inferred_keeping(&self, py: Python<'_>, keep: Keep) -> PyResult<&Arc<Inferred>> {
         if let Some(known) = self.inferred.get() {
             return Ok(known);
         }
         let mut inferred = self.earlier.as_deref().cloned().unwrap_or_default();
-        let add = |inferred: &mut Inferred, plan: &ScanPlan, sources, sample| {
-            let added = without_gil(py, || inferred.add_scan(&self.table, plan, sources, sample));
-            added.map_err(|error| error.into_py_err(py))
-        };
-        let (plan, sources) = self.open(py, BytesLayout::Binary)?;
-        add(&mut inferred, &plan, sources, self.table.sample())?;
-        if let Some(whole) = plan.whole_topic().filter(|_| inferred.records == 0) {
-            add(&mut inferred, &whole, self.open(py, BytesLayout::Binary)?.1, Some(SAMPLE_IF_EMPTY))?;
+        self.add_records(py, &mut inferred, self.table.sample(), keep)?;
+        if let Some(records) = self.records.whole_topic().filter(|_| inferred.records == 0) {
+            let whole = Plan { records, extent: OnceLock::new(), kept: Arc::default(), ..self.clone() };
+            whole.add_records(py, &mut inferred, Some(SAMPLE_IF_EMPTY), Keep::default())?;
         }
         if !self.nanoseconds {
             inferred.avoid_nanoseconds();

@@ -4,33 +4,69 @@ use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
 use headwater_arrow::{DecodeError, ScanError, SourceError};
 use headwater_client::checkpoint::Behind;
+use headwater_env::sync::Mutex;
 use headwater_error::{Explain, Explanation};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
-use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, in_context};
+use crate::runtime::Owned;
+use crate::signals::StopCheck;
 use crate::tables::{loss, values};
 use crate::{hints, signals};
 
 /// Default and maximum number of rows of an Arrow batch.
 pub(crate) const ROWS: usize = 65_536;
 
+/// A scan that belongs to the process that has begun it.
+pub(crate) struct RunningScan(Owned<Mutex<headwater_arrow::Scan>>);
+
+/// The next batch of a scan, and what it has found on the way.
+pub(crate) struct Advance {
+    batch: Result<Option<RecordBatch>, ScanError>,
+    warnings: Vec<String>,
+    losses: Vec<String>,
+}
+
+impl RunningScan {
+    pub(crate) fn new(scan: headwater_arrow::Scan) -> RunningScan {
+        RunningScan(Owned::new(Mutex::new(scan)))
+    }
+
+    /// Reads the next batch. Blocking, and needs no GIL.
+    pub(crate) fn advance(&self) -> PyResult<Advance> {
+        let mut scan = self.0.checked("Scan")?.lock();
+        Ok(Advance { batch: scan.next_batch(), warnings: scan.take_warnings(), losses: scan.take_losses() })
+    }
+}
+
+impl Advance {
+    /// Issues the warnings, and returns the batch. Also fails if the user's filter turns a warning into an exception.
+    pub(crate) fn report(self, py: Python<'_>) -> PyResult<Option<RecordBatch>> {
+        values::warn(py, &self.warnings)?;
+        loss::warn(py, &self.losses)?;
+        self.batch.map_err(|error| error.into_py_err(py))
+    }
+}
+
 /// Reads a scan through Arrow's C interface, which passes errors on as text.
 pub(crate) struct Stream {
-    pub(crate) scan: headwater_arrow::Scan,
+    schema: SchemaRef,
+    scan: RunningScan,
     /// Receives the exception if the scan fails.
-    pub(crate) failures: Py<PyList>,
+    failures: Py<PyList>,
+    /// That of the thread which has created the stream. Other threads may read it.
+    stop_check: Option<StopCheck>,
 }
 
 impl Stream {
-    /// Issues the warnings of the last batch. Fails if the user's filter turns one into an exception.
-    fn warn(&self) -> PyResult<()> {
-        let (warnings, losses) = (self.scan.take_warnings(), self.scan.take_losses());
-        if warnings.is_empty() && losses.is_empty() {
-            return Ok(());
+    pub(crate) fn new(scan: headwater_arrow::Scan, failures: Py<PyList>) -> Stream {
+        Stream {
+            schema: scan.schema(),
+            scan: RunningScan::new(scan),
+            failures,
+            stop_check: signals::stop_check(),
         }
-        Python::try_attach(|py| values::warn(py, &warnings).and_then(|()| loss::warn(py, &losses)))
-            .unwrap_or(Ok(()))
     }
 }
 
@@ -38,28 +74,34 @@ impl Iterator for Stream {
     type Item = Result<RecordBatch, ArrowError>;
 
     fn next(&mut self) -> Option<Result<RecordBatch, ArrowError>> {
-        let error = match self.scan.next_batch() {
-            Ok(batch) => match self.warn() {
-                Ok(()) => return batch.map(Ok),
-                Err(raised) => ScanError::Open(Box::new(raised)),
-            },
-            Err(error) => error,
+        let advance = match signals::with_stop_check(self.stop_check.as_ref(), || self.scan.advance()) {
+            Ok(Advance { batch: Ok(batch), warnings, losses })
+                if warnings.is_empty() && losses.is_empty() =>
+            {
+                return batch.map(Ok);
+            }
+            // The exception of a signal handler waits until Python code runs again.
+            Ok(Advance { batch: Err(error @ ScanError::Interrupted(_)), .. })
+                if self.stop_check.is_none() =>
+            {
+                return Some(Err(error.into()));
+            }
+            other => other,
         };
-        if matches!(error, ScanError::Interrupted(_)) {
-            return Some(Err(error.into()));
-        }
-        let message = Python::try_attach(|py| {
-            let exception = error.into_py_err(py);
-            _ = self.failures.bind(py).append(exception.value(py));
-            exception.value(py).to_string()
+        let reported = Python::try_attach(|py| {
+            advance.and_then(|advance| advance.report(py)).map_err(|exception| {
+                _ = self.failures.bind(py).append(exception.value(py));
+                exception.value(py).to_string()
+            })
         });
-        Some(Err(ArrowError::ExternalError(message.unwrap_or_default().into())))
+        let reported = reported.unwrap_or_else(|| Err("the interpreter is shutting down".to_owned()));
+        reported.map_err(|message| ArrowError::ExternalError(message.into())).transpose()
     }
 }
 
 impl RecordBatchReader for Stream {
     fn schema(&self) -> SchemaRef {
-        self.scan.schema()
+        self.schema.clone()
     }
 }
 
@@ -82,9 +124,6 @@ impl IntoPyErr for ScanError {
             }
             ScanError::Backup(error) => error.into_py_err(py),
             ScanError::Interrupted(_) => signals::interruption(),
-            ScanError::Open(error) => {
-                error.downcast().map_or_else(|other| misuse(py, &other.to_string()), |error| *error)
-            }
             ScanError::DataLoss { ref losses, accepted_by } => {
                 let hint = format!("`on_data_loss=\"{accepted_by}\"` accepts this loss");
                 let message = self.with_hint(&hint).mentions("on_data_loss", Some(&accepted_by.to_string()));
@@ -104,6 +143,9 @@ impl IntoPyErr for ScanError {
                 .unwrap_or_else(|| ExceptionClass::ConnectionFailed.error(py, &reason, None, true, false)),
             ScanError::Decode(DecodeError::TooLarge(error)) => {
                 headwater_client::ClientError::from(error).into_py_err(py)
+            }
+            ScanError::Decode(error @ DecodeError::TooManyFields) => {
+                ExceptionClass::CorruptRecord.error(py, &error, None, false, false)
             }
             error @ ScanError::Decode(_) => ExceptionClass::CorruptRecord.error(
                 py,

@@ -58,7 +58,7 @@ pub(crate) fn open(given: &Bound<'_, PyAny>) -> PyResult<Registry> {
     })
 }
 
-fn cached(registry: Registry) -> PyResult<Schemas> {
+pub(crate) fn cached(registry: Registry) -> PyResult<Schemas> {
     Ok(Schemas::new(registry, runtime()?.handle().clone()).with_interrupt(python_interrupt()))
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_arrow::sources::{BackupSource, Sources};
+use headwater_arrow::sources::{BackupSource, Source};
 use headwater_arrow::{ScanBound, Schemas};
 use headwater_bucket::{At, Backup, Bucket, Error, IDENTITY_KEY, State, bucket_at};
 use headwater_client::IsolationLevel;
@@ -13,11 +13,13 @@ use headwater_env::Disk;
 use headwater_error::Explain;
 use headwater_registry::Registry;
 use pyo3::prelude::*;
+use pyo3::types::PyString;
 
 use crate::convert::offset_spec::position_text;
 use crate::errors::{ExceptionClass, IntoPyErr, invalid_argument};
 use crate::hints;
 use crate::runtime::{OwnerProcess, env, runtime};
+use crate::tables::connections::Connections;
 use crate::wait::wait;
 
 /// Shorter than the retries of a scan, so that a mistyped endpoint fails quickly.
@@ -45,14 +47,18 @@ pub(crate) fn is_backup(cluster: &Bound<'_, PyAny>) -> bool {
     cluster.is_instance_of::<Snapshot>() || cluster.extract::<PathBuf>().is_ok_and(has_backup)
 }
 
-/// Replaces the location of a backup with its latest snapshot. Returns anything else as it is.
+/// Returns what all steps of one query use as their cluster: the latest snapshot for the location of a backup, and
+/// `Connections` for an address. Returns anything else as it is.
 #[pyfunction]
 pub(crate) fn pinned<'py>(cluster: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
-    if cluster.is_instance_of::<Snapshot>() || !is_backup(cluster) {
-        return Ok(cluster.clone());
-    }
     let py = cluster.py();
-    Ok(Bound::new(py, Snapshot::new(py, cluster.extract()?, None)?)?.into_any())
+    if is_backup(cluster) && !cluster.is_instance_of::<Snapshot>() {
+        Ok(Bound::new(py, Snapshot::new(py, cluster.extract()?, None)?)?.into_any())
+    } else if cluster.is_instance_of::<PyString>() || cluster.extract::<Vec<String>>().is_ok() {
+        Ok(Bound::new(py, Connections::new(cluster.clone().unbind()))?.into_any())
+    } else {
+        Ok(cluster.clone())
+    }
 }
 
 #[pymethods]
@@ -95,21 +101,16 @@ impl Snapshot {
 }
 
 impl Snapshot {
-    pub(crate) fn sources(
-        &self,
-        py: Python<'_>,
-        topic: &str,
-        isolation: IsolationLevel,
-    ) -> PyResult<Sources> {
+    pub(crate) fn source(&self, py: Python<'_>, topic: &str, isolation: IsolationLevel) -> PyResult<Source> {
         let backup = match self.owner.is_current() {
             true => self.backup.clone(),
             // A forked process cannot use the runtime and the connections of its parent.
             false => open(py, &self.location, headwater_bucket::RETRY_FOR)?,
         };
-        if let Some(sources) =
+        if let Some(source) =
             BackupSource::of_topic(&backup, &self.state, topic, isolation, runtime()?.handle())
         {
-            return Ok(sources);
+            return Ok(Box::new(source));
         }
         let similar = hints::did_you_mean(py, topic, &self.topics())?;
         let message = format!("the backup in `{}` has no topic {topic:?}{similar}", self.location);

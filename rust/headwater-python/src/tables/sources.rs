@@ -3,154 +3,166 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_arrow::sources::{
-    Cluster, ClusterSources, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources,
-    StoppedDirError,
-};
-use headwater_arrow::{BytesLayout, DecodeLimit, Interrupt, Schemas};
-use headwater_client::{Admin, AdminConfig, Client, ClientConfig, ConsumerConfig, IsolationLevel};
+use headwater_arrow::sources::{LogSource, ReadOnlySources, SCAN_SETTINGS, Source, StoppedDirError};
+use headwater_arrow::{DecodeLimit, Interrupt, Schemas};
+use headwater_client::{AdminConfig, ConsumerConfig, IsolationLevel};
 use headwater_error::Explain;
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
-use pyo3::types::PyString;
+use pyo3::types::{PyDict, PyString};
 
 use crate::broker::Broker;
-use crate::convert::client_settings::{ClientSettings, merged, warn};
-use crate::convert::cluster;
+use crate::convert::client_settings::{ClientSettings, merged};
 use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
-use crate::runtime::{env, runtime};
+use crate::runtime::{Owned, env, runtime};
+use crate::tables::connections::{Connection, Connections};
 use crate::tables::schema_registry;
 use crate::tables::snapshot::{Snapshot, pinned};
 use crate::wait::without_gil;
 
-/// The arguments `config` and `isolation_level` of a scan.
-#[derive(Clone, Debug)]
-pub(crate) struct ReadConfig(ConsumerConfig);
+/// The arguments `cluster`, `config` and `isolation_level` of a scan.
+pub(crate) struct Origin {
+    /// A result of [`pinned`].
+    pub(crate) cluster: Py<PyAny>,
+    /// The settings as the user has given them.
+    given: Py<PyDict>,
+    config: ConsumerConfig,
+}
 
-impl ReadConfig {
+/// Whether a cluster is asked for the partitions of a topic that its connections already know.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Metadata {
+    Current,
+    Known,
+}
+
+impl Origin {
     /// Reads a mapping of Kafka's consumer settings, names with dots or underscores. Of a `client.properties` file, only
     /// the settings of connections apply.
     pub(crate) fn read(
         cluster: &Bound<'_, PyAny>,
         config: Option<&Bound<'_, PyAny>>,
         isolation_level: Option<&str>,
-    ) -> PyResult<ReadConfig> {
-        let py = cluster.py();
-        let given = ClientSettings::read(cluster, Some(&merged(py, config, None)?), &AdminConfig::keys())?
-            .for_reading();
-        if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
+    ) -> PyResult<Origin> {
+        let (py, cluster) = (cluster.py(), pinned(cluster)?);
+        let given = merged(py, config, None)?;
+        let settings =
+            ClientSettings::read(&cluster, Some(&given.copy()?), &AdminConfig::keys())?.for_reading();
+        if settings.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
             return Err(misuse(
                 py,
                 &"config has group.id, but a scan does not use a group".with_hint("remove it"),
             ));
         }
-        let mut settings: ConsumerConfig = given.parse(py, &SCAN_SETTINGS)?;
+        let mut config: ConsumerConfig = settings.parse(py, &SCAN_SETTINGS)?;
         if let Some(level) = isolation_level {
-            settings.isolation_level = choice(py, "isolation_level", level)?;
+            config.isolation_level = choice(py, "isolation_level", level)?;
         }
-        Ok(ReadConfig(settings))
+        given.set_item("isolation_level", config.isolation_level.wire())?;
+        Ok(Origin { cluster: cluster.unbind(), given: given.unbind(), config })
     }
 
     pub(crate) fn limit(&self) -> DecodeLimit {
-        DecodeLimit::of(&self.0.client)
+        DecodeLimit::of(&self.config.client)
     }
-}
 
-/// Opens the sources of a topic's partitions, in order.
-pub(crate) fn open(
-    cluster: &Bound<'_, PyAny>,
-    topic: &str,
-    layout: BytesLayout,
-    config: &ReadConfig,
-    interrupt: &Arc<dyn Interrupt>,
-) -> PyResult<Sources> {
-    let py = cluster.py();
-    let isolation = config.0.isolation_level;
-    if let Ok(broker) = cluster.cast::<Broker>()
-        && let Some(logs) = broker.get().local_logs(py, topic)?
-    {
-        // It only connects if a checkpoint needs more than the logs.
-        let admin = Admin::with_client(client(cluster, ClientConfig::default())?, AdminConfig::default());
-        let cluster = Cluster { admin, runtime: runtime()?.handle().clone() };
-        let source = |(partition, log)| -> Box<dyn PartitionSource> {
-            Box::new(LogSource::new(topic, partition, log, isolation, layout).in_cluster(cluster.clone()))
-        };
-        return Ok(logs.into_iter().map(source).collect());
+    /// Returns a text that is equal if two origins with the same topic id return the same records.
+    pub(crate) fn identity(&self, py: Python<'_>) -> PyResult<String> {
+        let cluster = self.cluster.bind(py);
+        let place =
+            if cluster.is_instance_of::<Broker>() { String::new() } else { cluster.repr()?.to_string() };
+        Ok(format!("{place} {:?} {:?}", self.config.isolation_level, self.limit()))
     }
-    if let Ok(snapshot) = pinned(cluster)?.cast::<Snapshot>() {
-        return snapshot.get().sources(py, topic, isolation);
-    }
-    if is_directory(cluster)? {
-        let directory: PathBuf = cluster.extract()?;
-        let env = env()?;
-        let opened = without_gil(py, || {
-            ReadOnlySources::open(env, &directory)
-                .and_then(|sources| sources.of_topic(topic, isolation, layout))
-        });
-        return opened.map_err(|error| error.into_py_err(py));
-    }
-    of_cluster(cluster, topic, config, interrupt)
-}
 
-fn is_directory(cluster: &Bound<'_, PyAny>) -> PyResult<bool> {
-    Ok(!cluster.is_instance_of::<PyString>() && cluster.hasattr("__fspath__")?)
-}
+    /// Returns the connections that the query shares; `None` unless the cluster is an address.
+    pub(crate) fn shared(&self, py: Python<'_>) -> PyResult<Option<Arc<Owned<Connection>>>> {
+        let shared = self.cluster.bind(py).cast::<Connections>().ok();
+        shared.map(|shared| shared.get().with(self.given.bind(py), &self.config)).transpose()
+    }
 
-/// Returns the given schema registry, or that of `cluster`.
-pub(crate) fn registry(
-    given: Option<&Bound<'_, PyAny>>,
-    cluster: &Bound<'_, PyAny>,
-    config: &ReadConfig,
-) -> PyResult<Option<Schemas>> {
-    if given.is_some() {
-        return given.map(schema_registry::at_url).transpose();
+    /// Calls `work` with the connections to a running cluster.
+    pub(crate) fn connected<T>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&Connection) -> PyResult<T>,
+    ) -> PyResult<T> {
+        match self.shared(py)? {
+            Some(shared) => work(shared.checked("Scan")?),
+            None => work(&Connection::new(self.cluster.bind(py), &self.config)?),
+        }
     }
-    if let Ok(snapshot) = pinned(cluster)?.cast::<Snapshot>() {
-        return snapshot.get().schemas().map(Some);
-    }
-    if is_directory(cluster)? {
-        let (py, directory) = (cluster.py(), cluster.extract::<PathBuf>()?);
-        let all = ReadOnlySources::open(env()?, &directory);
-        let sources = match all
-            .and_then(|all| all.of_topic("_schemas", IsolationLevel::default(), BytesLayout::Binary))
+
+    /// Opens the source of a topic.
+    pub(crate) fn open(
+        &self,
+        py: Python<'_>,
+        topic: &str,
+        metadata: Metadata,
+        interrupt: &dyn Interrupt,
+    ) -> PyResult<Source> {
+        let (cluster, isolation) = (self.cluster.bind(py), self.config.isolation_level);
+        if let Ok(broker) = cluster.cast::<Broker>()
+            && let Some(logs) = broker.get().local_logs(py, topic)?
         {
+            // It only connects if a checkpoint needs more than the logs.
+            let cluster = self.connected(py, |connection| Ok(connection.cluster.clone()))?;
+            return Ok(Box::new(LogSource::new(topic, logs, isolation).in_cluster(cluster)));
+        }
+        if let Ok(snapshot) = cluster.cast::<Snapshot>() {
+            return snapshot.get().source(py, topic, isolation);
+        }
+        if let Some(directory) = directory(cluster)? {
+            let env = env()?;
+            let opened =
+                without_gil(py, || ReadOnlySources::open(env, &directory)?.of_topic(topic, isolation));
+            return opened.map_err(|error| error.into_py_err(py));
+        }
+        let found = self.connected(py, |Connection { sources, .. }| {
+            match (metadata == Metadata::Known).then(|| sources.of_known_topic(topic)).flatten() {
+                None => without_gil(py, || sources.of_topic(topic, interrupt))
+                    .map_err(|error| error.into_py_err(py)),
+                known => Ok(known),
+            }
+        })?;
+        found.ok_or_else(|| {
+            let message = format!("topic {topic:?} does not exist").with_hint(hints::UNKNOWN_TOPIC);
+            ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), true, false)
+        })
+    }
+
+    /// Returns the given schema registry, or that of the cluster.
+    pub(crate) fn registry(
+        &self,
+        py: Python<'_>,
+        given: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Option<Schemas>> {
+        let cluster = self.cluster.bind(py);
+        if given.is_some() {
+            return given.map(schema_registry::at_url).transpose();
+        }
+        if let Ok(snapshot) = cluster.cast::<Snapshot>() {
+            return snapshot.get().schemas().map(Some);
+        }
+        let Some(directory) = directory(cluster)? else {
+            return self
+                .connected(py, |connection| schema_registry::cached(connection.registry.clone()))
+                .map(Some);
+        };
+        let all = ReadOnlySources::open(env()?, &directory);
+        let source = match all.and_then(|all| all.of_topic("_schemas", IsolationLevel::default())) {
             Err(StoppedDirError::UnknownTopic { .. }) => return Ok(None),
             found => found.map_err(|error| error.into_py_err(py))?,
         };
-        return Schemas::stored(sources, runtime()?.handle().clone())
-            .map(Some)
-            .map_err(|error| error.into_py_err(py));
+        Schemas::stored(source, runtime()?.handle().clone()).map(Some).map_err(|error| error.into_py_err(py))
     }
-    schema_registry::in_cluster(client(cluster, config.0.client.clone())?).map(Some)
 }
 
-fn client(cluster: &Bound<'_, PyAny>, config: ClientConfig) -> PyResult<Client> {
-    let client = Client::new(env()?, cluster::bootstrap(cluster)?, config);
-    client.map_err(|error| error.into_py_err(cluster.py()))
-}
-
-fn of_cluster(
-    cluster: &Bound<'_, PyAny>,
-    topic: &str,
-    config: &ReadConfig,
-    interrupt: &Arc<dyn Interrupt>,
-) -> PyResult<Sources> {
-    let py = cluster.py();
-    let settings = config.0.clone();
-    let consumer = ClusterSources::consumer(env()?, cluster::bootstrap(cluster)?, settings)
-        .map_err(|error| error.into_py_err(py))?;
-    warn(py, consumer.client().warnings())?;
-    let sources = ClusterSources::new(consumer, runtime()?.handle().clone());
-    let found = without_gil(py, || sources.of_topic(topic, &**interrupt));
-    match found {
-        Ok(Some(sources)) => Ok(sources),
-        Ok(None) => {
-            let message = format!("topic {topic:?} does not exist").with_hint(hints::UNKNOWN_TOPIC);
-            Err(ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), true, false))
-        }
-        Err(error) => Err(error.into_py_err(py)),
-    }
+/// Returns the path if `cluster` is the directory of a stopped broker.
+fn directory(cluster: &Bound<'_, PyAny>) -> PyResult<Option<PathBuf>> {
+    (!cluster.is_instance_of::<PyString>() && cluster.hasattr("__fspath__")?)
+        .then(|| cluster.extract())
+        .transpose()
 }
 
 impl IntoPyErr for headwater_arrow::SourceError {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use arrow_schema::Field;
 use headwater_arrow::{
-    BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, InferError, Inferred, Part,
-    PartialSchema, ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
+    BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, Inferred, Part, PartialSchema,
+    ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
 use headwater_error::Explain;
 use pyo3::exceptions::PyRuntimeWarning;
@@ -16,7 +16,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
 
 use crate::display::html;
-use crate::errors::{ExceptionClass, IntoPyErr, choice, invalid_argument, misuse};
+use crate::errors::{IntoPyErr, choice, invalid_argument, misuse};
 use crate::runtime::env;
 use crate::tables::capsule;
 
@@ -315,14 +315,5 @@ impl IntoPyErr for ProjectionError {
 impl IntoPyErr for ValueSchemaError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         misuse(py, &self)
-    }
-}
-
-impl IntoPyErr for InferError {
-    fn into_py_err(self, py: Python<'_>) -> PyErr {
-        match self {
-            Self::Scan(error) => error.into_py_err(py),
-            error @ Self::TooMany => ExceptionClass::CorruptRecord.error(py, &error, None, false, false),
-        }
     }
 }

@@ -25,6 +25,8 @@ pub(super) fn check(array: &ArrayRef) -> Result<(), Explanation> {
 /// The values of one batch.
 pub(super) struct AvroRows<'a> {
     registry: &'a Schemas,
+    /// Whether it may ask the registry. Otherwise a row that no known version holds is an error.
+    may_register: bool,
     array: ArrayRef,
     nulls: Option<NullBuffer>,
     /// The subject of the last row, and those of the other topics.
@@ -66,9 +68,17 @@ impl Subject {
 }
 
 impl<'a> AvroRows<'a> {
-    pub(super) fn new(registry: &'a Schemas, array: &ArrayRef) -> Self {
+    pub(super) fn new(registry: &'a Schemas, array: &ArrayRef, may_register: bool) -> Self {
         let (current, others, buffer) = Default::default();
-        Self { registry, array: array.clone(), nulls: array.logical_nulls(), current, others, buffer }
+        Self {
+            registry,
+            may_register,
+            array: array.clone(),
+            nulls: array.logical_nulls(),
+            current,
+            others,
+            buffer,
+        }
     }
 
     pub(super) fn of(&mut self, row: usize, topic: &[u8]) -> Result<Option<&[u8]>, RowProblem> {
@@ -93,6 +103,9 @@ impl<'a> AvroRows<'a> {
 
     /// Writes a row with a version that someone else has registered meanwhile, or else registers one.
     fn write_with_new_version(&mut self, row: usize, subject: &str) -> Result<(), RowProblem> {
+        if !self.may_register {
+            return Err(RowProblem::NoAvro("no known version holds it".to_owned()));
+        }
         let versions = self.registry.refresh(subject)?;
         (self.current.encoders, self.current.untried) = (Vec::new(), versions.clone());
         if self.current.write(&self.array, row, &mut self.buffer) {

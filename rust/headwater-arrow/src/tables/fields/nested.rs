@@ -7,18 +7,20 @@ use arrow_array::{ArrayRef, GenericListArray, MapArray, OffsetSizeTrait, StructA
 use arrow_buffer::NullBuffer;
 use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
 
+use super::Column;
 use super::primitives::Strings;
-use super::row::{Row, RowState, width};
-use super::{Column, Offsets, Values, column_of};
+use super::row::Row;
+use super::row_state::{RowState, width};
+use super::values::{Offsets, Values};
 use crate::values::datum::Datum;
 use crate::values::json::{Json, mismatch};
 
 /// A column of lists. An invalid element makes the whole list null, as in Spark: omitting it would move the others.
 pub(crate) struct Lists<O> {
     item: FieldRef,
-    width: usize,
-    elements: Box<dyn Column>,
-    offsets: Offsets<O>,
+    pub(super) width: usize,
+    pub(super) elements: Column,
+    pub(super) offsets: Offsets<O>,
 }
 
 impl<O: OffsetSizeTrait> Lists<O> {
@@ -26,7 +28,7 @@ impl<O: OffsetSizeTrait> Lists<O> {
         Ok(Lists {
             item: item.clone(),
             width: width(item),
-            elements: column_of(item)?,
+            elements: Column::new(item)?,
             offsets: Offsets::new(),
         })
     }
@@ -68,7 +70,7 @@ impl<O: OffsetSizeTrait> Values for Lists<O> {
 /// A column of structs.
 pub(crate) struct Structs {
     fields: Fields,
-    row: Row,
+    pub(super) row: Row,
 }
 
 impl Structs {
@@ -114,7 +116,7 @@ pub(crate) struct Maps {
     pair: Fields,
     width: usize,
     keys: Strings,
-    values: Box<dyn Column>,
+    values: Column,
     offsets: Offsets<i32>,
 }
 
@@ -127,7 +129,7 @@ impl Maps {
             pair: pair.clone(),
             width: width(key) + width(value),
             keys: Strings::new(key.data_type()),
-            values: column_of(value)?,
+            values: Column::new(value)?,
             offsets: Offsets::new(),
         })
     }

@@ -17,10 +17,9 @@
 use std::sync::Arc;
 
 use arrow_array::types::{
-    ArrowPrimitiveType, ArrowTimestampType, Date32Type, Decimal32Type, Decimal64Type, Decimal128Type,
-    Decimal256Type, DecimalType, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-    Time64NanosecondType, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType,
-    TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+    ArrowPrimitiveType, Decimal32Type, Decimal64Type, Decimal128Type, Decimal256Type, DecimalType,
+    Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, Time64NanosecondType, UInt8Type,
+    UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow_array::{ArrayRef, BinaryArray, BooleanArray, NullArray, PrimitiveArray, StringArray};
 use arrow_buffer::{BooleanBufferBuilder, Buffer, NullBuffer, ScalarBuffer};
@@ -30,8 +29,8 @@ use arrow_schema::{ArrowError, DataType, Field, TimeUnit};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::row::RowState;
-use super::{Column, Offsets, Values, nullable};
+use super::row_state::RowState;
+use super::values::{Offsets, Values};
 use crate::types::type_names;
 use crate::values::datum::Datum;
 use crate::values::encoding;
@@ -40,87 +39,93 @@ use crate::values::json::{Json, Text, Value, float, mismatch, shown};
 use crate::values::numbers::{integer, is_number, is_whole};
 use crate::values::time_zone::Zone;
 
-/// Creates the column for a type without nested fields.
-pub(crate) fn leaf(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
+/// The values of a type without nested fields. The types that the fast path fills have their own variants.
+pub(super) enum Leaf {
+    /// Also timestamps, durations and times of 64 bits.
+    Longs(Primitive<Int64Type>),
+    /// Also dates and times of 32 bits.
+    Ints(Primitive<Int32Type>),
+    Doubles(Primitive<Float64Type>),
+    Booleans(Booleans),
+    Strings(Strings),
+    Other(Box<dyn Values>),
+}
+
+fn other(values: impl Values + 'static) -> Leaf {
+    Leaf::Other(Box::new(values))
+}
+
+/// Creates the values for a type without nested fields.
+pub(super) fn leaf(field: &Field) -> Result<Leaf, ArrowError> {
     let data_type = field.data_type();
     Ok(match data_type {
-        DataType::Null => nullable(Nulls(0)),
-        DataType::Boolean => nullable(Booleans(BooleanBufferBuilder::new(0))),
-        DataType::Int8 => whole::<Int8Type>(data_type),
-        DataType::Int16 => whole::<Int16Type>(data_type),
-        DataType::Int32 => whole::<Int32Type>(data_type),
-        DataType::Int64 => whole::<Int64Type>(data_type),
-        DataType::UInt8 => whole::<UInt8Type>(data_type),
-        DataType::UInt16 => whole::<UInt16Type>(data_type),
-        DataType::UInt32 => whole::<UInt32Type>(data_type),
-        DataType::UInt64 => whole::<UInt64Type>(data_type),
+        DataType::Null => other(Nulls(0)),
+        DataType::Boolean => Leaf::Booleans(Booleans(BooleanBufferBuilder::new(0))),
+        DataType::Int8 => other(whole::<Int8Type>(data_type)),
+        DataType::Int16 => other(whole::<Int16Type>(data_type)),
+        DataType::Int32 => Leaf::Ints(whole(data_type)),
+        DataType::Int64 => Leaf::Longs(whole(data_type)),
+        DataType::UInt8 => other(whole::<UInt8Type>(data_type)),
+        DataType::UInt16 => other(whole::<UInt16Type>(data_type)),
+        DataType::UInt32 => other(whole::<UInt32Type>(data_type)),
+        DataType::UInt64 => other(whole::<UInt64Type>(data_type)),
         DataType::Float32 => {
-            primitive::<Float32Type>(data_type, |value| float(value, |double| double as f32))
+            other(primitive::<Float32Type>(data_type, |value| float(value, |double| double as f32)))
         }
-        DataType::Float64 => primitive::<Float64Type>(data_type, |value| float(value, |double| double)),
+        DataType::Float64 => Leaf::Doubles(primitive(data_type, |value| float(value, |double| double))),
         DataType::Decimal32(precision, scale) => decimal::<Decimal32Type>(field, *precision, *scale),
         DataType::Decimal64(precision, scale) => decimal::<Decimal64Type>(field, *precision, *scale),
         DataType::Decimal128(precision, scale) => decimal::<Decimal128Type>(field, *precision, *scale),
         DataType::Decimal256(precision, scale) => decimal::<Decimal256Type>(field, *precision, *scale),
-        DataType::Date32 => primitive::<Date32Type>(data_type, |value| match value {
+        DataType::Date32 => Leaf::Ints(primitive(data_type, |value| match value {
             Value::Text(text) => date(&text.resolve().ok()?),
             Value::Word(word) => encoding::date(word),
             Value::Nested(_) => None,
-        }),
+        })),
         &DataType::Time32(unit) => {
-            primitive::<Int32Type>(data_type, move |value| time_of_day(value, unit)?.try_into().ok())
+            Leaf::Ints(primitive(data_type, move |value| time_of_day(value, unit)?.try_into().ok()))
         }
-        &DataType::Time64(unit) => primitive::<Int64Type>(data_type, move |value| time_of_day(value, unit)),
-        &DataType::Duration(unit) => primitive::<Int64Type>(data_type, move |value| duration(value, unit)),
-        DataType::Timestamp(unit, zone) => {
-            let zone = Zone::parse(zone.as_deref())?;
-            match unit {
-                TimeUnit::Second => time::<TimestampSecondType>(field, zone),
-                TimeUnit::Millisecond => time::<TimestampMillisecondType>(field, zone),
-                TimeUnit::Microsecond => time::<TimestampMicrosecondType>(field, zone),
-                TimeUnit::Nanosecond => time::<TimestampNanosecondType>(field, zone),
-            }
-        }
+        &DataType::Time64(unit) => Leaf::Longs(primitive(data_type, move |value| time_of_day(value, unit))),
+        &DataType::Duration(unit) => Leaf::Longs(primitive(data_type, move |value| duration(value, unit))),
+        DataType::Timestamp(unit, zone) => Leaf::Longs(time(field, *unit, Zone::parse(zone.as_deref())?)),
         DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => {
-            nullable(Strings { is_json: encoding::is_json(field), ..Strings::new(data_type) })
+            Leaf::Strings(Strings { is_json: encoding::is_json(field), ..Strings::new(data_type) })
         }
-        DataType::Binary | DataType::LargeBinary | DataType::BinaryView => nullable(Bytes::new(data_type)),
+        DataType::Binary | DataType::LargeBinary | DataType::BinaryView => other(Bytes::new(data_type)),
         other => return Err(ArrowError::SchemaError(format!("{other} cannot be read from JSON"))),
     })
 }
 
+/// Converts a JSON value; `None` if the type does not accept it.
+type Convert<T> = Box<dyn Fn(&Value<'_>) -> Option<T> + Send>;
+
 /// Numbers and times: one native value per row.
-struct Primitive<P: ArrowPrimitiveType, F> {
+pub(super) struct Primitive<P: ArrowPrimitiveType> {
     data_type: DataType,
-    read: F,
+    read: Convert<P::Native>,
     /// Returns how to declare a type that accepts a rejected value, if one might.
     advice: fn(&Value<'_>) -> Option<&'static str>,
     /// The declared unit of numbers in a timestamp column, in nanoseconds.
     number_unit: Option<i128>,
-    values: Vec<P::Native>,
+    pub(super) values: Vec<P::Native>,
 }
 
 fn primitive<P: ArrowPrimitiveType>(
     data_type: &DataType,
     read: impl Fn(&Value<'_>) -> Option<P::Native> + Send + 'static,
-) -> Box<dyn Column> {
-    nullable(Primitive::<P, _> {
-        data_type: data_type.clone(),
-        read,
-        advice: |_| None,
-        number_unit: None,
-        values: Vec::new(),
-    })
+) -> Primitive<P> {
+    let (data_type, read) = (data_type.clone(), Box::new(read));
+    Primitive { data_type, read, advice: |_| None, number_unit: None, values: Vec::new() }
 }
 
-fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> Box<dyn Column> {
-    primitive::<P>(data_type, |value| match value {
+fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> Primitive<P> {
+    primitive(data_type, |value| match value {
         Value::Word(word) => integer(word),
         _ => None,
     })
 }
 
-fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Box<dyn Column> {
+fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Leaf {
     // `1234` is valid base64 too, so the text alone cannot tell the encoding.
     let is_base64 = encoding::of(field) == Some(encoding::BASE64);
     let read = move |value: &Value<'_>| {
@@ -137,20 +142,14 @@ fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Box<dyn C
         let is_padded = matches!(value, Value::Text(text) if text.plain()?.ends_with(b"="));
         is_padded.then_some(" (for the decimals of Kafka Connect, add `[base64]` to the type)")
     };
-    nullable(Primitive::<P, _> {
-        data_type: field.data_type().clone(),
-        read,
-        advice,
-        number_unit: None,
-        values: Vec::new(),
-    })
+    other(Primitive::<P> { advice, ..primitive(field.data_type(), read) })
 }
 
-fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
+fn time(field: &Field, unit: TimeUnit, zone: Zone) -> Primitive<Int64Type> {
     /// Shorter strings of digits are more likely a year or a date than a time since 1970.
     const DIGITS_MIN: usize = "YYYYMMDD".len() + 1;
     let number_unit = encoding::of(field).and_then(encoding::unit_nanos);
-    let column_unit = encoding::unit_nanos(encoding::unit_name(P::UNIT));
+    let column_unit = encoding::unit_nanos(encoding::unit_name(unit));
     let read = move |value: &Value<'_>| {
         let text = match value {
             Value::Word(number) => {
@@ -163,7 +162,7 @@ fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
             let nanos = encoding::time(text.as_bytes(), number_unit).filter(|_| text.len() >= DIGITS_MIN)?;
             return nanos.div_euclid(column_unit?).try_into().ok();
         };
-        match P::UNIT {
+        match unit {
             TimeUnit::Second => Some(time.timestamp()),
             TimeUnit::Millisecond => Some(time.timestamp_millis()),
             TimeUnit::Microsecond => Some(time.timestamp_micros()),
@@ -177,13 +176,7 @@ fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
                 .then_some(" (name the unit of the number in the type, as in `timestamp[ms, UTC]`)")
         },
     };
-    nullable(Primitive::<P, _> {
-        data_type: field.data_type().clone(),
-        read,
-        advice,
-        number_unit,
-        values: Vec::new(),
-    })
+    Primitive { advice, number_unit, ..primitive(field.data_type(), read) }
 }
 
 fn time_of_day(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
@@ -275,11 +268,8 @@ fn is_rounded(datum: &Datum<'_>, data_type: &DataType) -> bool {
     }
 }
 
-impl<P, F> Values for Primitive<P, F>
-where
-    P: ArrowPrimitiveType,
-    F: Fn(&Value<'_>) -> Option<P::Native> + Send,
-{
+impl<P: ArrowPrimitiveType> Values for Primitive<P> {
+    #[inline]
     fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
         let Some(value) = native::<P>(datum, &self.data_type, state) else {
             self.convert(stored(datum, &self.data_type).as_ref().unwrap_or(datum), state)?;
@@ -319,7 +309,7 @@ where
         let values = ScalarBuffer::from(take(&mut self.values));
         let array = PrimitiveArray::<P>::try_new(values, nulls)?;
         if !PrimitiveArray::<P>::is_compatible(&self.data_type) {
-            // Times of day and durations are collected as integers.
+            // Dates, times and durations are collected as integers.
             return cast(&array, &self.data_type);
         }
         Ok(Arc::new(array.with_data_type(self.data_type.clone())))
@@ -353,7 +343,7 @@ impl Values for Nulls {
     }
 }
 
-struct Booleans(BooleanBufferBuilder);
+pub(super) struct Booleans(pub(super) BooleanBufferBuilder);
 
 impl Values for Booleans {
     fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
@@ -404,6 +394,7 @@ impl Strings {
         self.offsets.add(self.text.len())
     }
 
+    #[inline]
     pub(crate) fn push_str(&mut self, text: &str) -> Result<(), String> {
         self.text.push_str(text);
         self.offsets.add(self.text.len())

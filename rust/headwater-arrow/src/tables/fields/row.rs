@@ -1,90 +1,21 @@
 //! Reads JSON objects and decoded records as rows of several columns.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow_array::ArrayRef;
-use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
+use arrow_schema::{ArrowError, Fields};
 
-use super::{Column, column_of};
-use crate::types::problems::Problems;
-use crate::values::datum;
-use crate::values::datum::Datum;
+use super::Column;
+use super::row_state::RowState;
+use crate::values::datum::{self, Datum};
 use crate::values::json::{Json, Malformed, Text};
-use crate::values::limit::{DecodeLimit, TOO_LARGE};
-
-/// How many bytes of a row each byte of a record may always become. A list of single digits needs this many.
-const GROWTH_USUAL: usize = 8;
-/// The further growth per byte, and its limit per row. A null needs one byte in a record, but space in every field of
-/// a struct column.
-const GROWTH_MAX: usize = 8 << 10;
-const EXTRA_BYTES_MAX: usize = 64 << 20;
-/// Longer field names count towards the size of each row, because JSON output repeats them.
-const NAME_BYTES_USUAL: usize = 32;
-
-/// Returns the bytes that each value of a field takes, even a null.
-pub(crate) fn width(field: &FieldRef) -> usize {
-    let own = match field.data_type() {
-        DataType::Struct(fields) => size_of::<i32>() + fields.iter().map(width).sum::<usize>(),
-        other => other.primitive_width().unwrap_or(size_of::<i32>()),
-    };
-    own + field.name().len().saturating_sub(NAME_BYTES_USUAL)
-}
-
-/// The problems and the size of the row that is being added.
-#[derive(Default)]
-pub(crate) struct RowState {
-    pub(crate) problems: Problems,
-    /// The size of its elements and decoded strings. Strings of JSON are no larger than the record, and do not count.
-    pub(crate) bytes: usize,
-    bytes_max: usize,
-    /// Whether `bytes_max` comes from the user's limit, and not from the size of the record.
-    is_limited: bool,
-    /// Whether the value of the current field has lost digits.
-    pub(crate) is_rounded: bool,
-    /// The names of all fields of the batch that have lost digits.
-    pub(crate) rounded: BTreeSet<String>,
-}
-
-impl RowState {
-    /// Creates the state for values that were already within the limits when they were decoded.
-    pub(crate) fn unlimited() -> RowState {
-        RowState { bytes_max: usize::MAX, ..RowState::default() }
-    }
-
-    /// Begins the row for a record of this length.
-    pub(crate) fn begin(&mut self, length: usize, limit: DecodeLimit) {
-        self.problems.clear();
-        self.bytes = 0;
-        let by_length = GROWTH_USUAL * length + (GROWTH_MAX * (length + 8)).min(EXTRA_BYTES_MAX);
-        (self.bytes_max, self.is_limited) = (by_length.min(limit.values()), by_length > limit.values());
-    }
-
-    /// Records the name of the current field if it has lost digits.
-    #[inline]
-    fn end_field(&mut self, name: &str) {
-        if std::mem::take(&mut self.is_rounded) && !self.rounded.contains(name) {
-            self.rounded.insert(name.to_owned());
-        }
-    }
-
-    /// Accounts for memory before it is allocated.
-    #[inline]
-    pub(crate) fn add_bytes(&mut self, bytes: usize) -> Result<(), String> {
-        if bytes > self.bytes_max - self.bytes {
-            let too_wide = "the row would be far larger than the record; select fewer fields";
-            return Err(if self.is_limited { TOO_LARGE } else { too_wide }.to_owned());
-        }
-        self.bytes += bytes;
-        Ok(())
-    }
-}
 
 /// Columns for the fields of objects. Each object adds exactly one value to every column.
 pub(crate) struct Row {
     names: Names,
-    columns: Vec<Box<dyn Column>>,
-    rows: usize,
+    pub(super) columns: Vec<Column>,
+    pub(super) rows: usize,
     /// The field names of the last decoded record, and the index of each column's field among them.
     sources: (datum::Names, Vec<Option<usize>>),
     /// The column and the position of each valid value of the last JSON object, without nulls.
@@ -93,7 +24,7 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn new(fields: &Fields) -> Result<Row, ArrowError> {
-        let columns = fields.iter().map(|field| column_of(field)).collect::<Result<_, _>>()?;
+        let columns = fields.iter().map(|field| Column::new(field)).collect::<Result<_, _>>()?;
         Ok(Row {
             names: Names::new(fields),
             columns,
@@ -109,32 +40,15 @@ impl Row {
 
     /// Reads an object. An invalid field becomes null and is added to `state`. After an error no row is added.
     pub(crate) fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
-        let result = self.read_fields(json, state);
-        self.end_object(result)
-    }
-
-    /// Like [`Row::read`], for an object whose `fields` are already found: their columns and positions.
-    pub(crate) fn read_at(
-        &mut self,
-        mut fields: impl Iterator<Item = (usize, usize)>,
-        json: &mut Json<'_>,
-        state: &mut RowState,
-    ) -> Result<(), Malformed> {
-        self.found.clear();
-        let result = fields.try_for_each(|(index, position)| {
-            json.rewind(position);
-            self.read_field(index, json, state)
-        });
-        self.end_object(result)
-    }
-
-    #[inline]
-    fn end_object(&mut self, result: Result<(), Malformed>) -> Result<(), Malformed> {
-        result.inspect_err(|_| self.truncate(self.rows))?;
-        let missing = self.columns.iter_mut().filter(|column| column.len() == self.rows);
-        missing.for_each(|column| column.null());
-        self.rows += 1;
+        self.read_fields(json, state).inspect_err(|_| self.truncate(self.rows))?;
+        self.end_object();
         Ok(())
+    }
+
+    /// Gives the fields that the object lacks a null.
+    pub(super) fn end_object(&mut self) {
+        self.columns.iter_mut().filter(|column| column.len() == self.rows).for_each(Column::null);
+        self.rows += 1;
     }
 
     /// Adds a decoded record. An invalid field becomes null and is added to `state`.

@@ -42,6 +42,10 @@ impl BinaryColumn {
         BinaryColumn { content, nulls: NullBufferBuilder::new(0) }
     }
 
+    pub(super) fn has_views(&self) -> bool {
+        matches!(self.content, Content::Views(_))
+    }
+
     pub(super) fn reserve(&mut self, rows: usize, bytes: usize) {
         match &mut self.content {
             Content::Copied { ends, data, .. } => {

@@ -18,9 +18,9 @@ use headers::HeadersColumn;
 use headwater_record::{RecordView, TopicPartition};
 
 use super::error::DecodeError;
-use super::projection::{BytesLayout, Column, Projection, Slot};
+use super::projection::{Column, Projection, Slot};
 use super::requested_types::cast_column;
-use super::value_decoder::{Decoded, Undecodable, ValueDecoder};
+use super::value_decoder::{Decoded, Undecodable, ValueDecoder, Version};
 use crate::formats::options::Part;
 
 /// The buffer that contains a record's bytes, for columns that point into it.
@@ -54,11 +54,30 @@ pub(crate) struct Columns {
 
 impl Columns {
     pub(crate) fn new(projection: Projection) -> Columns {
-        let layout = projection.layout();
-        let is_selected = |column| projection.contains(column);
-        let parts = [Part::Key, Part::Value];
-        let [typed_key, typed] = parts
+        let [key, value] = [Part::Key, Part::Value]
             .map(|part| Some(ValueDecoder::new(projection.typed(part)?, part, projection.names_schemas())));
+        Columns::with_decoders(projection, key, value)
+    }
+
+    /// Returns empty columns for another thread. See [`ValueDecoder::fork`].
+    pub(crate) fn fork(&self) -> Columns {
+        let [key, value] =
+            [&self.typed_key, &self.typed].map(|decoder| decoder.as_ref().map(ValueDecoder::fork));
+        Columns::with_decoders(self.projection.clone(), key, value)
+    }
+
+    pub(crate) fn version(&self) -> [Option<Version>; 2] {
+        [&self.typed_key, &self.typed].map(|decoder| decoder.as_ref().map(ValueDecoder::version))
+    }
+
+    fn with_decoders(
+        projection: Projection,
+        typed_key: Option<ValueDecoder>,
+        typed: Option<ValueDecoder>,
+    ) -> Columns {
+        let is_selected = |column| projection.contains(column);
+        let bytes = |column| BinaryColumn::new(projection.layout_of(column));
+        let parts = [Part::Key, Part::Value];
         let has_ids = parts
             .iter()
             .filter_map(|part| projection.typed(*part))
@@ -67,8 +86,8 @@ impl Columns {
         Columns {
             rows: 0,
             bytes: 0,
-            key: (is_selected(Column::Key) || typed_key.is_some()).then(|| BinaryColumn::new(layout)),
-            value: (is_selected(Column::Value) || needs_values).then(|| BinaryColumn::new(layout)),
+            key: (is_selected(Column::Key) || typed_key.is_some()).then(|| bytes(Column::Key)),
+            value: (is_selected(Column::Value) || needs_values).then(|| bytes(Column::Value)),
             offsets: (is_selected(Column::Offset) || typed.is_some() || typed_key.is_some()).then(Vec::new),
             typed,
             typed_key,
@@ -97,7 +116,7 @@ impl Columns {
 
     /// Returns whether keys or values point into the buffers they were read from.
     pub(crate) fn wants_blocks(&self) -> bool {
-        self.projection.layout() == BytesLayout::View && (self.key.is_some() || self.value.is_some())
+        self.key.iter().chain(&self.value).any(BinaryColumn::has_views)
     }
 
     /// Adds `buffer` to the buffers that the columns point into.
@@ -255,7 +274,8 @@ impl Columns {
         // A batch ends with the row at which its typed columns reach this size. They can be far larger than their records.
         let typed = self.projection.typed(Part::Value).or(self.projection.typed(Part::Key));
         let bytes_max = typed.map_or(usize::MAX, |typed| typed.decoding.limit.columns());
-        let headers = all.headers.as_ref().map(|headers| headers.as_list());
+        let headers =
+            all.headers.as_ref().map(|headers| headers.as_list()).filter(|lists| !lists.values().is_empty());
         let [keys, values] = [(&mut self.typed_key, &all.key), (&mut self.typed, &all.value)]
             .map(|(decoder, bytes)| Some(decoder.as_mut()?.begin(bytes.as_ref()?, headers)));
         let mut parts = [keys.transpose()?, values.transpose()?];

@@ -260,16 +260,16 @@ fn no_such_topic(topic: &str) -> Failure {
 fn find_extent(cluster: &ClusterSources, topic: &str, plan: &ScanPlan) -> Result<Extent, Failure> {
     let failed =
         |error| if let SourceError::Client(error) = error { error.into() } else { Failure::new(error) };
-    let mut sources =
+    let mut source =
         cluster.of_topic(topic, &*plan.interrupt).map_err(failed)?.ok_or_else(|| no_such_topic(topic))?;
-    Extent::of(plan, &mut sources).map_err(|error| match error {
+    Extent::of(plan, &mut *source).map_err(|error| match error {
         ScanError::Source { source, .. } => failed(source),
         ScanError::DataLoss { accepted_by, .. } => {
             Failure::new(error).hint(format!("`--on-data-loss {accepted_by}` accepts this loss"))
         }
         ScanError::NotReached(error) => Failure::new(error.to_string()).hint(error.place.remedy()),
         ScanError::UnknownPartitions { partitions, .. } => {
-            let (count, missing) = (sources.len(), partitions[0]);
+            let (count, missing) = (source.topic().partitions.len(), partitions[0]);
             Failure::usage(format!("`{topic}` has {count} partitions, there is no partition {missing}"))
         }
         error => Failure::usage(error),

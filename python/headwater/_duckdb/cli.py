@@ -1,0 +1,172 @@
+"""`headwater sql`. `rust/headwater-cli/src/commands/sql.rs` has the arguments."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import shutil
+import signal
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from headwater._command import cluster_to_read, with_flags
+from headwater._duckdb.session import RESULT, Session, split_script, statements
+from headwater._sources.names import DECODED, RAW
+from headwater._sources.sampling import note
+from headwater.errors import HeadwaterError, MisuseError, StorageError
+
+SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
+TOPIC_OPTIONS = (
+    *("value_format", "value_schema", "key_format", "key_schema", "envelope"),
+    *("schema_registry", "bad_rows", "start", "end"),
+)
+TABLE_ROWS_MAX = 100
+# The typical width of a column of a topic, with its border.
+COLUMN_WIDTH = 16
+HELP = """\
+SHOW TABLES;                             list the topics
+DESCRIBE orders;                         show the columns of a topic
+SELECT * FROM "page-views" LIMIT 10;     read records; names with dots or dashes need double quotes
+SELECT * FROM current_state('orders');   read the last row of each key
+COPY (SELECT …) TO 'file.csv';           write a file
+End each statement with `;`. Ctrl-C cancels it, and Ctrl-D exits."""
+
+
+def main(
+    *,
+    cluster: str,
+    config: dict[str, Any],
+    lake: list[str],
+    topic_option: list[tuple[str, str]],
+    raw: bool,
+    query: str | None = None,
+    format: str | None = None,
+    to: str | None = None,
+    data: str | None = None,
+    backup: str | None = None,
+    at: str | None = None,
+    **options: Any,
+) -> int:
+    has_prompt = query is None and sys.stdin.isatty()
+    format = format or (SUFFIXES.get(Path(to).suffix.lower(), "table") if to else "table")
+    if to and has_prompt:
+        raise MisuseError("`--to` needs a query", hint="at the prompt, use `COPY (SELECT …) TO 'file.csv';`")
+    if to and format == "table":
+        raise MisuseError(
+            f"cannot tell which file format to write to `{to}`",
+            hint="end the name with .csv, .json or .parquet, or choose one of these with `--format`",
+        )
+    if format == "parquet" and not to and sys.stdout.isatty():
+        raise MisuseError("Parquet cannot be shown in a terminal", hint="add `--to FILE`")
+    # Kafka's default of one minute is too long at a terminal.
+    options |= {"config": {"default.api.timeout.ms": 15_000} | config} | ({"value_format": None} if raw else {})
+    session = Session(cluster_to_read(cluster, data, backup, at), {}, lake, options)
+    for name, value in topic_option:
+        _set_topic_option(session, name, value)
+    if has_prompt:
+        _prompt(session, format)
+        return 0
+    script, is_one_file = statements(sys.stdin.read() if query is None else query), to or format == "parquet"
+    try:
+        for number, statement in enumerate(script, 1):
+            result = session.run(statement)
+            if is_one_file and number < len(script):
+                continue
+            if result is not None:
+                _write(session, result, format, to)
+            elif is_one_file:
+                raise MisuseError("the last statement has no result to write")
+    except BrokenPipeError:
+        # The reader, such as `head`, has enough. Python would report the pipe again when it exits.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    return 0
+
+
+def _set_topic_option(session: Session, given: str, value: str) -> None:
+    topic, _, name = given.partition(":")
+    is_raw, name = (name, value) == ("raw", "true"), name.replace("-", "_")
+    if not is_raw and name not in TOPIC_OPTIONS:
+        raise MisuseError(
+            f"`--topic-option` expects TOPIC:OPTION=VALUE, got `{given}`",
+            hint=f"the options are {', '.join(TOPIC_OPTIONS).replace('_', '-')} and raw=true",
+        )
+    if topic not in session.catalog.topics():
+        raise MisuseError(f"`--topic-option` names the topic `{topic}`, which does not exist")
+    session.catalog.topic_options.setdefault(topic, {}).update({"value_format": None} if is_raw else {name: value})
+
+
+def _write(session: Session, result: Any, format: str, to: str | None = None) -> None:
+    if format == "table":
+        if result.columns == ["explain_key", "explain_value"]:
+            print(*(plan for _, plan in result.fetchall()), sep="\n")
+        else:
+            width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 10_000
+            record = DECODED if DECODED.offset in result.columns else RAW
+            minor = ", ".join((record.topic, record.timestamp, record.timestamp_type, record.headers))
+            if (
+                sys.stdout.isatty()
+                and width < COLUMN_WIDTH * len(result.columns)
+                and {*record} - {record.key, record.value} < {*result.columns}
+            ):
+                # DuckDB would hide the columns in the middle, which are the fields.
+                note(f"the terminal is too narrow for {minor}; select them by name")
+                result = result.project(f"* EXCLUDE ({minor})")
+            result.show(max_rows=TABLE_ROWS_MAX, max_width=width)
+        sys.stdout.flush()
+        return
+    # A file gets its name when it is complete. Others, such as /dev/null, must not be replaced.
+    path = Path(to).resolve() if to else None
+    is_file = path is not None and (path.is_file() or not path.exists())
+    with tempfile.TemporaryDirectory(prefix=".headwater-sql-", dir=path.parent if path and is_file else None) as folder:
+        written = Path(folder, "rows")
+        try:
+            session.connection.execute(f"COPY {RESULT} TO ? (FORMAT {format})", [str(written)])
+        except session.engine.Error as error:
+            raise StorageError(f"cannot write the result: {error}") from None
+        except RuntimeError as error:
+            raise error.__cause__ or error from None
+        with written.open("rb") as rows:
+            if path and is_file:
+                os.fsync(rows.fileno())
+                written.replace(path)
+                return
+            with path.open("wb") if path else contextlib.nullcontext(sys.stdout.buffer) as output:
+                shutil.copyfileobj(rows, output)
+                output.flush()
+
+
+def _prompt(session: Session, format: str) -> None:
+    with contextlib.suppress(ImportError):
+        # Gives `input` editing and a history.
+        importlib.import_module("readline")
+    # Unlike Ctrl-C, this must end the program.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    count = len(session.catalog.topics())
+    print(f"End each statement with `;`. `SHOW TABLES;` lists the topics ({count}). Ctrl-D exits.", file=sys.stderr)
+    unfinished = ""
+    while True:
+        try:
+            line = input("...> " if unfinished else "sql> ")
+            word = line.strip(" .;\\").lower()
+            if not unfinished and word in ("exit", "quit", "q"):
+                return
+            # Other SQL shells have commands like `.tables` and `\d`.
+            if not unfinished and (word in ("help", "?") or line.startswith((".", "\\"))):
+                print(HELP, file=sys.stderr)
+                continue
+            complete, unfinished = split_script(f"{unfinished}{line}\n")
+            for statement in complete:
+                if (result := session.run(statement)) is not None:
+                    _write(session, result, format)
+        except EOFError:
+            print(file=sys.stderr)
+            return
+        except KeyboardInterrupt:
+            unfinished = ""
+            print("\ninterrupted", file=sys.stderr)
+        except HeadwaterError as error:
+            unfinished = ""
+            print(f"error: {with_flags(error)}", file=sys.stderr)

@@ -1,8 +1,0 @@
-"""The parts of a scan that exports and queries share. Rust reads and decodes the records, through `Plan`.
-
-- `source.py`: the interface of everything that a `Scan` can read, and its implementation for a topic.
-- `names.py`: the names of the record's columns in raw and decoded tables.
-- `projection.py`: the base of the sources that build their rows with pyarrow.
-- `pushdown.py`: turns the condition of a query into partitions, offsets and times.
-- `formats.py`, `sampling.py`: find the format and the fields of a topic from a few records.
-"""

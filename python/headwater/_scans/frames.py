@@ -1,0 +1,147 @@
+"""A scan as a Polars `DataFrame` or `LazyFrame`.
+
+We identify an expression by rebuilding it from its inputs, and let Polars evaluate each comparison for single offsets
+and times. So units, time zones and rounding are always those of Polars.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+from headwater._extras import require
+from headwater._headwater import TableColumns
+from headwater._sources.names import RecordColumns
+from headwater._sources.pushdown import ALL, Condition, where_of
+from headwater._sources.source import Source
+
+pl = require("polars", "streams")
+
+# The comparisons of `is_between` with its two limits.
+BETWEEN = {
+    "both": (operator.ge, operator.le),
+    "left": (operator.ge, operator.lt),
+    "right": (operator.gt, operator.le),
+    "none": (operator.gt, operator.lt),
+}
+
+
+class _WithoutJson:
+    """A batch whose JSON is text. Polars would make it an extension type, which it cannot even compare."""
+
+    def __init__(self, batch: Any, columns: TableColumns) -> None:
+        self._batch, self._columns = batch, columns
+
+    def __arrow_c_array__(self, requested_schema: object = None) -> tuple[object, object]:
+        return self._columns.__arrow_c_schema__(), self._batch.__arrow_c_array__()[1]
+
+
+def _frames(source: Source, expected_rows: int | None = None) -> Iterator[Any]:
+    columns = TableColumns(source).without_json()
+    return (pl.DataFrame(_WithoutJson(batch, columns)) for batch in source.batches(expected_rows))
+
+
+def _schema(source: Source) -> Any:
+    source.pin()
+    return pl.Schema(TableColumns(source).without_json())
+
+
+def data_frame(source: Source) -> Any:
+    source.prepare(keeps_all=True)
+    return pl.concat([pl.DataFrame(schema=_schema(source)), *_frames(source)])
+
+
+def lazy_frame(source: Source) -> Any:
+    schema, plugins = _schema(source), require("polars.io.plugins", "streams")
+    return plugins.register_io_source(partial(_read, source, schema), schema=schema, explain_name=source.plan.topic)
+
+
+def _read(
+    source: Source, schema: Any, columns: list[str] | None, predicate: Any, limit: int | None, *_: Any
+) -> Iterator[Any]:
+    columns = schema.names() if columns is None else columns
+    needed, where = columns, ALL
+    if predicate is not None:
+        needed = list(dict.fromkeys([*columns, *predicate.meta.root_names()]))
+        # Polars passes both for `head().filter()`, where the limit counts the rows before the condition.
+        if limit is None:
+            where = where_of(_condition(predicate, schema, source.record), source.record, source.columns, source.pin())
+    if limit == 0:
+        return
+    for frame in _frames(source.narrow(needed, where), limit):
+        rows = frame if limit is None else frame.head(limit)
+        if limit is not None:
+            limit -= rows.height
+        yield (rows if predicate is None else rows.filter(predicate))[columns]
+        if limit == 0:
+            return
+
+
+def _always(*_: object) -> bool:
+    return True
+
+
+def _condition(predicate: Any, schema: Any, record: RecordColumns) -> Condition:
+    names = set(predicate.meta.root_names())
+    if names == {record.partition}:
+        return lambda column, low, _: column != record.partition or _holds(predicate, schema, column, low)
+    if names.isdisjoint((record.partition, record.offset, record.timestamp)):
+        return _always
+    inputs = predicate.meta.pop()[::-1]
+    if (simpler := _as_comparisons(predicate, inputs, record)) is not None:
+        return _condition(simpler, schema, record)
+    if len(inputs) != 2:
+        return _always
+    for join, combine in ((operator.and_, all), (operator.or_, any)):
+        if predicate.meta.eq(join(*inputs)):
+            return partial(_combined, combine, [_condition(each, schema, record) for each in inputs])
+    return _comparison(predicate, schema, record, *inputs)
+
+
+def _combined(combine: Any, conditions: list[Condition], *question: Any) -> bool:
+    return bool(combine(condition(*question) for condition in conditions))
+
+
+def _as_comparisons(predicate: Any, inputs: list[Any], record: RecordColumns) -> Any:
+    """Returns a lower and an upper limit that follow from the predicate, or None."""
+    if not inputs or not any(_keeps_order(each, record) for each in inputs[:2]):
+        return None
+    value, *others = inputs
+    if len(others) == 1 and predicate.meta.eq(value == others[0]):
+        return (value >= others[0]) & (value <= others[0])
+    if len(others) == 1 and predicate.meta.eq(value.is_in(others[0])) and not others[0].meta.root_names():
+        items = pl.select(others[0]).to_series()
+        items = pl.lit(items[0] if items.dtype == pl.List else items)
+        return (value >= items.min()) & (value <= items.max())
+    for closed, (above, below) in BETWEEN.items():
+        if len(others) == 2 and predicate.meta.eq(value.is_between(*others, closed=closed)):
+            return above(value, others[0]) & below(value, others[1])
+    return None
+
+
+def _comparison(predicate: Any, schema: Any, record: RecordColumns, left: Any, right: Any) -> Condition:
+    is_greater = predicate.meta.eq(left > right) or predicate.meta.eq(left >= right)
+    if not (is_greater or predicate.meta.eq(left < right) or predicate.meta.eq(left <= right)):
+        return _always
+    if not left.meta.root_names():
+        left, right, is_greater = right, left, not is_greater
+    if right.meta.root_names() or not _keeps_order(left, record):
+        return _always
+    (name,) = left.meta.root_names()
+    return lambda column, low, high: column != name or _holds(predicate, schema, name, high if is_greater else low)
+
+
+def _keeps_order(value: Any, record: RecordColumns) -> bool:
+    """Returns whether an expression grows with the offset or the timestamp."""
+    time = pl.col(record.timestamp)
+    units = [time.cast(pl.Datetime(unit, "UTC"), strict=strict) for unit in ("ms", "us") for strict in (True, False)]
+    return any(map(value.meta.eq, [pl.col(record.offset), time, time.dt.date(), time.dt.cast_time_unit("us"), *units]))
+
+
+def _holds(predicate: Any, schema: Any, column: str, value: int | None) -> bool:
+    if value is None:
+        return True
+    values = pl.Series(column, [value], pl.Datetime("ms", "UTC") if schema[column] == pl.Datetime else pl.Int64)
+    return bool(values.cast(schema[column]).to_frame().select(predicate).to_series().any())

@@ -1,0 +1,48 @@
+"""The names of the columns that Headwater adds to a table. `tables/names.rs` in `headwater-arrow` has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from headwater._headwater import TableColumns
+
+# In `columns`, stands for all columns that come from the value.
+ALL_FIELDS = "__fields"
+VALUE_ERRORS, KEY_ERRORS = ("__value_error", "__value_raw"), ("__key_error", "__key_raw")
+# The fields of flattened change events, with the value that marks a deletion.
+DELETIONS = {"__op": "d", "__deleted": "true"}
+
+
+class RecordColumns(NamedTuple):
+    """The names of a record's own columns in a table."""
+
+    key: str
+    value: str
+    topic: str
+    partition: str
+    offset: str
+    timestamp: str
+    timestamp_type: str
+    headers: str
+
+    def from_value(self, columns: Iterable[str]) -> list[str]:
+        """Returns those of the columns that come from the value."""
+        return [name for name in columns if name == self.value or name not in (*self, *KEY_ERRORS, "__key_bytes")]
+
+
+RAW = RecordColumns(*RecordColumns._fields)
+DECODED = RecordColumns(*(f"__{name}" for name in RAW))
+# A topic has these columns on request.
+OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", "__tombstone", "__schema_id", "__type")
+
+
+def record_columns(options: Mapping[str, Any]) -> RecordColumns:
+    """Returns the names in a scan with these options."""
+    return DECODED if any(options.get(name) for name in ("value_format", "key_format", "envelope")) else RAW
+
+
+def renamings(fields: TableColumns, columns: TableColumns) -> list[str]:
+    """Describes each field that has another name in `columns`, a result of `TableColumns.distinct`."""
+    pairs = zip(fields.types(), columns.types(), strict=True)
+    return [f"`{'.'.join(field)}` is `{'.'.join(column)}`" for field, column in pairs if field[-1] != column[-1]]

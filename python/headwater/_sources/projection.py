@@ -1,0 +1,89 @@
+"""The base of the sources that build their rows with pyarrow."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Iterator, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headwater._sources.names import ALL_FIELDS, KEY_ERRORS, VALUE_ERRORS, RecordColumns
+from headwater._sources.source import Source
+from headwater.errors import HeadwaterError, MisuseError
+
+
+class Projection:
+    """Selects columns and nested fields of rows with this schema."""
+
+    def __init__(self, schema: pa.Schema, columns: Sequence[str]) -> None:
+        self._schema = schema
+        self._paths = {name: _path(schema, name) for name in columns}
+
+    @property
+    def sources(self) -> list[str]:
+        return list(dict.fromkeys(path[0] for path in self._paths.values()))
+
+    @property
+    def schema(self) -> pa.Schema:
+        return self.apply(
+            pa.record_batch([pa.nulls(0, field.type) for field in self._schema], self._schema.names)
+        ).schema
+
+    def only(self, names: Sequence[str] | None) -> Projection:
+        return self if names is None else Projection(self._schema, names)
+
+    def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
+        columns = {
+            name: pc.struct_field(rows[top], inner) if inner else rows[top]
+            for name, (top, *inner) in self._paths.items()
+        }
+        return pa.record_batch(columns) if columns else rows.select([])
+
+
+class ProjectedSource(Source):
+    """A source whose batches are those of pyarrow."""
+
+    @property
+    @abstractmethod
+    def projection(self) -> Projection:
+        """Selects the columns."""
+
+    @property
+    def columns(self) -> list[str]:
+        return list(self.projection.schema.names)
+
+    def __arrow_c_schema__(self) -> object:
+        return self.projection.schema.__arrow_c_schema__()
+
+    def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
+        def batches() -> Iterator[pa.RecordBatch]:
+            try:
+                yield from self.batches()
+            except HeadwaterError as error:
+                failures.append(error)
+                raise
+
+        return pa.RecordBatchReader.from_batches(self.projection.schema, batches()).__arrow_c_stream__(requested_schema)
+
+
+def selected(available: list[str], columns: Sequence[str] | None, record: RecordColumns) -> list[str]:
+    """Applies the argument `columns` as a scan of a topic does: expands `ALL_FIELDS`, and adds the error columns."""
+    if columns is None:
+        return available
+    fields = record.from_value(available)
+    names = [each for name in columns for each in (fields if name == ALL_FIELDS and fields else [name])]
+    tops = [name.split(".")[0] for name in names]
+    for reports, is_selected in ((VALUE_ERRORS, bool(record.from_value(tops))), (KEY_ERRORS, record.key in tops)):
+        if is_selected and not {*reports} & {*names}:
+            names += [name for name in reports if name in available]
+    return names
+
+
+def _path(schema: pa.Schema, name: str) -> list[str]:
+    path, type = [name] if name in schema.names else name.split("."), pa.struct(schema)
+    for step in path:
+        if not pa.types.is_struct(type) or type.get_field_index(step) < 0:
+            raise MisuseError(f"unknown column `{name}`", hint=f"available columns: {', '.join(schema.names)}")
+        type = type.field(step).type
+    return path

@@ -1,0 +1,177 @@
+"""The interface between a `Scan` and its rows, and the source that reads a topic."""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from headwater._headwater import Plan
+from headwater._runtime.checkpoints import accept
+from headwater._sources.names import ALL_FIELDS, OPTIONAL_COLUMNS, VALUE_ERRORS, RecordColumns, record_columns
+from headwater._sources.pushdown import ALL, Where
+from headwater._types import Offsets
+
+
+class Source(ABC):
+    """Rows that do not change after their first use. A source can be pickled."""
+
+    @property
+    @abstractmethod
+    def plan(self) -> Plan:
+        """The records that come from the topic."""
+
+    @abstractmethod
+    def pin(self) -> list[int]:
+        """Fixes the rows now, and returns their partitions."""
+
+    @property
+    @abstractmethod
+    def columns(self) -> list[str]:
+        """The names of the columns."""
+
+    @property
+    def optional_columns(self) -> Sequence[str]:
+        """The columns that `narrow` can add."""
+        return ()
+
+    @property
+    def record(self) -> RecordColumns:
+        """The names of the record's own columns."""
+        return record_columns(self.plan.options)
+
+    @property
+    def value_fields(self) -> list[str]:
+        """The columns that come from the values."""
+        return [name for name in self.record.from_value(self.columns) if name != "__type"]
+
+    @abstractmethod
+    def __arrow_c_schema__(self) -> object: ...
+
+    @abstractmethod
+    def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> Source:
+        """Returns a source that has at least these columns and rows, with the same types."""
+
+    def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
+        """Announces a read of all rows, so that inference can decode these columns on its way.
+
+        It keeps a limited number of rows, unless the caller `keeps_all` of them in memory anyway.
+        """
+        return
+
+    def check_history(self) -> None:
+        """Reports a loss if an exported table no longer has all its rows."""
+        return
+
+    def split(self) -> list[Source]:
+        """Returns a source for each partition."""
+        return [self.narrow(where=Where([partition])) for partition in self.pin()]
+
+    @abstractmethod
+    def batches(self, expected_rows: int | None = None) -> Iterator[Any]:
+        """Yields Arrow batches. `expected_rows` says after how many rows the caller will probably stop."""
+
+    @abstractmethod
+    def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
+        """Returns an Arrow C stream. It only passes on the text of an error, so `failures` gets the exception."""
+
+    @abstractmethod
+    def count(self) -> int:
+        """Returns the number of rows."""
+
+    @abstractmethod
+    def end_offsets(self) -> Offsets:
+        """Returns the checkpoint at which a next scan continues."""
+
+
+class TopicSource(Source):
+    """The records of a plan."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan, self._has_warned = plan, False
+
+    @property
+    def plan(self) -> Plan:
+        return self._plan
+
+    def _pinned(self) -> Plan:
+        if not self._has_warned:
+            warn_of_missing_records(self._plan)
+            self._has_warned = True
+        return self._plan
+
+    def pin(self) -> list[int]:
+        return list(self._pinned().ranges)
+
+    @property
+    def columns(self) -> list[str]:
+        return self._plan.columns
+
+    @property
+    def optional_columns(self) -> Sequence[str]:
+        return OPTIONAL_COLUMNS
+
+    def __arrow_c_schema__(self) -> object:
+        return self._plan.__arrow_c_schema__()
+
+    def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TopicSource:
+        first, end = where.offsets
+        offsets = first or 0, sys.maxsize if end is None else end
+        partitions = self.pin() if where.partitions is None else where.partitions
+        part = self._pinned().narrow(dict.fromkeys(partitions, offsets), where.times)
+        if columns is None:
+            return TopicSource(part)
+        present = set(self.columns)
+        part = part.select(self._to_decode([name for name in columns if name in present]))
+        if added := [name for name in columns if name not in present]:
+            part = part.select([*(part.options["columns"] or part.columns), *added])
+        return TopicSource(part)
+
+    def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
+        self._pinned().prepare(columns, keeps_all=keeps_all)
+
+    def _to_decode(self, columns: list[str]) -> list[str] | None:
+        """Returns the selection that gives these columns the same content as they have in the whole source."""
+        own: list[str] | None = self._plan.options["columns"]
+        # A row's errors are those of all its fields.
+        if {*VALUE_ERRORS} & {*columns}:
+            return own
+        fields = set(self.record.from_value(self.columns))
+        if fields <= {*columns}:
+            # Unlike a list of all fields, `ALL_FIELDS` notices a field that inference has not seen.
+            return own or [*(name for name in columns if name not in fields), ALL_FIELDS]
+        # A bad key can be the reason why the scan keeps bad rows.
+        return list(dict.fromkeys([*columns, "__key"] if "__key_error" in self.columns else columns))
+
+    def batches(self, expected_rows: int | None = None) -> Iterator[Any]:
+        ranges = {at: (first, end) for at, (first, end) in self._pinned().ranges.items() if first < end}
+        if expected_rows is None:
+            self.prepare()
+        elif ranges:
+            partition, (first, end) = next(iter(ranges.items()))
+            middle = min(first + expected_rows, end)
+            yield from self._plan.narrow({partition: (first, middle)}).batches()
+            ranges[partition] = middle, end
+        if ranges:
+            yield from self._plan.narrow(ranges).batches()
+
+    def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
+        return self._pinned().stream(requested_schema, failures)
+
+    def count(self) -> int:
+        return sum(map(len, self._pinned().select([]).batches()))
+
+    def end_offsets(self) -> Offsets:
+        return self._pinned().end_offsets
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return TopicSource, (self._pinned(),)
+
+
+def warn_of_missing_records(plan: Plan) -> None:
+    """Warns of the losses that a plan has accepted, and if it ends early."""
+    accept(plan.losses, "warn")
+    for shortfall in plan.shortfalls:
+        warnings.warn(shortfall, RuntimeWarning, stacklevel=1)

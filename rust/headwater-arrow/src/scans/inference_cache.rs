@@ -1,0 +1,195 @@
+//! Remembers what the records of a topic have shown, so that the next inference only reads the new ones.
+//!
+//! The cache has no schemas, but the few records that have changed one or were bad. The next inference sees them again
+//! in their places, between the new records of each partition. Its result is therefore exactly that of reading
+//! everything: the same order of fields, and the versions that the schema registry has now.
+//!
+//! An entry only counts if the topic still has all its records: the partitions start at the same offsets, their last
+//! known batches are unchanged, and the topic is not compacted.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow_array::{RecordBatch, UInt32Array};
+use arrow_schema::{ArrowError, DataType};
+use headwater_env::sync::Mutex;
+use headwater_record::{Uuid, batches};
+
+use super::error::ScanError;
+use super::extent::Extent;
+use crate::interrupt::Interrupt;
+use crate::sources::error::SourceError;
+use crate::sources::{RawBatches, Reading, TopicSource};
+
+/// The number of inferences that are remembered.
+const ENTRIES_MAX: usize = 16;
+/// The most memory for the records of one of them.
+const EXAMPLE_BYTES_MAX: usize = 2 << 20;
+/// Reading less than this again is as quick as checking an entry.
+const TOPIC_BYTES_MIN: usize = 1 << 20;
+
+/// The latest inferences of a process. Clones share them.
+#[derive(Clone, Default)]
+pub struct InferenceCache(Arc<Mutex<VecDeque<(Key, Summary)>>>);
+
+#[derive(PartialEq)]
+struct Key {
+    options: String,
+    topic: (Arc<str>, Uuid),
+    /// The first partition. Reads of other parts of the topic have their own entries.
+    first: Option<(i32, i64)>,
+}
+
+/// What the records of an inference have shown.
+#[derive(Clone)]
+pub(super) struct Summary {
+    pub(super) partitions: Vec<PartitionSummary>,
+    pub(super) stored_bytes: usize,
+    example_bytes: usize,
+    /// Whether it covers every record of its offsets.
+    pub(super) is_complete: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct PartitionSummary {
+    pub(super) partition: i32,
+    pub(super) offsets: Range<i64>,
+    pub(super) last_batch: Option<Fingerprint>,
+    pub(super) records: u64,
+    pub(super) has_tombstones: bool,
+    /// The records that inference must see, with the columns that it reads.
+    pub(super) examples: Vec<RecordBatch>,
+}
+
+/// Identifies a batch: its first offset, and its CRC.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fingerprint(i64, u32);
+
+impl Fingerprint {
+    /// Identifies the last of these batches that begins before `end`.
+    pub(super) fn of_last(raw: &RawBatches, end: i64) -> Option<Fingerprint> {
+        let headers = batches(&raw.bytes).map_while(Result::ok).map(|batch| *batch.header());
+        headers
+            .take_while(|header| header.base_offset < end)
+            .last()
+            .map(|header| Fingerprint(header.base_offset, header.crc))
+    }
+}
+
+impl Summary {
+    /// Returns the summary of no records.
+    pub(super) fn empty(extent: &Extent, is_complete: bool) -> Summary {
+        let partitions = extent.ranges().into_iter().map(|(partition, range)| PartitionSummary {
+            partition,
+            offsets: range.start..range.start,
+            last_batch: None,
+            records: 0,
+            has_tombstones: false,
+            examples: Vec::new(),
+        });
+        Summary { partitions: partitions.collect(), stored_bytes: 0, example_bytes: 0, is_complete }
+    }
+
+    /// Adds a copy of these rows and the first `columns` of a batch to the partition with this index.
+    pub(super) fn add_examples(
+        &mut self,
+        index: usize,
+        batch: &RecordBatch,
+        columns: usize,
+        rows: Vec<u32>,
+    ) -> Result<(), ArrowError> {
+        if rows.is_empty() || !self.is_complete {
+            return Ok(());
+        }
+        let (rows, mut copies) = (UInt32Array::from(rows), Vec::new());
+        for column in &batch.columns()[..columns] {
+            let taken = arrow_select::take::take(column, &rows, None)?;
+            // A view would keep the whole piece in memory.
+            let is_view = *taken.data_type() == DataType::BinaryView;
+            copies.push(("", if is_view { arrow_cast::cast(&taken, &DataType::Binary)? } else { taken }));
+        }
+        let examples = RecordBatch::try_from_iter(copies)?;
+        self.example_bytes += examples.get_array_memory_size();
+        self.is_complete = self.example_bytes <= EXAMPLE_BYTES_MAX;
+        self.partitions[index].examples.push(examples);
+        Ok(())
+    }
+
+    /// Returns whether `extent` begins with the records of this summary, in each partition.
+    fn is_start_of(&self, extent: &Extent) -> bool {
+        self.partitions.len() <= extent.partitions.len()
+            && self.partitions.iter().zip(&extent.partitions).all(|(known, now)| {
+                (known.partition, known.offsets.start) == (now.partition, now.range.start)
+                    && known.offsets.end <= now.range.end
+            })
+    }
+
+    /// Returns whether `source` still has the last batch of each partition. A log that was rolled back has others.
+    fn is_unchanged(
+        &self,
+        source: &mut dyn TopicSource,
+        interrupt: &dyn Interrupt,
+    ) -> Result<bool, SourceError> {
+        let lasts = self.partitions.iter().filter_map(|known| {
+            let offset = known.last_batch?.0.max(known.offsets.start);
+            Some((known.last_batch, (known.partition, offset..offset + 1)))
+        });
+        let (expected, ranges): (Vec<_>, Vec<_>) = lasts.unzip();
+        source.announce(&Reading { ranges: ranges.clone(), ..Reading::default() });
+        for (expected, (partition, offsets)) in expected.into_iter().zip(ranges) {
+            let raw = source.read(partition, offsets.clone(), 1, interrupt)?.load()?;
+            if Fingerprint::of_last(&raw, offsets.end) != expected {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Key {
+    fn new(options: &str, extent: &Extent) -> Key {
+        let first = extent.partitions.first().map(|first| (first.partition, first.range.start));
+        Key { options: options.to_owned(), topic: (extent.topic.clone(), extent.topic_id), first }
+    }
+}
+
+impl InferenceCache {
+    /// Forgets everything.
+    pub fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    /// Returns what is known about the records at the start of `extent`, which may be nothing. Blocking.
+    pub(super) fn get(
+        &self,
+        options: &str,
+        extent: &Extent,
+        source: &mut dyn TopicSource,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Summary, ScanError> {
+        let (key, mut empty) = (Key::new(options, extent), Summary::empty(extent, true));
+        let found = self.0.lock().iter().find(|(known, _)| *known == key).map(|(_, summary)| summary.clone());
+        let Some(mut summary) = found.filter(|summary| summary.is_start_of(extent)) else { return Ok(empty) };
+        let mut is_valid =
+            || Ok(source.is_append_only(interrupt)? && summary.is_unchanged(source, interrupt)?);
+        match is_valid() {
+            Ok(true) => {
+                summary.partitions.extend(empty.partitions.drain(summary.partitions.len()..));
+                Ok(summary)
+            }
+            Err(SourceError::Interrupted(reason)) => Err(reason.into()),
+            // Reading the records reports any other error.
+            _ => Ok(empty),
+        }
+    }
+
+    pub(super) fn put(&self, options: &str, extent: &Extent, summary: Summary) {
+        if summary.is_complete && summary.stored_bytes >= TOPIC_BYTES_MIN {
+            let (key, mut entries) = (Key::new(options, extent), self.0.lock());
+            entries.retain(|(known, _)| *known != key);
+            entries.truncate(ENTRIES_MAX - 1);
+            entries.push_front((key, summary));
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Cuts the ranges of a pass into pieces, which any thread can decode.
+//!
+//! The cuts depend on the stored bytes alone, and not on the number of threads. The first piece is small, so that a
+//! reader who only wants a few rows gets them at once.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_client::checkpoint::{Loss, LossKind};
+use headwater_record::{BatchHeader, BatchView, Compression};
+
+use super::error::ScanError;
+use super::kept::{Content, Part};
+use super::plan::ScanPlan;
+use crate::interrupt::Interrupt;
+use crate::sources::error::SourceError;
+use crate::sources::{RawBatches, Reading, Stored, TopicSource};
+use crate::tables::decoder::Decoder;
+use crate::tables::projection::BytesLayout;
+use crate::tables::selection::EarlyRows;
+
+/// The size of the first piece. Each of the next ones is twice as large, up to [`ScanPlan::piece_bytes`].
+const FIRST_PIECE_BYTES: usize = 256 << 10;
+/// How many times smaller a piece of compressed batches is.
+const COMPRESSION_RATIO: usize = 4;
+
+/// Whole batches of one partition.
+pub(super) struct Piece {
+    pub(super) topic: Arc<str>,
+    pub(super) partition: i32,
+    /// The offsets to decode. The batches may have others too.
+    pub(super) offsets: Range<i64>,
+    pub(super) stored: Stored,
+}
+
+impl Piece {
+    /// Reads the batches if necessary, gives them to `decoder`, and returns them.
+    pub(super) fn open(&self, decoder: &mut Decoder) -> Result<RawBatches, ScanError> {
+        let raw =
+            self.stored.load().map_err(|error| ScanError::source(&self.topic, (self.partition, error)))?;
+        decoder.begin_whole(&self.topic, self.partition, raw.clone(), self.offsets.clone());
+        Ok(raw)
+    }
+}
+
+/// The next thing that a pass meets.
+pub(super) enum Step {
+    Piece(Arc<Piece>),
+    /// An earlier pass has decoded these.
+    Rows(Vec<EarlyRows>),
+    /// The source no longer has these records.
+    Lost(Loss),
+}
+
+/// The unread part of a pass.
+pub(super) struct Pieces {
+    topic: Arc<str>,
+    parts: VecDeque<Part>,
+    bytes: usize,
+    bytes_max: usize,
+    is_compressed: bool,
+    /// Announced at the first step, so that nothing is fetched for a pass that never begins.
+    reading: Option<Reading>,
+}
+
+impl Pieces {
+    pub(super) fn new(topic: &Arc<str>, parts: VecDeque<Part>, plan: &ScanPlan) -> Pieces {
+        let unread = parts.iter().filter(|part| matches!(part.content, Content::Unread));
+        let reading = Reading {
+            ranges: unread.map(|part| (part.partition, part.offsets.clone())).collect(),
+            time_max: plan.end.time_ms.map(|_| *plan.times().end()),
+            maps_files: plan.projection.layout() == BytesLayout::View,
+        };
+        let (topic, bytes_max) = (topic.clone(), plan.piece_bytes);
+        Pieces {
+            topic,
+            parts,
+            bytes: FIRST_PIECE_BYTES.min(bytes_max),
+            bytes_max,
+            is_compressed: false,
+            reading: Some(reading),
+        }
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// Returns whether the next step does not wait for the network.
+    pub(super) fn has_arrived(&self, source: &mut dyn TopicSource) -> bool {
+        let unread = self.parts.front().filter(|part| matches!(part.content, Content::Unread));
+        unread.is_none_or(|part| source.has_arrived(part.partition, part.offsets.start))
+    }
+
+    /// Returns the next step. There is none after an error.
+    pub(super) fn next(
+        &mut self,
+        source: &mut dyn TopicSource,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Option<Step>, ScanError> {
+        if let Some(reading) = self.reading.take() {
+            source.announce(&reading);
+        }
+        while let Some(Part { partition, offsets, content }) = self.parts.pop_front() {
+            let step = match content {
+                Content::Rows(rows) => Some(Step::Rows(rows)),
+                Content::Fetched(raw) => self.cut(partition, offsets, raw),
+                Content::Unread => self.read(source, partition, offsets, interrupt).map_err(|error| {
+                    self.parts.clear();
+                    ScanError::source(&self.topic, (partition, error))
+                })?,
+            };
+            if step.is_some() {
+                return Ok(step);
+            }
+        }
+        Ok(None)
+    }
+
+    fn piece_bytes(&self) -> usize {
+        if self.is_compressed { self.bytes / COMPRESSION_RATIO } else { self.bytes }
+    }
+
+    /// Makes these offsets the next part, unless there are none.
+    fn continue_with(&mut self, partition: i32, offsets: Range<i64>, content: Content) {
+        if !offsets.is_empty() {
+            self.parts.push_front(Part { partition, offsets, content });
+        }
+    }
+
+    fn read(
+        &mut self,
+        source: &mut dyn TopicSource,
+        partition: i32,
+        offsets: Range<i64>,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Option<Step>, SourceError> {
+        interrupt.check()?;
+        let Range { start, end } = offsets;
+        let (next, step) = match source.read(partition, offsets, self.piece_bytes(), interrupt) {
+            Err(SourceError::OffsetOutOfRange { start: first, .. }) if first > start => {
+                (first, Step::Lost(Loss::deleted(&self.topic, partition, start..first)))
+            }
+            Err(SourceError::Gap(gap)) => {
+                let reason = "deleted before the backup";
+                (
+                    gap.end,
+                    Step::Lost(Loss::of_offsets(LossKind::NotCopied, &self.topic, partition, &gap, reason)),
+                )
+            }
+            Err(error) => return Err(error),
+            Ok(Stored::InLog(batches)) if batches.last.next_offset() > start => {
+                let last = batches.last;
+                (last.next_offset(), self.piece(partition, start..end, Stored::InLog(batches), Some(last)))
+            }
+            Ok(stored) => {
+                let mut raw = stored.load()?;
+                let whole_end = || {
+                    Some(
+                        headwater_record::batches(&raw.bytes)
+                            .map_while(Result::ok)
+                            .last()?
+                            .header()
+                            .next_offset(),
+                    )
+                };
+                match raw.end_offset.or_else(whole_end).filter(|next| *next > start) {
+                    Some(next) => {
+                        raw.end_offset = Some(next);
+                        self.continue_with(partition, next..end, Content::Unread);
+                        self.continue_with(partition, start..next.min(end), Content::Fetched(raw));
+                        return Ok(None);
+                    }
+                    // The decoder reports the damage.
+                    None if !raw.bytes.is_empty() && BatchView::new(&raw.bytes).is_err() => {
+                        (end, self.piece(partition, start..end, Stored::Loaded(raw), None))
+                    }
+                    None => return Err(SourceError::Missing { offset: start, end }),
+                }
+            }
+        };
+        self.continue_with(partition, next..end, Content::Unread);
+        Ok(Some(step))
+    }
+
+    /// Cuts the first piece off `raw`. Returns `None` if that has none of these offsets.
+    fn cut(&mut self, partition: i32, offsets: Range<i64>, mut raw: RawBatches) -> Option<Step> {
+        let (first, last) = raw.split_off(self.piece_bytes())?;
+        let next = last.next_offset().max(offsets.start);
+        self.continue_with(partition, next..offsets.end, Content::Fetched(raw));
+        (next > offsets.start).then(|| self.piece(partition, offsets, Stored::Loaded(first), Some(last)))
+    }
+
+    /// Returns the piece for the start of `offsets`, which ends with the batch `last`.
+    fn piece(
+        &mut self,
+        partition: i32,
+        offsets: Range<i64>,
+        stored: Stored,
+        last: Option<BatchHeader>,
+    ) -> Step {
+        let end = last.map_or(offsets.end, |last| last.next_offset().min(offsets.end));
+        self.is_compressed =
+            last.is_some_and(|last| last.compression().is_ok_and(|codec| codec != Compression::None));
+        // Many short ranges do not make the pieces grow, because most of each would be read in vain.
+        if end < offsets.end {
+            self.bytes = (2 * self.bytes).min(self.bytes_max);
+        }
+        Step::Piece(Arc::new(Piece {
+            topic: self.topic.clone(),
+            partition,
+            offsets: offsets.start..end,
+            stored,
+        }))
+    }
+}

@@ -1,0 +1,131 @@
+//! Runs the pieces of a pass on a pool, and returns them in order.
+//!
+//! **The result of another thread is only a shortcut.** The calling thread has the state of the pass: the schemas that
+//! it has met, and its warnings. A [`Worker`] is a copy of that state. It gives up if a piece has an error, would change
+//! the state, or is too large to wait in memory. The calling thread then does that piece itself, when its turn has
+//! come. So rows, warnings and the first error are those of one thread that reads everything in order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::error::ScanError;
+use super::pieces::{Piece, Pieces, Step};
+use super::plan::ScanPlan;
+use crate::interrupt::Interrupt;
+use crate::pool::{Task, Workers};
+use crate::sources::TopicSource;
+
+/// The calling thread does the first pieces itself, up to this size, so that a small read starts no threads.
+const ALONE_BYTES: usize = 128 << 10;
+/// The most memory for the result of one piece that waits for its turn.
+const RESULT_BYTES_MAX: usize = 32 << 20;
+
+/// Works on pieces, with a copy of the state of a pass.
+pub(super) trait Worker: Send + 'static {
+    type Output: Send + 'static;
+
+    /// Returns the result for a piece, which may take `bytes_max` bytes. `None` leaves it to the calling thread.
+    fn run(&mut self, piece: &Piece, bytes_max: usize) -> Option<Self::Output>;
+}
+
+/// A worker with its generation, and its result.
+type Finished<W> = Option<(W, u64, <W as Worker>::Output)>;
+
+/// A step that was read ahead.
+struct Waiting<W: Worker> {
+    step: Result<Step, ScanError>,
+    task: Option<Task<Finished<W>>>,
+}
+
+/// A step, and for a piece maybe its result.
+pub(super) type Next<W> = Option<(Step, Option<<W as Worker>::Output>)>;
+
+pub(super) struct Pipeline<W: Worker> {
+    pieces: Pieces,
+    workers: Workers,
+    interrupt: Arc<dyn Interrupt>,
+    waiting: VecDeque<Waiting<W>>,
+    /// Workers that can take another piece. They keep their buffers, and the order of the keys that they have met.
+    idle: Vec<W>,
+    generation: u64,
+    result_bytes_max: usize,
+    /// The stored bytes that were returned so far.
+    taken_bytes: usize,
+    /// How many steps may wait. It grows with each step, so that a reader who stops early wastes little work.
+    window: usize,
+}
+
+impl<W: Worker> Pipeline<W> {
+    pub(super) fn new(pieces: Pieces, plan: &ScanPlan) -> Pipeline<W> {
+        Pipeline {
+            pieces,
+            workers: Workers::new(&plan.pool),
+            interrupt: plan.interrupt.clone(),
+            waiting: VecDeque::new(),
+            idle: Vec::new(),
+            generation: 0,
+            result_bytes_max: RESULT_BYTES_MAX.min(plan.limits.decompressed / 8),
+            taken_bytes: 0,
+            window: 2,
+        }
+    }
+
+    /// Gives further pieces to new workers. The results of the old ones stay valid.
+    pub(super) fn renew_workers(&mut self) {
+        self.generation += 1;
+        self.idle.clear();
+    }
+
+    /// Also gives the pieces that were read ahead to new workers, because the state of the pass has changed.
+    pub(super) fn restart(&mut self) {
+        self.renew_workers();
+        self.waiting.iter_mut().for_each(|waiting| waiting.task = None);
+    }
+
+    /// Returns the next step. `fork` creates a worker from the current state.
+    pub(super) fn next(
+        &mut self,
+        source: &mut dyn TopicSource,
+        fork: &dyn Fn() -> W,
+    ) -> Result<Next<W>, ScanError> {
+        let is_shared =
+            self.workers.pool.threads() > 1 && self.taken_bytes >= ALONE_BYTES.min(self.pieces.bytes_max());
+        // Waiting for the network would hold back the results that are ready.
+        while self.waiting.is_empty()
+            || is_shared && self.waiting.len() < self.window && self.pieces.has_arrived(source)
+        {
+            match self.pieces.next(source, &*self.interrupt).transpose() {
+                None => break,
+                Some(Err(error @ ScanError::Interrupted(_))) => return Err(error),
+                Some(step) => self.waiting.push_back(Waiting { step, task: None }),
+            }
+        }
+        if is_shared && (self.waiting.len() > 1 || !self.pieces.is_empty()) {
+            self.start_tasks(fork);
+            self.window = (self.window + 2).min(self.workers.pool.tasks_max());
+        }
+        let Some(Waiting { step, task }) = self.waiting.pop_front() else { return Ok(None) };
+        if let Ok(Step::Piece(piece)) = &step {
+            self.taken_bytes += piece.stored.bytes();
+        }
+        let finished = task.map(|task| task.wait(&*self.interrupt)).transpose()?.flatten();
+        let output = finished.map(|(worker, generation, output)| {
+            self.idle.extend((generation == self.generation).then_some(worker));
+            output
+        });
+        Ok(Some((step?, output)))
+    }
+
+    fn start_tasks(&mut self, fork: &dyn Fn() -> W) {
+        for waiting in self.waiting.iter_mut().filter(|waiting| waiting.task.is_none()) {
+            let Ok(Step::Piece(piece)) = &waiting.step else { continue };
+            if !self.workers.are_available() {
+                return;
+            }
+            let (piece, mut worker) = (piece.clone(), self.idle.pop().unwrap_or_else(fork));
+            let (generation, bytes_max) = (self.generation, self.result_bytes_max);
+            let run = move || worker.run(&piece, bytes_max).map(|output| (worker, generation, output));
+            waiting.task = Some(self.workers.spawn(run));
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Finds the extent of a scan: compares its bounds with what each partition holds.
+//!
+//! ```text
+//!             first retained          open transaction     high watermark
+//!  ─ deleted ──────┼──────── visible ────────┼─── not yet visible ──┼── never written ─
+//! ```
+//!
+//! A bound with offsets is a checkpoint, so [`resume`] decides about it. A start time gives the first offset through the
+//! time index. An end time gives no last offset, because the index only knows the largest timestamps: an older record
+//! can follow anywhere.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_client::checkpoint::{Checkpoint, Compaction, Loss, LossKind, Resumed, TopicState, resume};
+
+use super::bound::OffsetBound::BeforeEnd;
+use super::bound::ScanBound;
+use super::compaction;
+use super::error::ScanError;
+use super::extent::{Extent, PartitionExtent, accept, check_partitions, firsts_at};
+use super::plan::ScanPlan;
+use crate::sources::error::PartitionError;
+use crate::sources::{Bounds, Topic, TopicSource};
+use crate::types::warnings::listed;
+
+impl ScanPlan {
+    /// Returns the extent that the plan already has, after checking that the topic is the same, or else looks it up.
+    pub(super) fn extent_in(&self, source: &mut dyn TopicSource) -> Result<Arc<Extent>, ScanError> {
+        match &self.extent {
+            Some(extent) => extent.check(source).map(|()| extent.clone()),
+            None => Extent::of(self, source).map(Arc::new),
+        }
+    }
+}
+
+impl Extent {
+    /// Looks up the bounds of the plan's partitions together, so that all of them end at the same moment. Blocking.
+    ///
+    /// # Errors
+    /// [`ScanError`], in particular [`ScanError::DataLoss`].
+    pub fn of(plan: &ScanPlan, source: &mut dyn TopicSource) -> Result<Extent, ScanError> {
+        let (chosen, name) = (choose(plan, source.topic())?, source.topic().name.clone());
+        let failed = |error| ScanError::source(&name, error);
+        check_order(plan, chosen.iter().copied())?;
+        plan.interrupt.check()?;
+        let bounds = source.bounds(&chosen, &*plan.interrupt).map_err(failed)?;
+        let found = Vec::from_iter(chosen.into_iter().zip(bounds));
+        let mut planner = Planner::new(plan, source, &found);
+        let Resumed { offsets: firsts, losses } = planner.resume_start(source, &found)?;
+        planner.losses = losses;
+        let lasts = planner.resume_end(source, &firsts)?;
+        let range = |(partition, bounds)| {
+            let [first, last] = [&firsts, &lasts].map(|offsets| offsets.get(&partition).copied());
+            (partition, planner.offsets(source, partition, bounds, first, last))
+        };
+        let ranges = found.into_iter().map(range).collect();
+        let partitions = apply_times(plan, source, ranges).map_err(failed)?;
+        accept(&planner.losses, plan.on_data_loss)?;
+        // A moment later, a scan without a particular start would not have had the deleted records either.
+        let skips_deleted = plan.start == ScanBound::default() || plan.start == ScanBound::EARLIEST;
+        let (shortfalls, Planner { topic, losses, .. }) = (planner.shortfalls(), planner);
+        Ok(Extent { topic: topic.name, topic_id: topic.id, partitions, losses, shortfalls, skips_deleted })
+    }
+}
+
+/// Returns the partitions that the plan reads, in its order.
+fn choose(plan: &ScanPlan, topic: &Topic) -> Result<Vec<i32>, ScanError> {
+    // With a topic id, a missing partition is no typing error, and `resume` explains it.
+    let typed = |bound: &ScanBound| if bound.topic_id.is_none() { bound.partitions() } else { Vec::new() };
+    let (mut chosen, mut seen) =
+        (plan.partitions.as_ref().unwrap_or(&topic.partitions).clone(), BTreeSet::new());
+    check_partitions(topic, chosen.iter().copied().chain(typed(&plan.start)).chain(typed(&plan.end)))?;
+    chosen.retain(|partition| seen.insert(*partition));
+    Ok(chosen)
+}
+
+fn check_order(plan: &ScanPlan, partitions: impl Iterator<Item = i32>) -> Result<(), ScanError> {
+    let ScanPlan { start, end, .. } = plan;
+    let offsets = partitions.filter_map(|partition| start.offset_of(partition).zip(end.offset_of(partition)));
+    let is_reversed = offsets.chain(start.time_ms.zip(end.time_ms)).any(|(start, end)| start > end);
+    let counts_are_reversed = matches!((&start.offsets, &end.offsets), (Some(BeforeEnd(start)), Some(BeforeEnd(end))) if start < end);
+    if is_reversed || counts_are_reversed { Err(ScanError::Reversed) } else { Ok(()) }
+}
+
+/// Compares the offsets of a plan with the partitions, and collects the differences.
+struct Planner<'a> {
+    plan: &'a ScanPlan,
+    topic: TopicState,
+    losses: Vec<Loss>,
+    held_back: Vec<String>,
+    /// The partitions that may end early, by reason.
+    shortfalls: BTreeMap<&'static str, Vec<String>>,
+}
+
+impl<'a> Planner<'a> {
+    fn new(plan: &'a ScanPlan, source: &dyn TopicSource, found: &[(i32, Bounds)]) -> Self {
+        let topic = TopicState {
+            name: source.topic().name.clone(),
+            id: source.topic().id,
+            is_backup: source.is_backup(),
+            partitions: found
+                .iter()
+                .map(|(partition, bounds)| (*partition, bounds.start..bounds.high_watermark))
+                .collect(),
+            ..TopicState::default()
+        };
+        let (losses, held_back, shortfalls) = Default::default();
+        Planner { plan, topic, losses, held_back, shortfalls }
+    }
+
+    /// Returns the checkpoint of a bound in the plan's partitions. Looks up the origins if it has another topic id.
+    fn checkpoint(
+        &mut self,
+        bound: &ScanBound,
+        source: &dyn TopicSource,
+    ) -> Result<Option<Checkpoint>, ScanError> {
+        let Some(mut checkpoint) = bound.checkpoint(&self.topic.partitions) else { return Ok(None) };
+        if self.plan.partitions.is_some() {
+            checkpoint.offsets.retain(|partition, _| self.topic.partitions.contains_key(partition));
+        }
+        if checkpoint.is_of_other_topic(self.topic.id) {
+            let (origins, first) = (source.origins(&*self.plan.interrupt), source.topic().partitions.first());
+            let failed =
+                |error| ScanError::source(&self.topic.name, (first.copied().unwrap_or_default(), error));
+            self.topic.origins = origins.map_err(failed)?;
+        }
+        Ok(Some(checkpoint))
+    }
+
+    fn resume_start(
+        &mut self,
+        source: &mut dyn TopicSource,
+        found: &[(i32, Bounds)],
+    ) -> Result<Resumed, ScanError> {
+        let Some(checkpoint) = self.checkpoint(&self.plan.start, source)? else {
+            return Ok(Resumed::default());
+        };
+        let compaction = self.compaction(&checkpoint, source, found)?.unwrap_or_default();
+        Ok(resume(&checkpoint, &TopicState { compaction, ..self.topic.clone() })?)
+    }
+
+    /// Searches the unread offsets for the traces of compaction, if the plan asks for that.
+    fn compaction(
+        &self,
+        checkpoint: &Checkpoint,
+        source: &mut dyn TopicSource,
+        found: &[(i32, Bounds)],
+    ) -> Result<Option<Compaction>, ScanError> {
+        let Some(needs) = self.plan.needs.filter(|_| !checkpoint.topic_id.is_zero()) else { return Ok(None) };
+        let unread =
+            found.iter().map(|(partition, bounds)| (*partition, checkpoint.offset(*partition)..bounds.end));
+        let (unread, interrupt) =
+            (Vec::from_iter(unread.filter(|(_, range)| !range.is_empty())), &*self.plan.interrupt);
+        let Some(((first, _), cluster)) = unread.first().zip(source.cluster()) else { return Ok(None) };
+        let failed = |partition, error| ScanError::source(&self.topic.name, (partition, error));
+        let settings = cluster.compaction(&self.topic.name, needs, interrupt);
+        let Some(mut compaction) = settings.map_err(|error| failed(*first, error))? else { return Ok(None) };
+        let searched =
+            unread.into_iter().filter_map(|(at, range)| Some((compaction.kept_ms(range.start)?, at, range)));
+        let (searched, now_ms) = (Vec::from_iter(searched), cluster.admin.client().env().wall_ms());
+        compaction::announce(source, searched.iter().map(|(_, partition, range)| (*partition, range)));
+        for (kept_ms, partition, range) in searched {
+            let age_ms = compaction::gap_age_ms(source, (partition, range), kept_ms, now_ms, interrupt);
+            let age_ms = age_ms.map_err(|error| failed(partition, error))?;
+            compaction.gap_ages_ms.extend(age_ms.map(|age_ms| (partition, age_ms)));
+        }
+        Ok(Some(compaction))
+    }
+
+    /// Returns the offsets of the end in this topic, and leaves only the losses that affect a read up to there.
+    fn resume_end(
+        &mut self,
+        source: &dyn TopicSource,
+        firsts: &BTreeMap<i32, i64>,
+    ) -> Result<BTreeMap<i32, i64>, ScanError> {
+        let Some(mut end) = self.checkpoint(&self.plan.end, source)? else { return Ok(BTreeMap::new()) };
+        let mut named = self.topic.clone();
+        named.partitions.retain(|partition, _| end.offsets.contains_key(partition));
+        named.origins.iter_mut().for_each(|origin| origin.gaps.clear());
+        if self.plan.end.is_shared() {
+            end.offsets.iter_mut().for_each(|(at, offset)| *offset = named.partitions[at].end.min(*offset));
+        }
+        let Resumed { offsets, mut losses } = resume(&end, &named)?;
+        if !losses.iter().any(|loss| loss.kind == LossKind::Recreated) {
+            end.offsets
+                .iter_mut()
+                .for_each(|(at, offset)| *offset = *offsets.get(at).unwrap_or(&0).min(offset));
+        } else if end.is_of_other_topic(named.id) {
+            end.offsets.clear();
+        }
+        // If the start has offsets, they decide which deleted records are lost.
+        losses.retain(|loss| !self.losses.contains(loss) && (loss.deleted.is_none() || firsts.is_empty()));
+        let is_after_end =
+            |(at, deleted): &(i32, Range<i64>)| end.offsets.get(at).is_some_and(|end| *end <= deleted.start);
+        self.losses.retain(|loss| !loss.deleted.as_ref().is_some_and(is_after_end));
+        self.losses.extend(losses);
+        Ok(end.offsets)
+    }
+
+    /// Returns the offsets to read. `first` and `last` are the resumed offsets of the bounds.
+    fn offsets(
+        &mut self,
+        source: &dyn TopicSource,
+        partition: i32,
+        bounds: Bounds,
+        first: Option<i64>,
+        last: Option<i64>,
+    ) -> Range<i64> {
+        let ScanPlan { start, end, .. } = self.plan;
+        let (topic, visible) = (&source.topic().name, bounds.start..bounds.end);
+        // A next scan must still notice the deleted records after the end.
+        let first =
+            first.map(|first| first.min(last.unwrap_or(first))).or(start.offset_in(partition, &visible));
+        // `latest` is the default end, so it also warns of an open transaction.
+        let last = match end.by_partition() {
+            Some(_) => last,
+            None => end.offset_in(partition, &visible).filter(|_| *end != ScanBound::LATEST),
+        };
+        if let Some(reason) =
+            source.shortfall(partition).filter(|_| last.is_none_or(|last| last > bounds.high_watermark))
+        {
+            let place = format!("{topic}-{partition} from offset {}", bounds.high_watermark);
+            self.shortfalls.entry(reason).or_default().push(place);
+        }
+        let first = first.unwrap_or(bounds.start).min(bounds.high_watermark);
+        let last = last.unwrap_or(i64::MAX).min(bounds.high_watermark);
+        if last > bounds.end.max(first) {
+            self.held_back.push(format!("{topic}-{partition} at offset {} of {last}", bounds.end));
+        }
+        first..last.min(bounds.end).max(first)
+    }
+
+    fn shortfalls(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let longest = self.topic.partitions.values().map(|held| held.end).max().unwrap_or_default();
+        let shared_end = self.plan.end.offset_of(0).filter(|_| self.plan.end.is_shared());
+        if let Some(end) = shared_end.filter(|end| *end > longest) {
+            warnings
+                .push(format!("no partition reaches the end offset {end}; the longest ends at {longest}"));
+        }
+        if !self.held_back.is_empty() {
+            let places = listed(&self.held_back, ", ");
+            warnings
+                .push(format!("later records are left out because a transaction is still open: {places}"));
+        }
+        for (reason, places) in &self.shortfalls {
+            warnings.push(format!("later records may be missing because {reason}: {}", listed(places, ", ")));
+        }
+        warnings
+    }
+}
+
+/// Skips the offsets that are older than the start time, and finds where a next scan continues.
+fn apply_times(
+    plan: &ScanPlan,
+    source: &mut dyn TopicSource,
+    mut ranges: Vec<(i32, Range<i64>)>,
+) -> Result<Vec<PartitionExtent>, PartitionError> {
+    if let Some(time_ms) = plan.start.time_ms {
+        let firsts = firsts_at(source, time_ms, &ranges, &*plan.interrupt)?;
+        ranges.iter_mut().zip(firsts).for_each(|((_, range), first)| range.start = first);
+    }
+    let end_offsets = match plan.end.time_ms {
+        Some(time_ms) => firsts_at(source, time_ms, &ranges, &*plan.interrupt)?,
+        None => ranges.iter().map(|(_, range)| range.end).collect(),
+    };
+    let extent = |((partition, range), end_offset)| PartitionExtent { partition, range, end_offset };
+    Ok(ranges.into_iter().zip(end_offsets).map(extent).collect())
+}

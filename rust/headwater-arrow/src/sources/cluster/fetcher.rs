@@ -1,0 +1,325 @@
+//! The task that fetches ahead of a reader. Each node answers one request at a time.
+//!
+//! A consumer would fetch all its partitions evenly and without an end. A scan reads known ranges one after the other,
+//! so it has its own [`Queue`].
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use headwater_client::{ClientError, Consumer, ErrorCode, IsolationLevel};
+use headwater_env::TaskHandle;
+use headwater_env::sync::Mutex;
+use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use headwater_record::{AbortedTransaction, TopicPartition, Uuid, batches};
+use tokio::sync::Notify;
+
+use super::lookup;
+use super::queue::{Asked, Outcome, Queue, Request};
+use crate::sources::batches::RawBatches;
+use crate::sources::error::SourceError;
+use crate::sources::source::{Bounds, Topic};
+
+/// The first version of Fetch that reports a truncated log.
+const EPOCHS_SINCE: i16 = 12;
+/// The first version of Fetch that names topics by their id, and so fails for a recreated one.
+const TOPIC_IDS_SINCE: i16 = 13;
+/// Stands in for the leader of a partition that has none.
+const NO_NODE: i32 = -1;
+/// How often the task looks for new leaders if nothing else happens.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How many answers in a row must lack the topic before it counts as deleted. One broker may have outdated metadata.
+const UNKNOWN_TOPIC_ANSWERS: u32 = 5;
+
+/// Fetches the announced ranges of a topic. Dropping it ends its requests.
+pub(super) struct Fetcher {
+    shared: Arc<Shared>,
+    task: TaskHandle<()>,
+}
+
+struct Shared {
+    consumer: Consumer,
+    topic: Arc<str>,
+    topic_id: Uuid,
+    queue: Mutex<Queue>,
+    /// Tells the task that the queue may have new requests.
+    wanted: Notify,
+    /// Tells the reader that it may have new results.
+    arrived: Notify,
+    has_checked_id: AtomicBool,
+    unknown_topic_answers: AtomicU32,
+}
+
+impl Drop for Fetcher {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Fetcher {
+    pub(super) fn start(consumer: Consumer, topic: &Topic) -> Fetcher {
+        let (config, env) = (consumer.config(), consumer.client().env().clone());
+        let request_bytes_max = config.fetch_max_bytes.min(config.headwater_queued_bytes_max / 2).max(1);
+        let queue = Mutex::new(Queue::new(request_bytes_max, config.max_partition_fetch_bytes));
+        let (wanted, arrived, has_checked_id, unknown_topic_answers) = Default::default();
+        let (topic, topic_id) = (topic.name.clone(), topic.id);
+        let shared = Arc::new(Shared {
+            consumer,
+            topic,
+            topic_id,
+            queue,
+            wanted,
+            arrived,
+            has_checked_id,
+            unknown_topic_answers,
+        });
+        Fetcher { task: env.spawn("scan fetcher", shared.clone().run()), shared }
+    }
+
+    pub(super) fn announce(&self, ranges: &[(i32, Range<i64>)]) {
+        self.shared.queue.lock().announce(ranges);
+        self.shared.wanted.notify_one();
+    }
+
+    pub(super) fn has_arrived(&self, partition: i32, offset: i64) -> bool {
+        self.shared.queue.lock().has_arrived(partition, offset)
+    }
+
+    /// Waits for the batches at the start of `offsets`.
+    pub(super) async fn read(&self, partition: i32, offsets: Range<i64>) -> Result<RawBatches, SourceError> {
+        loop {
+            let result = self.shared.queue.lock().take(partition, &offsets);
+            self.shared.wanted.notify_one();
+            match result {
+                Some(result) => return result,
+                None => self.shared.arrived.notified().await,
+            }
+        }
+    }
+}
+
+impl Shared {
+    async fn run(self: Arc<Self>) {
+        let (client, mut pending) = (self.consumer.client(), FuturesUnordered::new());
+        loop {
+            let image = client.metadata();
+            let node_of = |partition, replica: Option<i32>| {
+                let replica = replica.filter(|replica| image.nodes.contains_key(replica));
+                replica.or(image.leader(&self.topic, partition)).unwrap_or(NO_NODE)
+            };
+            let requests = self.queue.lock().requests(&node_of);
+            pending.extend(requests.into_iter().map(|request| self.answer(request)));
+            let is_waiting = !pending.is_empty();
+            tokio::select! {
+                biased;
+                Some(()) = pending.next() => self.arrived.notify_one(),
+                () = self.wanted.notified() => {}
+                () = tokio::time::sleep(LEADER_CHECK_INTERVAL), if is_waiting => {}
+            }
+        }
+    }
+
+    /// Sends a request, and gives its outcomes to the queue. If it has brought nothing, this first finds out why.
+    async fn answer(&self, request: Request) {
+        let env = self.consumer.client().env();
+        let began = env.now();
+        let (mut outcomes, doubts) = match self.fetch(&request).await {
+            Ok(answered) => answered,
+            Err(error) => {
+                let names = Vec::from_iter(request.partitions.iter().map(|asked| self.name(asked)));
+                let error = error.in_fetch_of(&mut names.iter());
+                let failed = || {
+                    if error.retriable() { Outcome::Nothing } else { Outcome::Failed(error.clone().into()) }
+                };
+                (
+                    request.partitions.iter().map(|_| failed()).collect(),
+                    Doubts { metadata: error.retriable(), ..Doubts::default() },
+                )
+            }
+        };
+        let duration = env.now() - began;
+        if doubts.metadata
+            && let Some(failure) = self.check_topic().await
+        {
+            outcomes.fill_with(|| Outcome::Failed(failure()));
+        } else if !doubts.offsets.is_empty() {
+            self.check_offsets(&request, &doubts.offsets, &mut outcomes).await;
+        }
+        if outcomes.iter().all(|outcome| matches!(outcome, Outcome::Nothing | Outcome::Redirect(None))) {
+            tokio::time::sleep(Duration::from_millis(self.consumer.client().config().retry_backoff_ms)).await;
+        }
+        self.queue.lock().answered(request, outcomes, duration);
+    }
+
+    async fn fetch(&self, request: &Request) -> Result<(Vec<Outcome>, Doubts), ClientError> {
+        if request.node == NO_NODE {
+            return Err(ClientError::rejected(ErrorCode::LeaderNotAvailable, &*self.topic));
+        }
+        let wait = Duration::from_millis(self.consumer.config().fetch_max_wait_ms);
+        let newest = if self.topic_id.is_zero() { TOPIC_IDS_SINCE - 1 } else { TOPIC_IDS_SINCE };
+        let build = |version| self.request(request, version);
+        let (version, response) = self.consumer.client().fetch(request.node, newest, wait, &build).await?;
+        ClientError::check(response.error_code, || format!("fetch from broker {}", request.node))?;
+        let metadata = version < newest && !self.has_checked_id.swap(true, Ordering::Relaxed);
+        let mut doubts = Doubts { metadata, ..Doubts::default() };
+        let answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        let mut answers: HashMap<_, _> = answers.map(|data| (data.partition_index, data)).collect();
+        let outcome = |(index, asked): (usize, &Asked)| match answers.remove(&asked.partition) {
+            Some(data) => self.outcome(index, asked, data, &mut doubts),
+            None => Outcome::Nothing,
+        };
+        Ok((request.partitions.iter().enumerate().map(outcome).collect(), doubts))
+    }
+
+    fn request(&self, request: &Request, version: i16) -> FetchRequest {
+        let (config, image) = (self.consumer.config(), self.consumer.client().metadata());
+        let size = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
+        let partitions = request.partitions.iter().map(|asked| FetchPartition {
+            partition: asked.partition,
+            current_leader_epoch: image
+                .partition(&self.topic, asked.partition)
+                .map_or(-1, |one| one.leader_epoch),
+            fetch_offset: asked.offsets.start,
+            last_fetched_epoch: asked.last_epoch.filter(|_| version >= EPOCHS_SINCE).unwrap_or(-1),
+            partition_max_bytes: size(asked.bytes_max),
+            ..Default::default()
+        });
+        let topic = FetchTopic {
+            topic: (&*self.topic).into(),
+            topic_id: self.topic_id,
+            partitions: partitions.collect(),
+        };
+        FetchRequest {
+            replica_id: -1,
+            max_wait_ms: config.fetch_max_wait_ms as i32,
+            min_bytes: 1,
+            max_bytes: size(request.bytes_max),
+            isolation_level: config.isolation_level.wire(),
+            topics: vec![topic],
+            rack_id: config.client_rack.as_str().into(),
+            ..Default::default()
+        }
+    }
+
+    /// Interprets the answer about the partition with this index in its request.
+    fn outcome(&self, index: usize, asked: &Asked, data: PartitionData, doubts: &mut Doubts) -> Outcome {
+        let (config, Range { start: offset, end }) = (self.consumer.config(), asked.offsets.clone());
+        let corrupt = |reason: String| {
+            let (topic, partition) = (self.topic.clone(), asked.partition);
+            Outcome::Failed(ClientError::CorruptBatch { topic, partition, offset, reason }.into())
+        };
+        let (code, has_diverged) =
+            (ErrorCode::from_wire(data.error_code), data.diverging_epoch.end_offset >= 0);
+        let is_committed = config.isolation_level == IsolationLevel::ReadCommitted;
+        let visible_end = if is_committed { data.last_stable_offset } else { data.high_watermark };
+        match code {
+            ErrorCode::None if data.preferred_read_replica >= 0 => {
+                // The leader names that replica again until the metadata has it.
+                doubts.metadata |=
+                    !self.consumer.client().metadata().nodes.contains_key(&data.preferred_read_replica);
+                return Outcome::Redirect(Some(data.preferred_read_replica));
+            }
+            ErrorCode::None if !has_diverged && offset < visible_end => {}
+            // A follower may lag behind.
+            _ if asked.is_at_replica => return Outcome::Redirect(None),
+            ErrorCode::None if has_diverged => return Outcome::Failed(SourceError::Missing { offset, end }),
+            ErrorCode::None | ErrorCode::OffsetOutOfRange => {
+                doubts.offsets.push(index);
+                return Outcome::Nothing;
+            }
+            ErrorCode::CorruptMessage => {
+                return corrupt("the broker cannot read it and has no intact copy".to_owned());
+            }
+            code if code.is_retriable() => {
+                doubts.metadata = true;
+                return Outcome::Nothing;
+            }
+            code => return Outcome::Failed(ClientError::rejected(code, self.name(asked).to_string()).into()),
+        }
+        let bytes = data.records.unwrap_or_default();
+        let (mut walk, mut last, mut largest) = (batches(&bytes), None, 0);
+        while let Some(batch) = walk.next() {
+            match batch {
+                Ok(batch) => (last, largest) = (Some(*batch.header()), largest.max(batch.bytes().len())),
+                Err(error) if last.is_none() => return corrupt(error.to_string()),
+                Err(_) => {}
+            }
+        }
+        let Some(last) = last.filter(|last| last.next_offset() > offset) else {
+            // Only the first partition always gets a whole batch (KIP-74).
+            let is_due = index == 0 && !bytes.is_empty();
+            return if is_due {
+                corrupt("the response contains no complete batch".to_owned())
+            } else {
+                Outcome::Nothing
+            };
+        };
+        let aborted = data.aborted_transactions.into_iter().flatten().filter(|_| is_committed);
+        let raw = RawBatches {
+            bytes: bytes.slice(..walk.position()),
+            aborted: aborted
+                .map(|one| AbortedTransaction {
+                    producer_id: one.producer_id,
+                    first_offset: one.first_offset,
+                })
+                .collect(),
+            file: None,
+            verified: !config.check_crcs,
+            end_offset: Some(last.next_offset()),
+        };
+        Outcome::Batches(raw, last.leader_epoch(), largest)
+    }
+
+    /// Refreshes the leaders. Returns how to create the error if the topic cannot be read any more.
+    async fn check_topic(&self) -> Option<impl Fn() -> SourceError> {
+        let client = self.consumer.client();
+        let refreshed = client
+            .refresh_metadata(&[&self.topic], Duration::from_millis(client.config().request_timeout_ms))
+            .await;
+        let error = match refreshed.and_then(|image| image.topics.get(&self.topic).cloned().transpose()) {
+            Ok(Some(topic)) if topic.id != self.topic_id && !self.topic_id.is_zero() => None,
+            Err(error) if error.is(ErrorCode::UnknownTopicOrPartition) => {
+                let answers = 1 + self.unknown_topic_answers.fetch_add(1, Ordering::Relaxed);
+                Some((answers >= UNKNOWN_TOPIC_ANSWERS).then_some(error)?)
+            }
+            Err(error) if !error.retriable() => Some(error),
+            _ => {
+                self.unknown_topic_answers.store(0, Ordering::Relaxed);
+                return None;
+            }
+        };
+        Some(move || error.clone().map_or(SourceError::Recreated, SourceError::Client))
+    }
+
+    /// Replaces the outcomes with these indexes if their offsets are outside the current bounds.
+    async fn check_offsets(&self, request: &Request, indexes: &[usize], outcomes: &mut [Outcome]) {
+        let partitions = Vec::from_iter(indexes.iter().map(|index| request.partitions[*index].partition));
+        // After an error, the next request finds out more.
+        let found = lookup::bounds(&self.consumer, &self.topic, &partitions).await.unwrap_or_default();
+        for (index, Bounds { start, end, .. }) in indexes.iter().zip(found) {
+            let Range { start: offset, end: wanted_end } = request.partitions[*index].offsets;
+            if offset < start {
+                outcomes[*index] = Outcome::Failed(SourceError::OffsetOutOfRange { offset, start, end });
+            } else if offset >= end {
+                outcomes[*index] = Outcome::Failed(SourceError::Missing { offset, end: wanted_end });
+            }
+        }
+    }
+
+    fn name(&self, asked: &Asked) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), asked.partition)
+    }
+}
+
+/// What a response has called into question.
+#[derive(Default)]
+struct Doubts {
+    /// The leaders, or the topic itself.
+    metadata: bool,
+    /// Whether the partitions with these indexes in the request still have the requested offsets.
+    offsets: Vec<usize>,
+}

@@ -1,0 +1,180 @@
+//! Reads topics of any Kafka cluster, which may be far away.
+//!
+//! All sources of a [`ClusterSources`] share its connections. Each request covers all partitions of a leader, so the
+//! number of round trips depends on the bytes that are read, and not on the number of partitions.
+
+mod fetcher;
+mod lookup;
+mod queue;
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use fetcher::Fetcher;
+use headwater_client::{
+    Admin, AdminConfig, AutoOffsetReset, Bootstrap, Client, ClientError, Consumer, ConsumerConfig,
+};
+use headwater_env::Env;
+use headwater_record::TopicPartition;
+use tokio::runtime::Handle;
+
+use super::batches::Stored;
+use super::error::{PartitionError, SourceError};
+use super::source::{Bounds, Reading, Source, Topic, TopicSource};
+use super::topic_state::Cluster;
+use super::wait::wait;
+use crate::interrupt::Interrupt;
+
+/// Default consumer settings for scans. Fetches only grow to these sizes if the cluster is far away.
+pub const SCAN_SETTINGS: [(&str, &str); 5] = [
+    ("isolation.level", "read_committed"),
+    ("allow.auto.create.topics", "false"),
+    // A scan only asks for records that exist.
+    ("fetch.max.wait.ms", "10"),
+    ("max.partition.fetch.bytes", "16777216"),
+    ("headwater.queued.bytes.max", "33554432"),
+];
+
+/// Creates sources that share the connections and the settings of a consumer, such as its `isolation.level`.
+#[derive(Clone)]
+pub struct ClusterSources {
+    consumer: Consumer,
+    runtime: Handle,
+}
+
+impl ClusterSources {
+    /// Creates a consumer that never skips records by itself, and commits nothing.
+    ///
+    /// # Errors
+    /// Invalid settings or addresses.
+    pub fn consumer(env: Env, bootstrap: Bootstrap, config: ConsumerConfig) -> Result<Consumer, ClientError> {
+        let config = ConsumerConfig {
+            // Any other policy would silently skip records that retention deletes during the scan.
+            auto_offset_reset: Some(AutoOffsetReset::None),
+            enable_auto_commit: Some(false),
+            ..config
+        };
+        Consumer::new(env, bootstrap, config)
+    }
+
+    /// Creates sources that use `consumer`, whose tasks run on `runtime`.
+    pub fn new(consumer: Consumer, runtime: Handle) -> ClusterSources {
+        ClusterSources { consumer, runtime }
+    }
+
+    /// Returns the client that has the connections.
+    pub fn client(&self) -> &Client {
+        self.consumer.client()
+    }
+
+    /// Asks the cluster for `topic`, and returns its source; `None` if there is no such topic. Blocking.
+    ///
+    /// # Errors
+    /// [`SourceError`].
+    pub fn of_topic(&self, topic: &str, interrupt: &dyn Interrupt) -> Result<Option<Source>, SourceError> {
+        let found = wait(&self.runtime, interrupt, self.consumer.partitions_for(topic))?;
+        Ok(found.and_then(|_| self.of_known_topic(topic)))
+    }
+
+    /// Returns the source of a topic that the client knows already. A read notices if the topic has changed since.
+    pub fn of_known_topic(&self, topic: &str) -> Option<Source> {
+        let known = self.client().metadata().topic(topic)?.clone();
+        let mut partitions = Vec::from_iter(known.partitions.iter().map(|partition| partition.partition));
+        partitions.sort_unstable();
+        let topic = Topic { name: known.name.clone(), id: known.id, partitions };
+        Some(Box::new(ClusterSource { cluster: self.clone(), topic, fetcher: None }))
+    }
+}
+
+struct ClusterSource {
+    cluster: ClusterSources,
+    topic: Topic,
+    /// Started by the first read or announcement.
+    fetcher: Option<Fetcher>,
+}
+
+impl ClusterSource {
+    fn fetcher(&mut self) -> &Fetcher {
+        self.fetcher.get_or_insert_with(|| Fetcher::start(self.cluster.consumer.clone(), &self.topic))
+    }
+
+    /// Waits for the answer about some partitions. The client names the partition in its errors.
+    fn ask<T>(
+        &self,
+        partitions: &[i32],
+        interrupt: &dyn Interrupt,
+        answer: impl Future<Output = Result<Vec<T>, ClientError>>,
+    ) -> Result<Vec<T>, PartitionError> {
+        let Some(first) = partitions.first() else { return Ok(Vec::new()) };
+        wait(&self.cluster.runtime, interrupt, answer).map_err(|error| (*first, error))
+    }
+
+    fn api_timeout(&self) -> Duration {
+        Duration::from_millis(self.cluster.consumer.config().default_api_timeout_ms)
+    }
+}
+
+impl TopicSource for ClusterSource {
+    fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    fn bounds(
+        &mut self,
+        partitions: &[i32],
+        interrupt: &dyn Interrupt,
+    ) -> Result<Vec<Bounds>, PartitionError> {
+        self.ask(partitions, interrupt, lookup::bounds(&self.cluster.consumer, &self.topic.name, partitions))
+    }
+
+    fn offsets_for_time(
+        &mut self,
+        partitions: &[i32],
+        time_ms: i64,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Vec<Option<i64>>, PartitionError> {
+        let names =
+            partitions.iter().map(|partition| TopicPartition::new(self.topic.name.clone(), *partition));
+        self.ask(partitions, interrupt, async {
+            let times: HashMap<_, _> = names.clone().map(|name| (name, time_ms)).collect();
+            let mut found = self.cluster.consumer.offsets_for_times(&times).await?;
+            Ok(names.map(|name| found.remove(&name).flatten().map(|found| found.offset)).collect())
+        })
+    }
+
+    fn announce(&mut self, reading: &Reading) {
+        if self.fetcher.is_some() || !reading.ranges.is_empty() {
+            self.fetcher().announce(&reading.ranges);
+        }
+    }
+
+    fn has_arrived(&mut self, partition: i32, offset: i64) -> bool {
+        self.fetcher().has_arrived(partition, offset)
+    }
+
+    fn read(
+        &mut self,
+        partition: i32,
+        offsets: Range<i64>,
+        _: usize,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Stored, SourceError> {
+        let (cluster, limit, offset) = (self.cluster.clone(), self.api_timeout(), offsets.start);
+        let name = TopicPartition::new(self.topic.name.clone(), partition);
+        let read = self.fetcher().read(partition, offsets);
+        wait(&cluster.runtime, interrupt, async {
+            tokio::time::timeout(limit, read).await.unwrap_or_else(|_| {
+                let unreachable = cluster.client().connect_error().map(std::sync::Arc::unwrap_or_clone);
+                let operation = format!("reading {name} at offset {offset}");
+                Err(unreachable.unwrap_or(ClientError::TimedOut { operation, after: limit }).into())
+            })
+        })
+        .map(Stored::Loaded)
+    }
+
+    fn cluster(&self) -> Option<Cluster> {
+        let admin = Admin::with_client(self.cluster.client().clone(), AdminConfig::default());
+        Some(Cluster { admin: admin.within(self.api_timeout()), runtime: self.cluster.runtime.clone() })
+    }
+}

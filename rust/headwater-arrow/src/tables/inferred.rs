@@ -1,0 +1,243 @@
+//! The result of inference, and the schema that follows from it. [`crate::types::shape`] has the rules for the types.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arrow_schema::DataType;
+use serde::{Deserialize, Serialize};
+
+use super::error::DecodeError;
+use super::names::column_of_field;
+use super::projection::Column;
+use super::value_schema::ValueSchema;
+use crate::formats::lineage::{Lineage, Lineages, is_default};
+use crate::formats::options::Part;
+use crate::formats::recognize::Recognizer;
+use crate::types::guard::Guard;
+use crate::types::maps::find_maps;
+use crate::types::shape::{FIELDS_MAX, Objects, Shape};
+use crate::types::warnings::listed;
+use crate::types::widening::Published;
+
+/// The maximum number of paths in [`Inferred::misfits`].
+const MISFITS_MAX: usize = 8;
+
+/// What a set of records has shown about their values. The default has seen no records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inferred {
+    pub(crate) fields: Objects,
+    /// Number of records seen.
+    pub records: u64,
+    /// Number of these whose value or key cannot be decoded; tombstones do not count.
+    pub bad: u64,
+    /// The one field `key`, if keys are decoded.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) key: Objects,
+    /// What the warning about bad records adds about the first one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) first_bad: String,
+    /// The full names of the values' record types, up to a limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub record_types: BTreeSet<String>,
+    /// Which fields of the schemas fill which columns.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) lineages: Lineages,
+    /// Whether a record had no value. Otherwise a row of nulls is a value whose fields are null.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) has_tombstones: bool,
+    /// Whether a valid value had no record type, as in plain JSON.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) has_untyped: bool,
+    /// The paths of the first fields with values that the columns of a table cannot take, see [`Inferred::publish`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub misfits: BTreeSet<String>,
+    /// The fields of the values and of the keys that a table has.
+    #[serde(skip)]
+    pub(super) published: Option<[Published; 2]>,
+}
+
+/// How the records that a schema was inferred from relate to those that it will decode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Coverage {
+    /// They include all of them. A field that was always null is a `string`, as in Spark.
+    All,
+    /// They include all of them, and later batches will get a wider schema. A field that was always null has Arrow's
+    /// null type, which other libraries combine with any type.
+    SoFar,
+    /// Other records may follow. A value that would have changed the schema is a bad value.
+    Sample,
+}
+
+/// The result of inference for one read. Other processes and later exports continue from its text form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Inference {
+    /// The fields and the record types.
+    pub inferred: Arc<Inferred>,
+    /// Whether they come from all records of the read.
+    pub coverage: Coverage,
+}
+
+impl Inference {
+    /// Returns a copy that only tells whether there were bad records, so that it changes only when the columns do.
+    #[must_use]
+    pub fn without_counts(&self) -> Inference {
+        let (records, bad) = (1, self.inferred.bad.min(1));
+        let (first_bad, misfits, published) = Default::default();
+        let inferred =
+            Inferred { records, bad, first_bad, misfits, published, ..Inferred::clone(&self.inferred) };
+        Inference { inferred: Arc::new(inferred), coverage: self.coverage }
+    }
+
+    /// Returns the text form, which [`Inference::from_json`] reads.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(&(self.coverage, &*self.inferred)).unwrap_or_default()
+    }
+
+    /// Reads the result of [`Inference::to_json`]; `None` if the text is something else.
+    pub fn from_json(text: &str) -> Option<Inference> {
+        let (coverage, inferred) = serde_json::from_str(text).ok()?;
+        Some(Inference { inferred: Arc::new(inferred), coverage })
+    }
+}
+
+impl Inferred {
+    /// Marks the fields that a table has stored in these `columns`. From now on, they only get types that keep the
+    /// stored values, and the numbers in the `fixed` columns keep theirs. Other values are [`Inferred::misfits`].
+    pub fn publish(&mut self, columns: &[String], fixed: &[String]) {
+        self.published = Some([
+            Published::new(&self.fields, &column_of_field, columns, fixed),
+            Published::new(&self.key, &|_| Column::Key.prefixed_name().to_owned(), columns, fixed),
+        ]);
+    }
+
+    /// Adds the fields of a record, and notes its misfits.
+    pub(super) fn merge_record(&mut self, part: Part, fields: Objects) -> Result<(), DecodeError> {
+        for path in self.merge(part, fields)? {
+            if self.misfits.len() < MISFITS_MAX {
+                self.misfits.insert(if part == Part::Key { format!("__{path}") } else { path });
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds fields, and returns the paths of those that a table cannot take.
+    pub(super) fn merge(&mut self, part: Part, fields: Objects) -> Result<Vec<String>, DecodeError> {
+        let (known, published) = self.with_published(part);
+        if let Some(published) = published {
+            return Ok(published.merge(known, fields));
+        }
+        known.merge(fields);
+        if known.count() > FIELDS_MAX {
+            find_maps(known, &Objects::default());
+        }
+        if known.count() > FIELDS_MAX { Err(DecodeError::TooManyFields) } else { Ok(Vec::new()) }
+    }
+
+    pub(super) fn of(&mut self, part: Part) -> &mut Objects {
+        self.with_published(part).0
+    }
+
+    pub(super) fn with_published(&mut self, part: Part) -> (&mut Objects, Option<&mut Published>) {
+        let published = self.published.as_mut().map(|both| &mut both[usize::from(part == Part::Key)]);
+        (if part == Part::Key { &mut self.key } else { &mut self.fields }, published)
+    }
+
+    /// Returns the lineage of the keys or values of a single topic; `None` if they had no schemas.
+    pub(crate) fn lineage(&self, part: Part) -> Option<&Lineage> {
+        self.lineages.iter().find(|(subject, _)| subject.ends_with(part.name())).map(|(_, lineage)| lineage)
+    }
+
+    /// Returns whether any key or value had a schema.
+    pub fn has_schemas(&self) -> bool {
+        !self.lineages.is_empty()
+    }
+
+    /// Gives the timestamps of plain JSON microseconds, for a target that has no more. The decoder reports lost digits.
+    pub fn avoid_nanoseconds(&mut self) {
+        for part in [Part::Value, Part::Key] {
+            self.of(part).visit(&|shape| {
+                if let Shape::Time(times) = shape {
+                    times.allows_nanos = false;
+                }
+            });
+        }
+    }
+
+    /// Returns what is known about the keys. Its schema has the one field `key`.
+    pub fn of_keys(&self) -> Inferred {
+        let mut fields = self.key.clone();
+        fields.0.entry(Part::Key.name().to_owned()).or_insert(Shape::Null);
+        Inferred { fields, record_types: BTreeSet::new(), ..self.clone() }
+    }
+
+    /// Returns the schema, which has no fields if no value had any.
+    pub fn schema(&self, coverage: Coverage) -> ValueSchema {
+        let null = if coverage == Coverage::SoFar { DataType::Null } else { DataType::Utf8 };
+        let has_seen_bad = self.bad > 0 || !self.misfits.is_empty();
+        // Only the guard reports a misfit, or a field whose name is invalid.
+        let is_guarded = coverage == Coverage::Sample || has_seen_bad;
+        let guard = is_guarded.then(|| {
+            let mut guard = Guard::new(self.fields.clone());
+            guard.is_table = !self.misfits.is_empty();
+            guard
+        });
+        ValueSchema {
+            fields: self.fields.fields(&null),
+            guard,
+            lineages: Some(Arc::new(self.lineages.clone())),
+            has_seen_bad,
+        }
+    }
+
+    /// Returns the number of records and the schema, for a message.
+    pub fn summary(&self, coverage: Coverage) -> String {
+        let schema = Some(self.schema(coverage).to_string()).filter(|fields| !fields.is_empty());
+        let plural = if self.records == 1 { "" } else { "s" };
+        format!("from {} record{plural}: {}", self.records, schema.as_deref().unwrap_or("no fields"))
+    }
+
+    /// Returns a copy whose chosen timestamps have `zone` instead of UTC, and so read times without a zone in it.
+    #[must_use]
+    pub fn in_zone(&self, zone: &str) -> Inferred {
+        let mut copy = self.clone();
+        copy.fields.move_to_zone(zone);
+        copy
+    }
+
+    /// Shows `recognizer` the fields of a topic that has no values. They can come from its subject.
+    pub fn show_to(&self, recognizer: &mut Recognizer) {
+        recognizer.add_fields(&self.fields, self.bad > 0);
+    }
+
+    /// Returns a sentence for each chosen field that the records lack.
+    pub(crate) fn absent_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.records > 0 {
+            self.fields.find_absent("", &mut warnings);
+        }
+        warnings
+    }
+
+    /// Returns the sentences for the user about the fields whose values become text or JSON.
+    pub(crate) fn mixed_warnings(&self) -> impl Iterator<Item = String> {
+        [(false, "text"), (true, "JSON")].into_iter().filter_map(|(is_json, form)| {
+            let mut paths = Vec::new();
+            self.fields.find_mixed("", is_json, &mut paths);
+            self.key.find_mixed("", is_json, &mut paths);
+            let fields = listed(&paths, ", ");
+            (!paths.is_empty())
+                .then(|| format!("no type holds all values of {fields}, so they are read as {form}"))
+        })
+    }
+
+    /// Returns the text form, which [`Inferred::from_json`] reads.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// Reads the result of [`Inferred::to_json`]; `None` if the text is something else.
+    pub fn from_json(text: &str) -> Option<Inferred> {
+        serde_json::from_str(text).ok()
+    }
+}

@@ -1,0 +1,265 @@
+//! Finds the records that inference must see, and decodes the others on the way. Any thread can do this.
+//!
+//! A screen has a copy of the shapes, and never changes it. Shapes only grow, so a record that adds nothing to an old
+//! copy adds nothing to the current shapes either. Inference therefore reaches the same result from the unusual records
+//! alone, whichever copy has found them.
+
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, ArrayRef, ListArray, RecordBatch};
+use arrow_schema::{ArrowError, Fields};
+
+use super::fields::fast_path::FastPath;
+use super::fields::row::Row;
+use super::fields::row_state::{RowState, width};
+use super::value_decoder::{Values, schema_header, values_of};
+use crate::formats::options::Part;
+use crate::formats::reader::Reader;
+use crate::formats::resolver::Resolver;
+use crate::formats::writer::Content;
+use crate::types::comparison::Comparison;
+use crate::types::shape::Objects;
+use crate::values::json::Json;
+use crate::values::limit::DecodeLimit;
+
+/// The first columns of a batch for inference: the keys or values that it examines, and then the headers.
+pub(super) struct Examined<'a> {
+    parts: Vec<&'a dyn Values>,
+    headers: Option<&'a ListArray>,
+}
+
+impl<'a> Examined<'a> {
+    pub(super) fn new(batch: &'a RecordBatch, parts: usize, has_headers: bool) -> Examined<'a> {
+        let headers =
+            has_headers.then(|| batch.column(parts).as_list()).filter(|lists| !lists.values().is_empty());
+        Examined { parts: batch.columns()[..parts].iter().map(|column| values_of(column)).collect(), headers }
+    }
+
+    /// Returns the bytes in the column with this index, and the header with their schema id.
+    #[inline]
+    pub(super) fn get(&self, index: usize, part: Part, row: usize) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+        Some((
+            self.parts[index].get(row)?,
+            self.headers.and_then(|headers| schema_header(headers, row, part)),
+        ))
+    }
+}
+
+/// What a screen has found in a batch.
+pub(crate) struct Screened {
+    /// The rows that inference must see, in order.
+    pub(crate) unusual: Vec<usize>,
+    pub(crate) first_tombstone: Option<usize>,
+    /// The selected fields with the types so far, if all values are plain JSON and fit them.
+    pub(crate) decoded: Option<(Fields, Vec<ArrayRef>)>,
+}
+
+/// Screens consecutive batches.
+pub(crate) struct Screen {
+    sieves: Vec<Sieve>,
+    has_headers: bool,
+    has_untyped: bool,
+    /// Whether a record has changed how later ones are read, so that inference must see all of them.
+    is_outdated: bool,
+}
+
+/// The verdict on one key or value.
+#[derive(PartialEq, Eq)]
+enum Verdict {
+    Usual,
+    Unusual,
+    /// It needs the registry, or changes the reader.
+    Outdates,
+}
+
+impl Screen {
+    pub(super) fn new(sieves: Vec<Sieve>, has_headers: bool, has_untyped: bool) -> Screen {
+        Screen { sieves, has_headers, has_untyped, is_outdated: false }
+    }
+
+    /// Returns whether the screen lets all further records through, so that a new one is needed.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
+    pub(crate) fn read(&mut self, batch: &RecordBatch) -> Result<Screened, ArrowError> {
+        let examined = Examined::new(batch, self.sieves.len(), self.has_headers);
+        self.sieves.iter_mut().try_for_each(Sieve::begin)?;
+        let mut unusual = Vec::new();
+        for row in 0..batch.num_rows() {
+            let mut is_unusual = self.is_outdated;
+            for (index, sieve) in self.sieves.iter_mut().enumerate().filter(|_| !self.is_outdated) {
+                match sieve.read(examined.get(index, sieve.part, row), self.has_untyped) {
+                    Verdict::Usual => {}
+                    Verdict::Unusual => is_unusual = true,
+                    Verdict::Outdates => {
+                        (is_unusual, self.is_outdated) = (true, true);
+                        break;
+                    }
+                }
+            }
+            if is_unusual {
+                unusual.push(row);
+            }
+        }
+        let values = self.sieves.first_mut().filter(|sieve| sieve.part == Part::Value);
+        let nulls = values.as_ref().and_then(|_| batch.column(0).nulls());
+        let first_tombstone = nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid));
+        let decoded = values.map(Sieve::finish).transpose()?.flatten().filter(|_| !self.is_outdated);
+        Ok(Screened { unusual, first_tombstone, decoded })
+    }
+}
+
+/// Screens the keys or the values.
+pub(super) struct Sieve {
+    part: Part,
+    reader: Reader,
+    resolver: Resolver,
+    json: JsonSieve,
+}
+
+struct JsonSieve {
+    shapes: Objects,
+    fast_path: FastPath,
+    comparison: Comparison,
+    state: RowState,
+    limit: DecodeLimit,
+    /// The fields to decode, and the bytes that each of their rows takes.
+    fields: Option<(Fields, usize)>,
+    /// Their columns, until a record of the batch does not fit.
+    row: Option<Row>,
+    bytes: usize,
+}
+
+impl Sieve {
+    pub(super) fn new(
+        part: Part,
+        reader: &Reader,
+        resolver: &Resolver,
+        shapes: &Objects,
+        fields: Option<Fields>,
+        limit: DecodeLimit,
+    ) -> Sieve {
+        let json = JsonSieve {
+            shapes: shapes.clone(),
+            fast_path: FastPath::new(&fields.clone().unwrap_or_default(), Some(shapes), false),
+            comparison: Comparison::default(),
+            state: RowState::default(),
+            limit,
+            fields: fields.map(|fields| (fields.clone(), fields.iter().map(width).sum())),
+            row: None,
+            bytes: 0,
+        };
+        Sieve { part, reader: reader.fork(), resolver: resolver.fork(), json }
+    }
+
+    fn begin(&mut self) -> Result<(), ArrowError> {
+        let JsonSieve { fields, row, bytes, state, .. } = &mut self.json;
+        if let (Some((fields, _)), None) = (fields, &row) {
+            *row = Some(Row::new(fields)?);
+        }
+        (*bytes, *state) = (0, RowState::default());
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result<Option<(Fields, Vec<ArrayRef>)>, ArrowError> {
+        let JsonSieve { fields: Some((fields, _)), row: Some(row), state, .. } = &mut self.json else {
+            return Ok(None);
+        };
+        let columns = row.finish()?;
+        // Only a decoder reports lost digits.
+        Ok(state.rounded.is_empty().then(|| (fields.clone(), columns)))
+    }
+
+    #[inline]
+    fn read(&mut self, record: Option<(&[u8], Option<&[u8]>)>, has_untyped: bool) -> Verdict {
+        match record {
+            None => {
+                self.json.add_null();
+                Verdict::Usual
+            }
+            Some((bytes, header)) if has_untyped && self.reader.is_plain(bytes, header) => {
+                self.json.read(bytes, bytes.len())
+            }
+            Some((bytes, header)) if self.reader.has_skimmed(bytes, header) => {
+                self.json.row = None;
+                Verdict::Usual
+            }
+            Some((bytes, header)) => self.read_other(bytes, header, has_untyped),
+        }
+    }
+
+    fn read_other(&mut self, bytes: &[u8], header: Option<&[u8]>, has_untyped: bool) -> Verdict {
+        let Sieve { part, reader, resolver, json } = self;
+        if reader.prepare(bytes, header).is_err() || resolver.ambiguity(reader, bytes, header) != Ok(None) {
+            return Verdict::Outdates;
+        }
+        let (version, row) = (reader.version(), json.row.take());
+        let verdict = match reader.read(bytes, header) {
+            Err(_) => Verdict::Unusual,
+            Ok((_, Some(writer))) if resolver.find(writer).is_none() => Verdict::Outdates,
+            Ok((_, writer))
+                if *part == Part::Value
+                    && !has_untyped
+                    && writer.is_none_or(|writer| writer.is_untyped()) =>
+            {
+                Verdict::Unusual
+            }
+            Ok((Content::Json(text), writer)) => {
+                json.row = row.filter(|_| writer.is_none());
+                json.read(&text, bytes.len())
+            }
+            Ok((Content::Datum { has_invalid, .. }, _)) => {
+                if has_invalid {
+                    Verdict::Unusual
+                } else {
+                    Verdict::Usual
+                }
+            }
+        };
+        if reader.version() == version { verdict } else { Verdict::Outdates }
+    }
+}
+
+impl JsonSieve {
+    fn add_null(&mut self) {
+        self.row.iter_mut().for_each(Row::null);
+        self.state.bytes = 0;
+        self.count_row();
+    }
+
+    /// Reads the JSON text of a key or value that has `length` bytes.
+    #[inline]
+    fn read(&mut self, text: &[u8], length: usize) -> Verdict {
+        let Some(row) = &mut self.row else {
+            return if self.fast_path.check(text, &mut self.state) {
+                Verdict::Usual
+            } else {
+                self.compare(text)
+            };
+        };
+        self.state.begin(length, self.limit);
+        if self.fast_path.read(text, row, &mut self.state) {
+            self.count_row();
+            return Verdict::Usual;
+        }
+        if row.read(&mut Json::new(text), &mut self.state).is_err() || !self.state.problems.is_empty() {
+            self.row = None;
+        }
+        self.count_row();
+        self.compare(text)
+    }
+
+    /// Gives up the columns if they have outgrown a batch.
+    #[inline]
+    fn count_row(&mut self) {
+        self.bytes += self.fields.as_ref().map_or(0, |(_, width)| *width) + self.state.bytes;
+        if self.bytes > self.limit.columns() {
+            self.row = None;
+        }
+    }
+
+    fn compare(&mut self, text: &[u8]) -> Verdict {
+        self.shapes.compare_value(text, true, &mut self.comparison);
+        if self.comparison.is_covered() { Verdict::Usual } else { Verdict::Unusual }
+    }
+}

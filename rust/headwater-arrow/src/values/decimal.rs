@@ -1,0 +1,116 @@
+//! Reads the usual JSON numbers in one step: those with up to 19 digits and without an exponent.
+
+use super::search::{POWERS_OF_TEN, append_digits};
+
+/// The most digits that always fit into 64 bits.
+const DIGITS_MAX: usize = 19;
+/// Numbers with fewer digits than this one survive a `double`.
+const SURVIVING_END: u64 = POWERS_OF_TEN[f64::DIGITS as usize];
+/// The powers of ten that a `double` holds exactly.
+const DIVISORS: [(f64, i128); 23] = {
+    let (mut powers, mut exponent) = ([(1.0, 1); 23], 1);
+    while exponent < powers.len() {
+        powers[exponent] = (10.0 * powers[exponent - 1].0, 10 * powers[exponent - 1].1);
+        exponent += 1;
+    }
+    powers
+};
+/// The bits of a `double` after its leading one.
+const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+
+/// The number `digits / 10^places`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Decimal {
+    is_negative: bool,
+    digits: u64,
+    /// The number of digits before the point. The zero of `0.5` does not count.
+    pub(super) whole_digits: usize,
+    /// The number of digits after the point, as it is written.
+    pub(super) places: usize,
+}
+
+impl Decimal {
+    /// Reads the number at `at`, and returns it with its end. The caller must check what follows it.
+    #[inline(always)]
+    pub(crate) fn parse(text: &[u8], at: usize) -> Option<(Decimal, usize)> {
+        let is_negative = *text.get(at)? == b'-';
+        let start = at + usize::from(is_negative);
+        let (whole, point) = append_digits(0, text, start);
+        let length = point - start;
+        if length == 0 || length > 1 && text[start] == b'0' {
+            return None;
+        }
+        let ((digits, end), has_point) = match text.get(point) {
+            Some(b'.') => (append_digits(whole, text, point + 1), true),
+            _ => ((whole, point), false),
+        };
+        let places = end - point - usize::from(has_point);
+        if has_point && places == 0 || matches!(text.get(end), Some(b'e' | b'E')) {
+            return None;
+        }
+        if length + places > DIGITS_MAX && !fits_after_zeros(&text[start..end]) {
+            return None;
+        }
+        let whole_digits = length - usize::from(whole == 0 && digits != 0);
+        Some((Decimal { is_negative, digits, whole_digits, places }, end))
+    }
+
+    /// Returns the number, if it is written as an integer and fits.
+    #[inline(always)]
+    pub(crate) fn long(self) -> Option<i64> {
+        let size = i64::try_from(self.digits).ok().filter(|_| self.places == 0)?;
+        Some(if self.is_negative { -size } else { size })
+    }
+
+    /// Returns whether all digits after the first `places` after the point are zeros.
+    #[inline(always)]
+    pub(super) fn has_places(self, places: usize) -> bool {
+        self.places <= places
+            || POWERS_OF_TEN.get(self.places - places).is_some_and(|unit| self.digits.is_multiple_of(*unit))
+    }
+
+    /// Returns true if the number certainly prints with the same digits after it was read as a `double`.
+    #[inline(always)]
+    pub(super) fn survives_double(self) -> bool {
+        self.digits < SURVIVING_END || self.double().is_some_and(|(_, survives)| survives)
+    }
+
+    /// Returns the nearest `double`, and whether that certainly prints with the same digits. `None` if it is hard to find.
+    #[inline(always)]
+    pub(crate) fn double(self) -> Option<(f64, bool)> {
+        let (divisor, exact_divisor) = *DIVISORS.get(self.places)?;
+        let quotient = self.digits as f64 / divisor;
+        // With exact operands, the division rounds correctly.
+        let (size, survives) = match self.places {
+            _ if self.digits < SURVIVING_END => (quotient, true),
+            0 => (quotient, self.digits <= 1 << f64::MANTISSA_DIGITS),
+            _ => corrected(quotient, self.digits, exact_divisor)?,
+        };
+        Some((if self.is_negative { -size } else { size }, survives))
+    }
+}
+
+/// Returns whether a number is below one, and has so many leading zeros that its other digits fit into 64 bits.
+#[cold]
+fn fits_after_zeros(number: &[u8]) -> bool {
+    let Some(fraction) = number.strip_prefix(b"0.") else { return false };
+    fraction.len() < DIVISORS.len() && fraction.iter().rev().skip(DIGITS_MAX).all(|digit| *digit == b'0')
+}
+
+/// Returns the `double` nearest to `digits / divisor`, given an `estimate` that may be its neighbour. Also returns
+/// whether it is nearer to these digits than to any others of their length.
+#[inline]
+fn corrected(estimate: f64, digits: u64, divisor: i128) -> Option<(f64, bool)> {
+    // The estimate is `mantissa / 2^shift`.
+    let bits = estimate.to_bits();
+    let fraction = bits & ((1 << FRACTION_BITS) - 1);
+    let mantissa = fraction | 1 << FRACTION_BITS;
+    let shift = (u64::from(FRACTION_BITS) + f64::MAX_EXP as u64 - 1).checked_sub(bits >> FRACTION_BITS)?;
+    // Twice the difference, times `divisor * 2^shift`. In this unit, two doubles are `2 * divisor` apart.
+    let error = 2 * ((i128::from(digits) << shift) - i128::from(mantissa) * divisor);
+    let step = i64::from(error > divisor) - i64::from(error < -divisor);
+    let error = (error - 2 * i128::from(step) * divisor).abs();
+    // Below a power of two, the doubles are closer together.
+    let is_certain = error < divisor && (2..(1 << FRACTION_BITS) - 1).contains(&fraction);
+    is_certain.then(|| (f64::from_bits(bits.wrapping_add_signed(step)), error < 1 << shift))
+}
