@@ -276,9 +276,13 @@ release-check: .venv/release-tools.stamp licenses ## build the sdist, a portable
 	@$(STEP) "wheel in an empty environment" tools/scripts/try-wheel dist/headwater-*.whl
 
 .PHONY: bench
-bench: .venv/release.stamp ## compare the Python client, the decoders and SQL with other libraries
+bench: .venv/release.stamp ## compare the Python client and the decoders with other libraries
 	@$(PY) tools/benches/compare_python_clients.py $(BENCH_ARGS)
 	@$(PY) tools/benches/decoding.py
+
+.PHONY: bench-tables
+bench-tables: .venv/release.stamp ## compare SQL, scans and exports of a topic with DuckDB on a file
+	@$(PY) tools/benches/tables.py $(BENCH_ARGS)
 	@$(PY) tools/benches/tpch_json.py
 
 .PHONY: bench-report

@@ -1339,7 +1339,7 @@ def pinned(cluster: ClusterOrFiles) -> Any:
     """Returns what all plans of one query read: the latest snapshot of a backup, or `Connections`. Internal."""
 
 def topic_names(cluster: Any, config: Mapping[str, Any] | None, isolation_level: str | None = None) -> list[str]:
-    """Returns the sorted names of the topics that a query can read, without the internal ones. Internal."""
+    """Returns the names of the topics of a running cluster, without the internal ones. Internal."""
 
 def forget_inferences() -> None:
     """Makes the next inference read all records again. Internal, for benchmarks and tests."""

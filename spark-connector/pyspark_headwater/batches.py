@@ -12,6 +12,7 @@ from typing import Any
 import pyarrow as pa
 
 from pyspark_headwater.cluster import plan_of
+from pyspark_headwater.cores import task_threads
 from pyspark_headwater.errors import SourceError, import_headwater, warn, without_traceback
 from pyspark_headwater.loss import report_loss, report_losses
 from pyspark_headwater.options import ReadOptions
@@ -88,6 +89,7 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
         partitions=[part.partition for part in task.ranges],
         columns=layout.columns,
         on_data_loss="warn",
+        threads=read.threads or task_threads(task.count),
         **more,
     )
     report_losses(plan.losses, read)

@@ -44,6 +44,7 @@ def find_fields(read: ReadOptions) -> Fields:
         )
     formats = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
     options = {"columns": ["__key", "__fields"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}
-    values, keys, columns = common_schemas(*(plan_of(topic, read, **options) for topic in topics))
+    plans = (plan_of(topic, read, threads=read.threads, **options) for topic in topics)
+    values, keys, columns = common_schemas(*plans)
     assert values is not None, "a query with fields has a `valueFormat`"
     return Fields(values, keys, pa.schema(list(columns)[: 1 + len(values.names)]))

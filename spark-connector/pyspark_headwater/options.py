@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, Flag, auto
 from typing import Any
 
+from pyspark_headwater.cores import THREADS_MAX
 from pyspark_headwater.errors import OptionError, import_headwater
 from pyspark_headwater.formats import FORMATS, OPTIONAL_COLUMNS, Decoding, key_type
 from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
@@ -177,6 +178,14 @@ OPTIONS = (
         Relation.DIFFERENT,
         "Always applies; in batch reads, spark-sql-kafka ignores it unless `minPartitions` exceeds the number of "
         "partitions.",
+    ),
+    Option(
+        "threads",
+        Use.READ,
+        "the cores of an executor divided by the number of tasks, but at least `spark.task.cpus`",
+        "The threads that decompress and decode the records of one task, and that infer the fields on the driver "
+        f"(there by default one for each core). Up to {THREADS_MAX}. The rows and their order do not depend on it.",
+        Relation.ADDED,
     ),
     Option(
         "maxOffsetsPerTrigger",
@@ -428,6 +437,7 @@ class ReadOptions:
     include_headers: bool
     min_partitions: int | None
     max_records_per_partition: int | None
+    threads: int | None
     max_offsets_per_trigger: int | None
     min_offsets_per_trigger: int | None
     max_trigger_delay_ms: int
@@ -488,6 +498,7 @@ class ReadOptions:
             include_headers=_flag(options, "includeHeaders", default=False),
             min_partitions=_count(options, "minPartitions"),
             max_records_per_partition=_count(options, "maxRecordsPerPartition"),
+            threads=_count(options, "threads"),
             max_offsets_per_trigger=_count(options, "maxOffsetsPerTrigger"),
             # 0 means no minimum, as in spark-sql-kafka.
             min_offsets_per_trigger=_count(options, "minOffsetsPerTrigger", minimum=0) or None,
@@ -511,6 +522,8 @@ class ReadOptions:
         return read
 
     def _validate(self, options: Mapping[str, str], use: Use) -> None:
+        if (self.threads or 0) > THREADS_MAX:
+            raise OptionError(f"option threads ({self.threads}) must not exceed {THREADS_MAX}")
         minimum, maximum = self.min_offsets_per_trigger, self.max_offsets_per_trigger
         if minimum is not None and maximum is not None and minimum > maximum:
             raise OptionError(

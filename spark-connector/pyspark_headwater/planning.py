@@ -47,6 +47,8 @@ class Task(InputPartition):
     #: Only records with timestamps from `since_ms` up to but not including `until_ms` are read; None means no limit.
     since_ms: int | None = None
     until_ms: int | None = None
+    #: The number of tasks of the read.
+    count: int = 1
 
 
 def ranges(start: Offsets, end: Offsets) -> list[OffsetRange]:
@@ -86,8 +88,10 @@ def split(
 def tasks(offset_ranges: Iterable[OffsetRange], *, count_min: int | None, size_max: int | None) -> list[Task]:
     """Returns the tasks of a micro-batch. Small partitions share a task, unless an argument of `split` is given."""
     if count_min is None and size_max is None:
-        return [Task(tuple(shared)) for shared in _shared(offset_ranges)]
-    return [Task((piece,)) for piece in split(offset_ranges, count_min=count_min, size_max=size_max)]
+        groups = _shared(offset_ranges)
+    else:
+        groups = [[piece] for piece in split(offset_ranges, count_min=count_min, size_max=size_max)]
+    return [Task(tuple(group), count=len(groups)) for group in groups]
 
 
 def _shared(offset_ranges: Iterable[OffsetRange]) -> list[list[OffsetRange]]:

@@ -38,6 +38,8 @@ class Share(InputPartition):
     #: Only in the last share: the partitions that have shares. This task also reads all others, which were empty or did
     #: not exist when Spark planned the read.
     planned: frozenset[TopicPartition] | None = None
+    #: The number of shares.
+    count: int = 1
 
 
 class BatchReader(SentToWorkers, DataSourceReader):
@@ -58,7 +60,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
             whole = wholes[piece.topic, piece.partition]
             start = 0 if piece.start == whole.start else piece.start
             shares.append(Share(replace(piece, start=start, end=sys.maxsize if piece.end == whole.end else piece.end)))
-        return [*shares[:-1], Share(shares[-1].limits if shares else None, frozenset(wholes))]
+        shares[-1:] = [Share(shares[-1].limits if shares else None, frozenset(wholes))]
+        return [replace(share, count=len(shares)) for share in shares]
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         """Reads the records of one task."""
@@ -73,7 +76,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
         for part in parts:
             since_ms, until_ms = (time_of(bound, (part.topic, part.partition)) for bound in (read.start, read.end))
             identified = replace(part, topic_id=cluster.topic_ids.get(part.topic))
-            task = Task((identified,), since_ms, None if until_ms is None else max(until_ms, since_ms or 0))
+            until_ms = None if until_ms is None else max(until_ms, since_ms or 0)
+            task = Task((identified,), since_ms, until_ms, partition.count)
             yield from read_task(task, self.layout, read)
 
     def _subscribed(self, cluster: Origin, gone: Collection[str] = ()) -> list[TopicPartition]:

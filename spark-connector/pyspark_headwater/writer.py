@@ -17,6 +17,7 @@ from pyspark.sql.datasource import DataSourceArrowWriter, DataSourceStreamWriter
 from pyspark.sql.types import BinaryType, DataType, IntegerType, LongType, StringType, StructType, TimestampType
 
 from pyspark_headwater.conversion import convert, headwater_field
+from pyspark_headwater.cores import task_threads
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, warn, without_traceback
 from pyspark_headwater.options import WriteOptions
 from pyspark_headwater.pickling import SentToWorkers
@@ -145,6 +146,7 @@ class _Write(SentToWorkers):
             timestamp=columns.timestamp,
             value_format=self.write_options.value_format,
             schema_registry=self.write_options.registry,
+            threads=task_threads(),
         )
 
 

@@ -76,7 +76,9 @@ def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: p
 def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
     expire_before(*step, target, filled, monkeypatch)
-    assert headwater.sql(f'SELECT n FROM "{filled}" LIMIT 10', target).fetchall() == [(n,) for n in range(33, 43)]
+    found = headwater.sql(f'SELECT n FROM "{filled}" LIMIT 10', target).fetchall()
+    # Records that have been fetched before their deletion are not fetched again.
+    assert found in [[(n,) for n in range(first, first + 10)] for first in {33, 33 if step[0] is formats else 0}]
 
 
 def test_records_that_expire_during_a_scan_are_reported(target: Any, filled: str) -> None:

@@ -8,6 +8,7 @@ import operator
 import os
 import pty
 import random
+import re
 import signal
 import subprocess
 import sys
@@ -72,7 +73,9 @@ def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
             yield batch
 
     def stream(part: TopicSource, *_: Any) -> Any:
-        return pa.RecordBatchReader.from_batches(pa.schema(part), map(pa.record_batch, counting(part))).__arrow_c_stream__()
+        return pa.RecordBatchReader.from_batches(
+            pa.schema(part), map(pa.record_batch, counting(part))
+        ).__arrow_c_stream__()
 
     monkeypatch.setattr(TopicSource, "batches", counting)
     monkeypatch.setattr(TopicSource, "stream", stream)
@@ -122,7 +125,7 @@ def test_a_limit_ends_the_read(
     assert len(rows("SET threads = 2; FROM ordered LIMIT 10", target)) == 10
     assert read.pop("n") <= 100
     assert Topic(ordered, target).lazy().head(10).collect().height == read["n"] == 10
-    assert capsys.readouterr().err.count("from a sample of 24 records: n long, a long, b string") == 1
+    assert capsys.readouterr().err.count("from an excerpt: n long, a long, b string") == 1
 
 
 def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]) -> None:
@@ -152,12 +155,12 @@ def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]
         ({"rare": 1}, "(SELECT sum((SELECT sum(n + rare) FROM TOPIC)) FROM range(3) r(rare))"),
     ],
 )
-def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, select: str, capsys: Any) -> None:
+@pytest.mark.parametrize("rest", ["WHERE __offset > 20", "WHERE __offset > 20 LIMIT 15", "LIMIT 40"])
+def test_an_excerpt_never_changes_a_result(broker: Any, topic: str, odd: Any, select: str, rest: str) -> None:
     usual = [{"n": 1, "x": 0.5, "never": None, "s": {"a": 1}}] * 30
     send(broker, topic, [*usual, odd, *usual])
-    query = f"SELECT {select} FROM TOPIC WHERE __offset > 20".replace("TOPIC", f'"{topic}"')
+    query = f"SELECT {select} FROM TOPIC {rest}".replace("TOPIC", f'"{topic}"')
     found = rows(query, broker)
-    assert "inferring the fields from" in capsys.readouterr().err
     assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
 
 
@@ -169,6 +172,9 @@ def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, sele
         "SELECT count(*) FROM TOPIC WHERE price = 19.5",
         "SELECT id FROM TOPIC WHERE price % 1 <> 0 OR id = 3",
         "SELECT id FROM TOPIC WHERE price::double = 19.5 LIMIT 1",
+        "SELECT id FROM TOPIC WHERE price % 1 <> 0 LIMIT 1",
+        "SELECT id FROM TOPIC WHERE price % 1 = 0 LIMIT 150",
+        "CREATE MACRO odd() AS (SELECT max(price % 1) FROM TOPIC); SELECT odd(), id FROM TOPIC WHERE __offset = 0",
         "(SELECT id FROM TOPIC LIMIT 1) UNION ALL SELECT id FROM TOPIC WHERE price % 1 <> 0",
         "SELECT typeof(price), price::text FROM TOPIC LIMIT 1",
         "SELECT price * 9223372036854775807 FROM TOPIC",
@@ -176,7 +182,7 @@ def test_a_sample_never_changes_a_result(broker: Any, topic: str, odd: Any, sele
         "CREATE TABLE odd AS SELECT id FROM TOPIC WHERE price % 1 <> 0; FROM odd",
     ],
 )
-def test_the_types_of_a_sample_decide_nothing(broker: Any, topic: str, query: str, monkeypatch: Any) -> None:
+def test_the_types_of_an_excerpt_decide_nothing(broker: Any, topic: str, query: str, monkeypatch: Any) -> None:
     monkeypatch.setattr(tables, "SMALL_BATCH_ROWS", 5)
     send(broker, topic, [{"id": n, "price": 19.5 if n == 100 else 20} for n in range(200)])
     query = query.replace("TOPIC", f'"{topic}"')
@@ -185,9 +191,33 @@ def test_the_types_of_a_sample_decide_nothing(broker: Any, topic: str, query: st
 
 
 @pytest.mark.usefixtures("_large")
-def test_a_query_of_all_records_confirms_its_sample(broker: Any, ordered: str, capsys: Any) -> None:
-    assert rows("SELECT count(*) FROM (FROM ordered WHERE n < 7) JOIN ordered USING (a)", broker) == [(3000,)]
-    assert "inferring" not in capsys.readouterr().err
+@pytest.mark.parametrize(
+    ("query", "params", "inferred"),
+    [
+        ("SELECT count(*) AS n, max(__offset) FROM ordered GROUP BY __partition ORDER BY n, 2", None, None),
+        ("SELECT count(*) FROM ordered o WHERE o.__offset < 5", None, None),
+        ("SELECT count(*) AS n FROM ordered GROUP BY n", None, "3000 records"),
+        ("SELECT count(*) FROM (FROM ordered WHERE n < 7) JOIN ordered USING (a)", None, "3000 records"),
+        ("SELECT sum(n) FROM ordered WHERE __offset >= 0", None, "3000 records"),
+        ("SELECT n FROM ordered ORDER BY a, n LIMIT 3", None, "3000 records"),
+        ("SELECT a, sum(n) FROM ordered WHERE a > ? AND __offset < ? GROUP BY a ORDER BY a", [1, 50], "an excerpt"),
+        ("SELECT sum(n) FROM ordered WHERE __partition = $p AND a = $a", {"p": 1, "a": 2}, "an excerpt"),
+        ("SELECT n FROM ordered WHERE __offset < 0 AND __offset > 0", None, "an excerpt"),
+        ("SELECT n FROM ordered WHERE a = 3 LIMIT 5", None, "an excerpt"),
+        ("SELECT n FROM ordered WHERE __partition = 2 LIMIT 5 OFFSET 500", None, "an excerpt"),
+    ],
+)
+def test_a_query_runs_once_and_infers_only_what_it_needs(
+    broker: Any, ordered: str, capsys: Any, *, query: str, params: Any, inferred: str | None
+) -> None:
+    found, notes = rows(query, broker, params=params), capsys.readouterr().err
+    assert "inferring" not in notes
+    assert re.findall("value schema of ordered, from (.*?):", notes) == [inferred] * bool(inferred)
+    table = Topic(ordered, broker).to_arrow()
+    assert sorted(found) == sorted(rows(query, broker, params=params, tables={ordered: table}))
+
+
+def test_there_is_no_sample(broker: Any, ordered: str) -> None:
     with pytest.raises(MisuseError, match="no option `sample`"):
         rows("FROM ordered", broker, sample=1)
 
@@ -208,7 +238,7 @@ def test_a_rare_field_is_not_taken_for_one_in_another_case(broker: Any, topic: s
 
 
 @pytest.mark.usefixtures("_large")
-def test_values_that_a_sample_has_missed_are_reported(broker: Any, topic: str) -> None:
+def test_values_that_an_excerpt_has_missed_are_reported(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 0.5}, "oops", *[{"n": 1}] * 30])
     with pytest.raises(CorruptRecordError, match="offset 31"):
         rows(f'SELECT sum(n) FROM "{topic}"', broker, bad_rows="fail")
@@ -560,10 +590,10 @@ def test_no_spelling_answers_for_another(broker: Any, topic: str, capsys: Any) -
 
 
 @pytest.mark.usefixtures("_large")
-def test_a_sample_does_not_hide_a_spelling(broker: Any, topic: str) -> None:
+def test_an_excerpt_does_not_hide_a_spelling(broker: Any, topic: str) -> None:
     send(broker, topic, [{"userID" if n == 50 else "userId": n} for n in range(100)])
     with pytest.raises(headwater.QueryError, match="userID_2"):
-        rows(f'SELECT sum(userID) FROM "{topic}"', broker)
+        rows(f'SELECT sum(userID) FROM "{topic}" WHERE __offset < 20', broker)
 
 
 def test_a_failed_read_frees_its_database(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any) -> None:

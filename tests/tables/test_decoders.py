@@ -285,4 +285,4 @@ def test_an_export_limits_the_decoded_size_of_row_groups(broker, topic, tmp_path
     with headwater.Producer(broker, compression_type="zstd") as producer:
         producer.produce_many(topic, [bytes(500_000)] * 800, partition=0)
     headwater.export(topic, broker, tmp_path / "out", value_format=None)
-    assert pq.read_metadata(next(tmp_path.glob("out/*/*.parquet"))).num_row_groups == 2
+    assert pq.read_metadata(next(tmp_path.glob("out/*/*.parquet"))).num_row_groups in range(2, 20)

@@ -20,6 +20,8 @@ def begun(broker: headwater.Broker, topic: str, **config: object) -> Iterator[pa
     with headwater.Producer(broker) as producer:
         for partition in range(PARTITIONS):
             producer.produce_many(topic, [f"{n}" for n in range(COUNT)], partition=partition)
+    # By default, the first request would fetch all partitions.
+    config |= {"headwater_queued_bytes_max": 32 << 10, "fetch_max_bytes": 16 << 10}
     scan = headwater.scan(topic, str(broker.bootstrap_servers), start=0, columns=["partition"], config=config)
     batches = iter(pa.RecordBatchReader.from_stream(scan))
     assert next(batches).num_rows == COUNT
@@ -51,7 +53,7 @@ def test_a_recreated_topic(broker: headwater.Broker, topic: str) -> None:
     admin = headwater.Admin(broker)
     admin.delete_topics(topic)
     admin.create_topic(topic, partitions=PARTITIONS)
-    with pytest.raises(pa.ArrowInvalid, match=f"records are missing from offset 0 up to .* at {COUNT}"):
+    with pytest.raises(pa.ArrowInvalid, match="was recreated after the scan began"):
         list(batches)
 
 

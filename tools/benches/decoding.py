@@ -19,6 +19,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import SerializationContext
 from google.protobuf import descriptor_pb2, message_factory
 from headwater import demo
+from headwater._headwater import forget_inferences
 from results import record
 
 
@@ -56,6 +57,7 @@ def with_confluent(address, topic, count, deserialize, getter, *, schema):
 
 def cpu_seconds(name, address, schema):
     """Returns the CPU time of one scan, including that of the broker."""
+    forget_inferences()
     started = time.process_time()
     pa.table(headwater.scan(name, address, value_format=name, value_schema=schema, columns=["__fields"]))
     return time.process_time() - started

@@ -18,6 +18,8 @@ from pathlib import Path
 
 import duckdb
 import headwater
+from headwater._headwater import forget_inferences
+from results import record
 
 LINEITEM = """
 CREATE MACRO draw(n, salt, count) AS (hash(n::text || salt) % count)::int;
@@ -62,6 +64,7 @@ def fill(broker: headwater.Broker, file: Path, rows: int) -> None:
 
 def measure(query: str, server: str, file: Path) -> tuple[float, float]:
     """Returns our seconds and those of DuckDB, and checks that the answers agree."""
+    forget_inferences()
     start = time.perf_counter()
     with contextlib.redirect_stderr(io.StringIO()):
         ours = headwater.sql(query, server).fetchall()
@@ -85,6 +88,8 @@ def main() -> None:
             rounds = [measure(query, broker.bootstrap_servers, file) for _ in range(options.rounds)]
             ours, theirs = map(statistics.median, zip(*rounds, strict=True))
             print(f"TPC-H {number} on JSON: {ours:.3f} s, read_json {theirs:.3f} s: {theirs / ours:.2f}x (aim: 1x)")
+            sides = dict(zip(("Headwater", "DuckDB"), zip(*rounds, strict=True), strict=True))
+            record(f"TPC-H query {number}, {options.rows:,} rows", "s", sides)
 
 
 if __name__ == "__main__":

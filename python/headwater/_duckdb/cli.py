@@ -15,7 +15,7 @@ from typing import Any
 from headwater._command import cluster_to_read, with_flags
 from headwater._duckdb.session import RESULT, Session, split_script, statements
 from headwater._sources.names import DECODED, RAW
-from headwater._sources.sampling import note
+from headwater._sources.notes import note
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}

@@ -80,8 +80,8 @@ class Outline:
         if computes or groups or query["having"] or query["qualify"]:
             return None
         match query["modifiers"]:
-            case [{"type": "LIMIT_MODIFIER", "limit": {"class": "CONSTANT", "value": {"value": int(rows)}}}]:
-                return rows
+            case [{"limit_type": "ROW_COUNT", "limit": {"literal": {"kind": "INTEGER", "text": str(rows)}}}]:
+                return int(rows) if rows.isdecimal() else None
         return None
 
     def selecting(self, conditions: list[Any], params: Any) -> tuple[str, dict[str, Any]]:

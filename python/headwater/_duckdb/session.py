@@ -195,11 +195,11 @@ class Session:
                 selected = selected.narrow({at: (first, first + limit) for at, (first, _) in selected.ranges.items()})
             source = excerpt(table.whole, record_bytes, selected, outline.columns, text)
         table.shortcut = source
-        if source is None or limit is None or not on_fields:
+        if source is None or limit is None:
             return 0
-        named = outline.columns and set(map(str.lower, outline.columns))
+        named = None if outline.columns is None else set(map(str.lower, outline.columns))
         table.checked = [name for name in source.value_fields if named is None or name.lower() in named]
-        return limit
+        return limit if on_fields else 0
 
     def _probe(self, table: Table, query: str, params: Any, interruption: Interruption) -> Plan | None:
         """Returns the records that a query selects; None if DuckDB sees that there can be none."""

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
+from os import PathLike
+from pathlib import Path
 from typing import Any
 
 from headwater._duckdb.outline import Outline
 from headwater._duckdb.views import View
-from headwater._headwater import TableColumns, is_backup, pinned, topic_names
+from headwater._headwater import Snapshot, TableColumns, is_backup, pinned, topic_names
 from headwater._scans.scan import Scan, recognized_scan, source_of
 from headwater._sources.names import DECODED, renamings
 from headwater._sources.notes import note
@@ -47,6 +50,11 @@ class Catalog:
 
     def topics(self) -> list[str]:
         """Returns the names of the topics. The scans of the next statement share the connections of this lookup."""
+        if isinstance(self._cluster, Snapshot):
+            return self._cluster.topics
+        if isinstance(self._cluster, PathLike):
+            found = (re.fullmatch(r"(.+)-\d+", folder.name) for folder in Path(self._cluster).iterdir())
+            return sorted({match[1] for match in found if match and not match[1].startswith("__")})
         self._shared = pinned(self._cluster)
         return topic_names(self._shared, self._options["config"], self._options.get("isolation_level"))
 

@@ -23,6 +23,8 @@ mod checksums;
 mod coordinators;
 #[path = "../../../rust/headwater-arrow/tests/it/crafted.rs"]
 mod crafted;
+#[path = "../../../rust/headwater-arrow/tests/it/engines.rs"]
+mod engines;
 pub(crate) mod entry;
 mod feed;
 #[path = "../../../rust/headwater-bucket/tests/it/forged.rs"]
@@ -48,7 +50,7 @@ pub use messages::{protocol_record, protocol_request, protocol_response};
 pub use metadata::{metadata_log, metadata_records};
 pub use schemas::{repeated_schemas, schemas};
 pub use settings::settings;
-pub use typed::{rest_record, typed_values};
+pub use typed::{fast_path, rest_record, typed_values};
 
 /// The memory that any input may take. An LZ4 frame can ask for buffers of 16 MiB.
 const MEMORY_BYTES_BASE: usize = 24 << 20;

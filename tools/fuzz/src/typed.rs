@@ -1,9 +1,10 @@
 //! Decodes a value of any format for a table, a sink and the console, and parses the records of REST bodies.
 
-use headwater_arrow::Envelope;
+use headwater_arrow::{BadRows, Envelope};
 use headwater_client::json::JsonRecord;
 
 use crate::crafted::{self, LIMIT, Pattern, VALUES};
+use crate::engines::{Engine, check_engines, options};
 use crate::{Feed, Pack};
 
 /// Reads a size in KiB and a [`Pattern`], and returns the expanded bytes.
@@ -26,6 +27,33 @@ pub fn typed_values(input: &[u8]) {
     if let Some(table) = crafted::table(&String::from_utf8_lossy(feed.chunk()), envelope) {
         crafted::decode(&table, &expanded(feed));
     }
+}
+
+/// Compares the fast path for JSON with the general one. Input: flags, column types or none, then a value per line.
+pub fn fast_path(input: &[u8]) {
+    let mut feed = Feed::new(input);
+    let flags = usize::from(feed.u8());
+    let (column, bad_rows) = (["__fields", "a"][flags & 1], [Some(BadRows::Fail), Some(BadRows::Column)][flags >> 1 & 1]);
+    if let Some(table) = options(&String::from_utf8_lossy(feed.chunk()), &[column], bad_rows) {
+        let values = Vec::from_iter(feed.rest().split(|byte| *byte == b'\n').take(12).map(<[u8]>::to_vec));
+        check_engines(&table, &values, &[0, usize::MAX].map(|kept_bytes| Engine { kept_bytes, ..Engine::default() }));
+    }
+}
+
+pub(crate) fn fast_path_seeds() -> Vec<Vec<u8>> {
+    let lines = [
+        r#"{"a":12,"b":0.30000000000000004,"c":"é\n","d":true}"#,
+        r#"{"a":"2024-05-01T09:00:00.5+02:00","b":"2024-05-01","c":null}"#,
+        r#"{"a": [{"x": -1e3}, {}], "b": {"y": ["z"]}}"#,
+    ];
+    let schemas = [
+        "",
+        "a int, b double, c string, d boolean",
+        "a timestamp, b date, ...",
+        "a array<struct<x: long>>, b map<string, variant>",
+    ];
+    let seed = |schema: &str, line: &str| Pack::new().u8(2).chunk(schema.as_bytes()).raw([line; 5].join("\n").as_bytes());
+    schemas.iter().flat_map(|schema| lines.map(|line| seed(schema, line).finish())).collect()
 }
 
 /// Input: the pattern of a record in JSON.

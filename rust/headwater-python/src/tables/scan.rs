@@ -43,9 +43,10 @@ impl RunningScan {
 impl Advance {
     /// Issues the warnings, and returns the batch. Also fails if the user's filter turns a warning into an exception.
     pub(crate) fn report(self, py: Python<'_>) -> PyResult<Option<RecordBatch>> {
+        let batch = self.batch.map_err(|error| error.into_py_err(py))?;
         values::warn(py, &self.warnings)?;
         loss::warn(py, &self.losses)?;
-        self.batch.map_err(|error| error.into_py_err(py))
+        Ok(batch)
     }
 }
 

@@ -1,0 +1,203 @@
+//! The fast path, the threads, the rows that inference keeps and its cache change no result.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use headwater_arrow::sources::{Bounds, PartitionError, Source, SourceError, Stored, Topic, TopicSource};
+use headwater_arrow::{BadRows, InferenceCache, Interrupt};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use crate::engines::{Engine, check_engines, options, topic};
+
+const ALL: usize = usize::MAX;
+
+/// Values that belong into one column. The first ones are the most common.
+const KINDS: [&[&str]; 8] = [
+    &["1", "-20", "0", "-0", "2147483648", "9007199254740993", "9223372036854775808", "1.0", "1e2", "01"],
+    &[
+        "0.5",
+        "12.25",
+        "3",
+        "0.30000000000000004",
+        "0.1234567890123456789",
+        "-0.0",
+        "1E-7",
+        "1e400",
+        "NaN",
+        "1.",
+    ],
+    &[
+        r#""x""#,
+        r#""""#,
+        r#""a longer text, with a comma""#,
+        r#""é\n\u00e9""#,
+        r#""\ud83d""#,
+        r#""\q""#,
+        "\"\t\"",
+    ],
+    &[
+        r#""2024-05-01T09:00:00Z""#,
+        r#""2024-05-01 09:00:00.25+02:00""#,
+        r#""2024-05-01T09:00:00.123456789Z""#,
+        r#""2024-05-01T09:00""#,
+        r#""2024-02-30T09:00:00Z""#,
+    ],
+    &[r#""2024-05-01""#, r#""0001-01-01""#, r#""2024-05-01 00:00""#, r#""2024-13-01""#],
+    &["true", "false", "tru", "falsey"],
+    &["[1,2]", "[]", "[ 1 , null ]", "[0.5]", r#"[{"x":1}]"#, "[1,]", "[[1]]"],
+    &[
+        r#"{"x":1,"y":"a"}"#,
+        "{}",
+        r#"{ "y" : "b" , "x" : 2 }"#,
+        r#"{"x":0.5}"#,
+        r#"{"z":[1]}"#,
+        r#"{"x":1,"x":2}"#,
+    ],
+];
+const TYPES: [&str; 10] = [
+    "long",
+    "double",
+    "string",
+    "timestamp",
+    "date",
+    "boolean",
+    "array<int>",
+    "struct<x: long, y: string>",
+    "decimal(20, 2)",
+    "variant",
+];
+const KEYS: [&str; 6] = ["a", "b", "c", r"\u0061", "d", "a key that is longer than sixteen bytes"];
+
+/// Returns a schema, and objects that mostly have the same keys and kinds of values.
+fn tables() -> impl Strategy<Value = (String, Vec<Vec<u8>>)> {
+    // The smaller a choice, the more usual it is.
+    let choice = || prop_oneof![40 => Just(0usize), 10 => 0usize..3, 2 => 0usize..100];
+    let rarely = || prop_oneof![60 => Just(0usize), 1 => 0usize..100];
+    let records = vec((vec((rarely(), rarely(), choice(), rarely()), 3), rarely()), 1..40);
+    (vec(0..KINDS.len(), 3), vec(rarely(), 3), 0..4, records).prop_map(|(kinds, retyped, form, records)| {
+        let column = |at: usize| format!("{} {}", KEYS[at], TYPES[(kinds[at] + retyped[at]) % TYPES.len()]);
+        let schema = match form {
+            0 => [0, 1, 2].map(column).join(", "),
+            1 => format!("{}, ...", column(0)),
+            _ => String::new(),
+        };
+        let record = |(members, ending): &(Vec<(usize, usize, usize, usize)>, usize)| {
+            let members = members.iter().enumerate().filter(|(_, member)| member.3 % 4 != 1);
+            let members = members.map(|(at, (key, kind, value, gap))| {
+                let values = KINDS[(kinds[at] + kind) % KINDS.len()];
+                let value = if gap % 4 == 2 { "null" } else { values[value % values.len()] };
+                format!(
+                    r#""{}":{}{value}"#,
+                    KEYS[(at + key) % KEYS.len()],
+                    [" ", ""][usize::from(gap % 4 != 3)]
+                )
+            });
+            format!("{{{}{}", Vec::from_iter(members).join(","), ["}", " }\n", "", ",}", "}x"][ending % 5])
+                .into_bytes()
+        };
+        (schema, records.iter().map(record).collect())
+    })
+}
+
+proptest! {
+    #[test]
+    fn all_engines_give_the_same_rows_schema_warnings_and_error(
+        (schema, values) in tables(),
+        columns in select(vec![&["__fields", "__offset"][..], &["a"], &["b", "__partition"]]),
+        bad_rows in select(vec![None, Some(BadRows::Fail), Some(BadRows::Column)]),
+    ) {
+        let engines = [(1, 0), (1, ALL), (2, 0), (2, 5000), (16, ALL)];
+        let engines = engines.map(|(threads, kept_bytes)| Engine { threads, kept_bytes, cache: None });
+        check_engines(&options(&schema, columns, bad_rows).unwrap(), &values, &engines);
+    }
+}
+
+/// Counts the bytes that a source returns.
+struct Counted(Source, Arc<AtomicUsize>);
+
+impl TopicSource for Counted {
+    fn topic(&self) -> &Topic {
+        self.0.topic()
+    }
+
+    fn bounds(&mut self, partitions: &[i32], stop: &dyn Interrupt) -> Result<Vec<Bounds>, PartitionError> {
+        self.0.bounds(partitions, stop)
+    }
+
+    fn offsets_for_time(
+        &mut self,
+        partitions: &[i32],
+        time_ms: i64,
+        stop: &dyn Interrupt,
+    ) -> Result<Vec<Option<i64>>, PartitionError> {
+        self.0.offsets_for_time(partitions, time_ms, stop)
+    }
+
+    fn is_append_only(&mut self, _: &dyn Interrupt) -> Result<bool, SourceError> {
+        Ok(true)
+    }
+
+    fn read(
+        &mut self,
+        at: i32,
+        offsets: Range<i64>,
+        bytes: usize,
+        stop: &dyn Interrupt,
+    ) -> Result<Stored, SourceError> {
+        self.0
+            .read(at, offsets, bytes, stop)
+            .inspect(|stored| _ = self.1.fetch_add(stored.bytes(), Ordering::Relaxed))
+    }
+}
+
+/// Checks the result of an engine, and returns how many times it has read the topic.
+fn passes(engine: Engine<'_>, column: &str, partitions: &[&[Vec<u8>]]) -> f64 {
+    let table = options("", &[column], None).unwrap();
+    let [(expected, twice), (found, bytes)] = [Engine::default(), engine].map(|engine| {
+        let bytes = Arc::new(AtomicUsize::new(0));
+        (
+            engine.read(&table, Box::new(Counted(topic(partitions), bytes.clone()))),
+            bytes.load(Ordering::Relaxed),
+        )
+    });
+    assert_eq!((&found, &found.error), (&expected, &None));
+    2.0 * bytes as f64 / twice as f64
+}
+
+fn lines(count: usize, line: impl Fn(usize) -> String) -> Vec<Vec<u8>> {
+    (0..count).map(|at| line(at).into_bytes()).collect()
+}
+
+#[test]
+fn only_rows_whose_types_have_widened_are_decoded_again() {
+    let engine = Engine { threads: 2, kept_bytes: ALL, cache: None };
+    let late = |odd: &'static str| {
+        lines(300, move |at| if at == 150 { odd } else { r#"{"a":1,"b":{"x":1}}"# }.into())
+    };
+    for (odd, column, expected) in [
+        (r#"{"a":2}"#, "__fields", 1.0),
+        (r#"{"new":true,"b":{"y":"new"}}"#, "__fields", 1.0),
+        (r#"{"a":0.5}"#, "b", 1.0),
+        (r#"{"a":0.5}"#, "a", 1.5),
+    ] {
+        let found = passes(engine, column, &[&late(odd)]);
+        assert!((expected..expected + 0.05).contains(&found), "{found} passes for {column} with {odd}");
+    }
+}
+
+#[test]
+fn a_second_inference_reads_only_new_records() {
+    let cache = InferenceCache::default();
+    let engine = Engine { threads: 2, kept_bytes: 0, cache: Some(&cache) };
+    let line = |at: usize| format!(r#"{{"f{}":{at},"text":"{}"}}"#, at / 300, "x".repeat(1000));
+    let (long, short) = (lines(1500, line), lines(30, |_| r#"{"text":1,"other":{"#.into()));
+    assert!(passes(engine, "__fields", &[&long[..1200], &short[..15]]) >= 2.0);
+    // The new field of the first partition comes before those of the second.
+    assert!(passes(engine, "__fields", &[&long, &short]) < 1.25);
+    assert!(passes(engine, "__fields", &[&long, &short]) < 1.05);
+    let rolled_back = [&long[..1400], &lines(200, |_| r#"{"f4":"changed"}"#.into())].concat();
+    assert!(passes(engine, "__fields", &[&rolled_back, &short]) >= 2.0);
+}

@@ -1,0 +1,64 @@
+"""A read of a distant cluster shares its connections, fetches each record once, and waits for few round trips."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import headwater
+import pytest
+from headwater import Topic
+from support.distance import Relay
+
+RECORDS = 1200
+READS: dict[str, Callable[[str, str, Path], int]] = {
+    "sql": lambda topic, address, _: headwater.sql(f'SELECT sum(n) FROM "{topic}"', address).fetchall()[0][0],
+    "scan": lambda topic, address, _: headwater.scan(topic, address).count(),
+    "to_polars": lambda topic, address, _: Topic(topic, address).to_polars()["n"].sum(),
+    "lazy": lambda topic, address, _: Topic(topic, address).lazy().select("n").sum().collect().item(),
+    "export": lambda topic, address, folder: headwater.export(topic, address, folder / topic, progress=False).records,
+}
+ROUND_TRIPS_MAX = {"sql": 15, "scan": 15, "to_polars": 15, "lazy": 15, "export": 30}
+
+
+@pytest.fixture(scope="module")
+def distant() -> Iterator[tuple[Any, Relay]]:
+    with (
+        Relay(0.05) as relay,
+        headwater.Broker(config={"advertised.listeners": f"PLAINTEXT://{relay.address}"}) as broker,
+    ):
+        relay.target = broker.bootstrap_servers
+        yield broker, relay
+
+
+def filled(cluster: Any, partitions: int, text: str = "") -> str:
+    with headwater.Admin(cluster) as admin, headwater.Producer(cluster, compression_type="none") as producer:
+        admin.create_topic(topic := uuid.uuid4().hex, partitions=partitions)
+        for partition in range(partitions):
+            values = [json.dumps({"n": 1, "text": text})] * (RECORDS // partitions)
+            producer.produce_many(topic, values, partition=partition)
+    return topic
+
+
+@pytest.mark.parametrize("name", READS)
+def test_round_trips_do_not_grow_with_the_partitions(distant: Any, name: str, tmp_path: Path) -> None:
+    (broker, relay), trips = distant, []
+    for partitions in (1, 60):
+        topic = filled(broker, partitions)
+        relay.reset()
+        assert READS[name](topic, relay.address, tmp_path) == RECORDS
+        trips.append(relay.round_trips)
+        assert relay.connections <= 4
+    assert trips[1] <= min(trips[0] + 2, ROUND_TRIPS_MAX[name]), trips
+
+
+@pytest.mark.parametrize("name", READS)
+def test_each_record_is_fetched_once(distant: Any, name: str, tmp_path: Path) -> None:
+    broker, relay = distant
+    topic = filled(broker, 12, "x" * 4000)
+    relay.reset()
+    assert READS[name](topic, relay.address, tmp_path) == RECORDS
+    assert relay.received_bytes / (RECORDS * 4000) < 1.1
