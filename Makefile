@@ -283,6 +283,7 @@ bench: .venv/release.stamp ## compare the Python client and the decoders with ot
 .PHONY: bench-tables
 bench-tables: .venv/release.stamp ## compare SQL, scans and exports of a topic with DuckDB on a file
 	@$(PY) tools/benches/tables.py $(BENCH_ARGS)
+	@$(PY) tools/benches/tables.py --send $(BENCH_ARGS)
 	@$(PY) tools/benches/tpch_json.py
 
 .PHONY: bench-report

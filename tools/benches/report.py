@@ -46,6 +46,9 @@ PARTS = {
     "failover": Part("compare_apache_kafka.py --rounds 2 --nodes 3 --only failures", "acknowledgements"),
     "clients": Part("compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 ", "consume|produce"),
     "decoding": Part("decoding.py --confluent-records 100000"),
+    "tables": Part("tables.py --rounds 5"),
+    "sending": Part("tables.py --rounds 5 --send"),
+    "tpch": Part("tpch_json.py"),
     "spark": Part(
         "spark.py --records 5000000 --value-bytes 100 --repeat 2 --servers headwater --sources headwater kafka"
     ),
@@ -53,7 +56,8 @@ PARTS = {
     "backup": Part("backup.py"),
 }
 #: The rows of the README's chart, by part.
-OVERVIEW = {"one-node": "start|memory", "load": "records/s|one at a time.*99th"}
+OVERVIEW = {"one-node": "start|memory", "load": "records/s|one at a time.*99th", "tables": "^flat JSON, 1 p.*(BY|Arrow)"}
+OVERVIEW_CAPTIONS = {"one-node": "Start and memory", "load": "Writes", "tables": "Tables"}
 #: The contestants that need a warm-up.
 JVMS = ("Apache Kafka", "MirrorMaker 2")
 COLORS = {"Headwater": "#00796b", "Headwater, no fsync": "#80cbc4"}
@@ -109,7 +113,7 @@ def load(name: str, pattern: str) -> tuple[str, list[Row]]:
 
 
 def contestants(rows: list[Row]) -> list[str]:
-    return sorted({name for row in rows for name in row.values}, key=lambda name: (name not in COLORS, name))
+    return sorted({name for row in rows for name in row.values}, key=lambda name: (name not in COLORS, name[0] == "%", name))
 
 
 def notes(rows: list[Row]) -> list[str]:
@@ -154,9 +158,9 @@ def overview() -> str:
     rows, sources = [], {}
     for name, pattern in OVERVIEW.items():
         source, found = load(name, pattern)
-        sources.setdefault(source, "Writes" if name == "load" else "Start and memory")
+        sources.setdefault(source, OVERVIEW_CAPTIONS[name])
         for row in found:
-            values = {server: rounds for server, rounds in row.values.items() if not server.startswith("disk")}
+            values = {server: rounds for server, rounds in row.values.items() if not server.startswith(("disk", "busy", "% "))}
             rows.append(row._replace(values=values, workload="produce, " * (name == "load") + row.workload))
     return plot(rows, [f"{what}: {source}" if len(sources) > 1 else source for source, what in sources.items()])
 

@@ -152,9 +152,7 @@ def compare(label: str, task: Task, folder: Path, rounds: int) -> None:
         f"{median(cores):.2f} busy cores, {share:.0f} % on one thread",
         flush=True,
     )
-    record(workload, "s", {"Headwater": ours, "DuckDB": theirs})
-    record(workload, "busy cores", {"Headwater": cores})
-    record(workload, "% of the CPU time on one thread", {"Headwater": [share]})
+    record(workload, "s", {"Headwater": ours, "DuckDB": theirs, "busy cores": cores, "% on one thread": [share]})
 
 
 def compare_sending(file: Path, rounds: int) -> None:
@@ -169,7 +167,7 @@ def compare_sending(file: Path, rounds: int) -> None:
             ours.append(timed(lambda: (producer.send_arrow("orders", frame), producer.flush()), file.parent)[1])
         theirs.append(timed(lambda: frame.write_ndjson(file.parent / "out/rows.json"), file.parent)[1])
     print(f"send_arrow: {median(ours):.3f} s, Polars {median(theirs):.3f} s: {median(theirs) / median(ours):.2f}x")
-    record("flat JSON, `send_arrow` or `write_ndjson`", "s", {"Headwater": ours, "Polars": theirs})
+    record("`send_arrow` as JSON without fsync, and Polars' `write_ndjson`", "s", {"Headwater": ours, "Polars": theirs})
 
 
 def main() -> None:
@@ -180,7 +178,13 @@ def main() -> None:
     parser.add_argument("--partitions", nargs="+", type=int, default=[1, 6])
     parser.add_argument("--threads", type=int, help="of both sides; default: one for each core")
     parser.add_argument("--tcp", action="store_true", help="read over Kafka's protocol, not from the broker's files")
+    parser.add_argument("--send", action="store_true", help="compare `send_arrow` with Polars instead")
     options = parser.parse_args()
+    if options.send:
+        with tempfile.TemporaryDirectory() as name:
+            write_lines(file := Path(name, "rows.json"), "flat JSON", options.rows)
+            compare_sending(file, options.rounds)
+        return
     for shape in options.shapes:
         with tempfile.TemporaryDirectory() as name:
             folder = Path(name)
@@ -194,8 +198,6 @@ def main() -> None:
                     for task in tasks("orders", cluster, file, options.threads):
                         compare(label, task, folder, options.rounds)
                 shutil.rmtree(folder / "data")
-            if shape == "flat JSON" and not options.tcp:
-                compare_sending(file, options.rounds)
 
 
 if __name__ == "__main__":

@@ -25,6 +25,10 @@ class Outline:
         except (LookupError, RecursionError, ValueError):
             # DuckDB only serializes queries.
             self._query = {}
+        for node in _nodes(self._query):
+            if node.get("type") == "ORDER_MODIFIER":
+                # `ORDER BY ALL` looks like a star, but only means the columns of the result.
+                node["orders"] = [each for each in node["orders"] if not _is_plain_star(each["expression"])]
         self._source: dict[str, Any] = self._query.get("from_table", {})
 
     @property
@@ -114,6 +118,10 @@ def _call(connection: Any, function: str, text: str) -> str:
     literal = text.replace("'", "''")
     [(result,)] = connection.execute(f"SELECT {function}('{literal}')").fetchall()
     return str(result)
+
+
+def _is_plain_star(expression: dict[str, Any]) -> bool:
+    return expression["class"] == "STAR" and not (expression["expr"] or expression["exclude_list"])
 
 
 def _nodes(tree: Any) -> Iterator[dict[str, Any]]:

@@ -1,4 +1,4 @@
-"""Checks the columns of a table before a commit. `typed/widening.rs` in `headwater-arrow` chooses their types."""
+"""Checks the columns of a table before a commit. `types/widening.rs` in `headwater-arrow` chooses their types."""
 
 from __future__ import annotations
 

@@ -234,7 +234,14 @@ impl<'a> Decoder<'a, '_> {
 
     /// Passes over a value, and only checks what is needed to find its end.
     #[inline(always)]
-    fn skip(&mut self, ty: &'a Type, depth: usize) -> Read<()> {
+    fn skip(&mut self, mut ty: &'a Type, depth: usize) -> Read<()> {
+        while let Kind::Optional(null, only) = &ty.kind {
+            match self.branch(*null)? {
+                None => return Ok(()),
+                Some(0) => ty = only,
+                Some(_) => return Err(NO_BRANCH),
+            }
+        }
         match &ty.kind {
             Kind::Int | Kind::Long | Kind::Enum(_) => self.input.varint().map(drop),
             Kind::Text | Kind::Bytes => self.bytes().map(drop),
@@ -249,11 +256,6 @@ impl<'a> Decoder<'a, '_> {
         let inner = depth + 1;
         match kind {
             Kind::Fixed(size) => self.input.take(*size).map(drop),
-            Kind::Optional(null, only) => match self.branch(*null)? {
-                None => Ok(()),
-                Some(0) => self.skip(only, depth),
-                Some(_) => Err(NO_BRANCH),
-            },
             Kind::Union(null, branches) => match self.branch(*null)? {
                 None => Ok(()),
                 Some(index) => self.skip(branches.types.get(index).ok_or(NO_BRANCH)?, inner),

@@ -32,6 +32,10 @@ pub(super) fn members<'a, const N: usize>(
 /// Returns false if the first key shows that a value is no envelope. The format `auto` asks this for each record.
 #[inline]
 pub(super) fn may_be_envelope(bytes: &[u8]) -> bool {
+    !matches!(bytes, [b'{', b'"', initial, ..] if !b"sp".contains(initial)) && has_key_of_envelope(bytes)
+}
+
+fn has_key_of_envelope(bytes: &[u8]) -> bool {
     let mut json = Json::new(bytes);
     let first = json.open_object().map(|_| bytes[json.position()..].trim_ascii_start());
     first.is_some_and(|first| first.starts_with(b"\"schema\"") || first.starts_with(b"\"payload\""))

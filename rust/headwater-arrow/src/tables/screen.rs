@@ -1,6 +1,6 @@
 //! Finds the records that inference must see, and decodes the others on the way. Any thread can do this.
 //!
-//! A screen has a copy of the shapes, and never changes it. Shapes only grow, so a record that adds nothing to an old
+//! A screen has a copy of the shapes, and never changes a type in it. Shapes only grow, so a record that adds nothing to an old
 //! copy adds nothing to the current shapes either. Inference therefore reaches the same result from the unusual records
 //! alone, whichever copy has found them.
 
@@ -260,6 +260,11 @@ impl JsonSieve {
 
     fn compare(&mut self, text: &[u8]) -> Verdict {
         self.shapes.compare_value(text, true, &mut self.comparison);
-        if self.comparison.is_covered() { Verdict::Usual } else { Verdict::Unusual }
+        if self.comparison.is_covered() {
+            return Verdict::Usual;
+        }
+        // Inference sees this record before all that follow it.
+        self.fast_path.learn_digits(text, &mut self.state);
+        Verdict::Unusual
     }
 }

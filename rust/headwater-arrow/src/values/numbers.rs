@@ -191,6 +191,12 @@ impl Numbers {
             && (!self.doubles || number.survives_double())
     }
 
+    /// Returns the properties with `number`, if it only has more digits before the point, and keeps the type.
+    pub(crate) fn with_digits_of(self, number: Decimal) -> Option<Numbers> {
+        let wider = Numbers { whole_digits: self.whole_digits.max(number.whole_digits as u8), ..self };
+        (wider.cover(number) && wider.data_type() == self.data_type()).then_some(wider)
+    }
+
     /// Combines the properties of two sets of numbers.
     pub(crate) fn and(self, other: Numbers) -> Numbers {
         Numbers {

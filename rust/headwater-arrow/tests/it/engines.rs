@@ -2,13 +2,15 @@
 //!
 //! The fuzz target `fast_path` uses this file too.
 
+use std::error::Error;
+
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef};
 use bytes::Bytes;
 use headwater_arrow::sources::{MemorySource, Source};
 use headwater_arrow::{
-    BadRows, FieldSource, InferenceCache, InferenceScan, Inferred, Keep, Kept, Pool, Scan, ScanError,
-    ScanPlan, TableOptions,
+    BadRows, FieldSource, InferenceCache, InferenceScan, Inferred, Keep, Kept, Pool, Scan, ScanPlan,
+    TableOptions,
 };
 use headwater_record::{BatchBuilder, Compression};
 
@@ -39,7 +41,7 @@ pub(crate) fn topic(partitions: &[&[Vec<u8>]]) -> Source {
             builder.set_base_offset(offset);
             values
                 .iter()
-                .for_each(|value| builder.append(0, None, Some(value), &[]).expect("a small record"));
+                .for_each(|value| _ = builder.append(0, None, Some(value), &[]).expect("a small record"));
             builder.finish().expect("a batch")
         });
         Bytes::from_iter(batches)
@@ -66,7 +68,12 @@ impl Engine<'_> {
         outcome
     }
 
-    fn fill(self, table: &TableOptions, mut source: Source, outcome: &mut Outcome) -> Result<(), ScanError> {
+    fn fill(
+        self,
+        table: &TableOptions,
+        mut source: Source,
+        outcome: &mut Outcome,
+    ) -> Result<(), Box<dyn Error>> {
         // Each batch of a short topic is a piece.
         let piece_bytes = if self.cache.is_some() { 64 << 10 } else { 1 };
         let plan = ScanPlan { pool: Pool::new(self.threads), piece_bytes, ..ScanPlan::default() };

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use headwater_arrow::sources::{Bounds, PartitionError, Source, SourceError, Stored, Topic, TopicSource};
-use headwater_arrow::{BadRows, InferenceCache, Interrupt};
+use headwater_arrow::sources::{Bounds, Source, Stored, Topic, TopicSource};
+use headwater_arrow::{BadRows, InferenceCache, InferenceScan, Inferred, Keep, Kept, Scan, ScanPlan, Interrupt, PartitionError, SourceError};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -16,7 +16,19 @@ const ALL: usize = usize::MAX;
 
 /// Values that belong into one column. The first ones are the most common.
 const KINDS: [&[&str]; 8] = [
-    &["1", "-20", "0", "-0", "2147483648", "9007199254740993", "9223372036854775808", "1.0", "1e2", "01"],
+    &[
+        "1",
+        "-20",
+        "300",
+        "0",
+        "-0",
+        "2147483648",
+        "9007199254740993",
+        "9223372036854775808",
+        "1.0",
+        "1e2",
+        "01",
+    ],
     &[
         "0.5",
         "12.25",
@@ -115,7 +127,7 @@ proptest! {
     }
 }
 
-/// Counts the bytes that a source returns.
+/// Counts the records that are asked of a source.
 struct Counted(Source, Arc<AtomicUsize>);
 
 impl TopicSource for Counted {
@@ -136,7 +148,7 @@ impl TopicSource for Counted {
         self.0.offsets_for_time(partitions, time_ms, stop)
     }
 
-    fn is_append_only(&mut self, _: &dyn Interrupt) -> Result<bool, SourceError> {
+    fn is_append_only(&self, _: &dyn Interrupt) -> Result<bool, SourceError> {
         Ok(true)
     }
 
@@ -147,45 +159,49 @@ impl TopicSource for Counted {
         bytes: usize,
         stop: &dyn Interrupt,
     ) -> Result<Stored, SourceError> {
-        self.0
-            .read(at, offsets, bytes, stop)
-            .inspect(|stored| _ = self.1.fetch_add(stored.bytes(), Ordering::Relaxed))
+        self.1.fetch_add(offsets.clone().count(), Ordering::Relaxed);
+        self.0.read(at, offsets, bytes, stop)
     }
 }
 
 /// Checks the result of an engine, and returns how many times it has read the topic.
 fn passes(engine: Engine<'_>, column: &str, partitions: &[&[Vec<u8>]]) -> f64 {
     let table = options("", &[column], None).unwrap();
-    let [(expected, twice), (found, bytes)] = [Engine::default(), engine].map(|engine| {
-        let bytes = Arc::new(AtomicUsize::new(0));
+    let [(expected, twice), (found, records)] = [Engine::default(), engine].map(|engine| {
+        let records = Arc::new(AtomicUsize::new(0));
         (
-            engine.read(&table, Box::new(Counted(topic(partitions), bytes.clone()))),
-            bytes.load(Ordering::Relaxed),
+            engine.read(&table, Box::new(Counted(topic(partitions), records.clone()))),
+            records.load(Ordering::Relaxed),
         )
     });
     assert_eq!((&found, &found.error), (&expected, &None));
-    2.0 * bytes as f64 / twice as f64
+    2.0 * records as f64 / twice as f64
 }
 
 fn lines(count: usize, line: impl Fn(usize) -> String) -> Vec<Vec<u8>> {
     (0..count).map(|at| line(at).into_bytes()).collect()
 }
 
+/// Returns how many of 300 rows a scan has to decode again, if the one in the middle is `odd`.
+fn decoded_again(odd: &str, column: &str) -> usize {
+    let values = lines(300, |at| if at == 150 { odd } else { r#"{"a":1,"b":{"x":1}}"# }.into());
+    let (table, plan) = (options("", &["__offset", column], None).unwrap(), ScanPlan { piece_bytes: 1, ..ScanPlan::default() });
+    let (mut inferred, mut kept, keep) = (Inferred::default(), Kept::default(), Keep { rows: true, columns: None, bytes_max: ALL });
+    InferenceScan { keep, ..InferenceScan::new(&table, &plan) }.run(&mut inferred, &mut *topic(&[&values]), &mut kept).unwrap();
+    let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
+    let [one, other] = [(); 2].map(|()| Vec::from_iter(Scan::after(plan.clone(), topic(&[&values]), &kept).unwrap().flatten()));
+    // Two scans share the columns that inference has kept.
+    let new = one.iter().zip(&other).filter(|(one, other)| !one.column(0).to_data().ptr_eq(&other.column(0).to_data()));
+    new.map(|(batch, _)| batch.num_rows()).sum()
+}
+
 #[test]
 fn only_rows_whose_types_have_widened_are_decoded_again() {
-    let engine = Engine { threads: 2, kept_bytes: ALL, cache: None };
-    let late = |odd: &'static str| {
-        lines(300, move |at| if at == 150 { odd } else { r#"{"a":1,"b":{"x":1}}"# }.into())
-    };
-    for (odd, column, expected) in [
-        (r#"{"a":2}"#, "__fields", 1.0),
-        (r#"{"new":true,"b":{"y":"new"}}"#, "__fields", 1.0),
-        (r#"{"a":0.5}"#, "b", 1.0),
-        (r#"{"a":0.5}"#, "a", 1.5),
-    ] {
-        let found = passes(engine, column, &[&late(odd)]);
-        assert!((expected..expected + 0.05).contains(&found), "{found} passes for {column} with {odd}");
-    }
+    // A piece has three rows. Those in which inference meets a selected field or type are always decoded again.
+    assert_eq!(decoded_again(r#"{"a":2}"#, "__fields"), 3);
+    assert_eq!(decoded_again(r#"{"new":true,"b":{"y":"new"}}"#, "__fields"), 6);
+    assert_eq!(decoded_again(r#"{"a":0.5}"#, "b"), 3);
+    assert_eq!(decoded_again(r#"{"a":0.5}"#, "a"), 153);
 }
 
 #[test]

@@ -44,6 +44,16 @@ struct Scratch {
     comparison: Comparison,
     text: String,
     other_keys: usize,
+    growth: Growth,
+}
+
+/// What happens to a number that has more digits than those before it, but the same type.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Growth {
+    #[default]
+    Unusual,
+    Tolerated,
+    Learned,
 }
 
 /// The record that is being read.
@@ -78,6 +88,19 @@ impl FastPath {
     #[inline]
     pub(crate) fn check(&mut self, text: &[u8], state: &mut RowState) -> bool {
         self.read_root(text, None, state)
+    }
+
+    /// If a record is only unusual because its numbers have more digits, such numbers are usual from now on.
+    ///
+    /// Otherwise, each time that an id gains a digit, all records that are waiting for a thread would be unusual.
+    pub(crate) fn learn_digits(&mut self, text: &[u8], state: &mut RowState) {
+        for growth in [Growth::Tolerated, Growth::Learned] {
+            self.scratch.growth = growth;
+            if !self.check(text, state) {
+                break;
+            }
+        }
+        self.scratch.growth = Growth::Unusual;
     }
 
     #[inline]
@@ -361,6 +384,16 @@ impl Expected {
         let (text, mut json) = (record.text, Json::at(record.text, at));
         if after_space(text, at) > at {
             return self.read(record, after_space(text, at), column);
+        }
+        if let Form::Number(Some(known)) = &mut self.form
+            && record.scratch.growth != Growth::Unusual
+            && let Some((number, end)) = Decimal::parse(text, at)
+            && let Some(wider) = known.with_digits_of(number)
+        {
+            if record.scratch.growth == Growth::Learned {
+                *known = wider;
+            }
+            return Some(end);
         }
         if !matches!(self.shape, Some(Shape::Chosen(_))) && json.null() {
             column.into_iter().for_each(Column::null);

@@ -58,7 +58,15 @@ impl RowState {
     /// Records the name of the current field if it has lost digits.
     #[inline]
     pub(super) fn end_field(&mut self, name: &str) {
-        if std::mem::take(&mut self.is_rounded) && !self.rounded.contains(name) {
+        if self.is_rounded {
+            self.add_rounded(name);
+        }
+    }
+
+    #[cold]
+    fn add_rounded(&mut self, name: &str) {
+        self.is_rounded = false;
+        if !self.rounded.contains(name) {
             self.rounded.insert(name.to_owned());
         }
     }
