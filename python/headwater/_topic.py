@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any
 from headwater import _frames, _html
 from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
 from headwater._runtime.clients import Clients
-from headwater._scans.scan import Scan, check_topic_name, converted, recognized_scan, scan, source_of
+from headwater._scans.scan import Scan, check_topic_name, recognized_scan, scan, source_of
+from headwater._sources.source import converted
 from headwater._types import ClusterLike, ClusterOrFiles, PartitionOffsets, Records, Settings, TopicDescription
 from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
 
@@ -120,7 +121,7 @@ class Topic:
             OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         pa = _library("to_arrow", "pyarrow")
-        table: pyarrow.Table = converted(self.scan(**options), pa.table)
+        table: pyarrow.Table = converted(source_of(self.scan(**options)), pa.table)
         return table
 
     def to_pandas(self, **options: Any) -> pandas.DataFrame:

@@ -56,7 +56,11 @@ PARTS = {
     "backup": Part("backup.py"),
 }
 #: The rows of the README's chart, by part.
-OVERVIEW = {"one-node": "start|memory", "load": "records/s|one at a time.*99th", "tables": "^flat JSON, 1 p.*(BY|Arrow)"}
+OVERVIEW = {
+    "one-node": "start|memory",
+    "load": "records/s|one at a time.*99th",
+    "tables": "^flat JSON, 1 p.*(BY|Arrow)",
+}
 OVERVIEW_CAPTIONS = {"one-node": "Start and memory", "load": "Writes", "tables": "Tables"}
 #: The contestants that need a warm-up.
 JVMS = ("Apache Kafka", "MirrorMaker 2")
@@ -113,7 +117,9 @@ def load(name: str, pattern: str) -> tuple[str, list[Row]]:
 
 
 def contestants(rows: list[Row]) -> list[str]:
-    return sorted({name for row in rows for name in row.values}, key=lambda name: (name not in COLORS, name[0] == "%", name))
+    return sorted(
+        {name for row in rows for name in row.values}, key=lambda name: (name not in COLORS, name[0] == "%", name)
+    )
 
 
 def notes(rows: list[Row]) -> list[str]:
@@ -160,7 +166,9 @@ def overview() -> str:
         source, found = load(name, pattern)
         sources.setdefault(source, OVERVIEW_CAPTIONS[name])
         for row in found:
-            values = {server: rounds for server, rounds in row.values.items() if not server.startswith(("disk", "busy", "% "))}
+            values = {
+                server: rounds for server, rounds in row.values.items() if not server.startswith(("disk", "busy", "% "))
+            }
             rows.append(row._replace(values=values, workload="produce, " * (name == "load") + row.workload))
     return plot(rows, [f"{what}: {source}" if len(sources) > 1 else source for source, what in sources.items()])
 

@@ -59,12 +59,16 @@ def write_lines(file: Path, shape: str, rows: int) -> None:
     duckdb.connect().execute(DRAW).execute(f"COPY ({query}) TO '{file}' (FORMAT json)")
 
 
+def rows_of(file: Path) -> Any:
+    return duckdb.connect().read_json(str(file)).to_arrow_table()
+
+
 def fill(broker: headwater.Broker, topic: str, file: Path, *, partitions: int, is_avro: bool) -> None:
     with headwater.Admin(broker) as admin:
         admin.create_topic(topic, partitions=partitions)
     with headwater.Producer(broker, compression_type="none") as producer, file.open("rb") as lines:
         if is_avro:
-            producer.send_arrow(topic, duckdb.connect().read_json(str(file)), value_format="avro")
+            producer.send_arrow(topic, rows_of(file), value_format="avro")
         while not is_avro and (some := lines.readlines(8 << 20)):
             producer.produce_many(topic, [line.rstrip() for line in some])
 
@@ -157,7 +161,7 @@ def compare(label: str, task: Task, folder: Path, rounds: int) -> None:
 
 def compare_sending(file: Path, rounds: int) -> None:
     """Compares `send_arrow` without fsync with writing the same frame as JSON lines."""
-    frame, ours, theirs = pl.DataFrame(duckdb.connect().read_json(str(file))), [], []
+    frame, ours, theirs = pl.DataFrame(rows_of(file)), [], []
     for _ in range(rounds):
         with (
             tempfile.TemporaryDirectory() as folder,

@@ -62,8 +62,11 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
 
     def _reader(self, schema: pa.Schema, condition: ds.Expression | None) -> pa.RecordBatchReader:
         with self._keeping_failure():
+            self._interruption.watch()
             in_sql = dict(zip(self.table.source.columns, list(self.schema)[1:], strict=True))
             part = self.part([name for name in schema.names if name != COUNTED], condition, in_sql)
+            if condition is None and schema.names == [COUNTED] and not self.table.outline.may_stop_early:
+                return pa.table([pa.nulls(part.count())], schema=schema).to_reader()
             if condition is None and pa.schema(part) == schema:
                 # These batches reach DuckDB without Python.
                 stream = part.stream(None, self.failures)

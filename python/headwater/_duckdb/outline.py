@@ -68,6 +68,11 @@ class Outline:
         rest = [each for each in self._query["modifiers"] if "orders" not in each]
         return self._used([self._query | {"modifiers": rest}, others]) <= {*columns, *_CLOCKS}
 
+    def filters_without(self, columns: Collection[str]) -> bool:
+        """Returns whether it has conditions, and none of them uses one of these columns."""
+        clauses = [self._query[clause] for clause in ("where_clause", "having", "qualify")]
+        return any(clauses) and self._used(clauses).isdisjoint([*columns, None])
+
     def conditions(self, columns: Collection[str]) -> tuple[list[Any], list[Any]]:
         """Splits the `WHERE` clause into the conditions that use only these columns, and the others."""
         where = self._query["where_clause"]

@@ -157,7 +157,7 @@ class Session:
         outline = Outline(self.connection, text)
         # A topic and its current state share one scan, so they have the same offsets.
         open_topic = cache(partial(self.catalog.open, outline=outline))
-        tables = [Table(view, open_topic, outline.columns) for view in views]
+        tables = [Table(view, open_topic, outline) for view in views]
 
         def attempt() -> duckdb.DuckDBPyRelation | None:
             return self._execute(text, params, {table.view: ScanDataset(table, interruption) for table in tables})
@@ -165,6 +165,10 @@ class Session:
         table = next((table for table in tables if table.view.name.lower() == outline.only_table), None)
         if table is None or self._views.has_macros:
             return attempt()
+        record = table.whole.record
+        if outline.filters_without([record.partition, record.offset, record.timestamp]):
+            # We could skip no record, and DuckDB filters faster itself: on all threads, and without the GIL.
+            self._views.override("disabled_optimizers", "filter_pushdown")
         rows_min = self._choose_shortcut(table, outline, text, params, interruption)
         if table.shortcut is None:
             return attempt()

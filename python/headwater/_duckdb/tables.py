@@ -74,8 +74,8 @@ class Table:
         checked: the fields that each read of a shortcut decodes, so that it fails if their types are too narrow.
     """
 
-    def __init__(self, view: View, open_topic: Callable[[str], Scan], columns: Sequence[str] | None) -> None:
-        self.view, self._open_topic, self._columns = view, open_topic, columns
+    def __init__(self, view: View, open_topic: Callable[[str], Scan], outline: Outline) -> None:
+        self.view, self._open_topic, self.outline = view, open_topic, outline
         self.shortcut: Source | None = None
         self.checked: Sequence[str] = ()
         self._noted: list[str] = []
@@ -99,7 +99,7 @@ class Table:
 
         if self.view.is_state:
             return current_state(self.whole)
-        self.whole.prepare(self._columns)
+        self.whole.prepare(self.outline.columns)
         return self.whole
 
     @property

@@ -55,7 +55,7 @@ class Views:
         # Earlier statements that may have defined a view or a macro on a topic.
         self._definitions = ""
         self._is_first_statement = True
-        self._threads_before: int | None = None
+        self._settings_before: dict[str, Any] = {}
         connection.execute(
             f"""CREATE TEMP MACRO current_state(topic) AS TABLE FROM query_table('"{STATE}' || topic || '"')"""
         )
@@ -75,8 +75,7 @@ class Views:
             call_with({view: placeholder}, self._connection.execute, create)
         if DESCRIBES_VIEW.search(text):
             # These resolve the view while they run, and DuckDB's own threads cannot see Python's variables.
-            [(self._threads_before,)] = self._connection.execute("SELECT current_setting('threads')").fetchall()
-            self._connection.execute("SET threads = 1")
+            self.override("threads", "1")
         self._is_first_statement = False
         if re.match(r"(create|prepare)\b", text, re.I):
             self._definitions += f"{text}\n"
@@ -87,11 +86,17 @@ class Views:
         """Whether a function call may read a topic."""
         return bool(re.search(r"\b(macro|function)\b", self._definitions, re.I))
 
+    def override(self, setting: str, value: str) -> None:
+        """Changes a setting of DuckDB for this statement."""
+        [(self._settings_before[setting],)] = self._connection.execute(
+            f"SELECT current_setting('{setting}')"
+        ).fetchall()
+        self._connection.execute(f"SET {setting} = '{value}'")
+
     def drop(self) -> None:
-        """Undoes `create`, also if it was interrupted."""
-        if self._threads_before:
-            self._connection.execute(f"SET threads = {self._threads_before}")
-            self._threads_before = None
+        """Undoes `create` and `override`, also if they were interrupted."""
+        while self._settings_before:
+            self._connection.execute("SET {} = '{}'".format(*self._settings_before.popitem()))
         while self._created:
             self._connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(self._created.pop().name)}")
 

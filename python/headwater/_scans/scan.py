@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 from headwater._extras import require
 from headwater._headwater import InferredSchema, Plan, pinned
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     import polars
 
     from headwater._headwater import _Definition, _Envelope, _Format, _Isolation, _Registry, _ValueSchema
-
-_Table = TypeVar("_Table")
 
 
 class Scan:
@@ -294,26 +292,6 @@ def recognized_scan(topic: str, cluster: Any, options: Mapping[str, Any]) -> Sca
 
 def source_of(records: Scan) -> Source:
     return records._source
-
-
-def converted(records: Scan, convert: Callable[[Any], _Table]) -> _Table:
-    """Converts a scan with another library, and raises our exceptions instead of that library's."""
-    records._source.prepare(keeps_all=True)
-    stream = _WatchedStream(records._source)
-    try:
-        return convert(stream)
-    except Exception:
-        if not stream.failures:
-            raise
-    raise stream.failures.pop()
-
-
-class _WatchedStream:
-    def __init__(self, source: Source) -> None:
-        self._source, self.failures = source, list[Exception]()
-
-    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        return self._source.stream(requested_schema, self.failures)
 
 
 def check_topic_name(argument: str, given: object, example: str) -> None:

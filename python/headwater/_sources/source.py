@@ -5,14 +5,16 @@ from __future__ import annotations
 import sys
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeVar
 
 from headwater._headwater import Plan
 from headwater._runtime.checkpoints import accept
 from headwater._sources.names import ALL_FIELDS, OPTIONAL_COLUMNS, VALUE_ERRORS, RecordColumns, record_columns
 from headwater._sources.pushdown import ALL, Where
 from headwater._types import Offsets
+
+_Table = TypeVar("_Table")
 
 
 class Source(ABC):
@@ -168,6 +170,26 @@ class TopicSource(Source):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return TopicSource, (self._pinned(),)
+
+
+def converted(source: Source, convert: Callable[[Any], _Table]) -> _Table:
+    """Converts all rows with another library, and raises our exceptions instead of that library's."""
+    source.prepare(keeps_all=True)
+    stream = _WatchedStream(source)
+    try:
+        return convert(stream)
+    except Exception:
+        if not stream.failures:
+            raise
+    raise stream.failures.pop()
+
+
+class _WatchedStream:
+    def __init__(self, source: Source) -> None:
+        self._source, self.failures = source, list[Exception]()
+
+    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
+        return self._source.stream(requested_schema, self.failures)
 
 
 def warn_of_missing_records(plan: Plan) -> None:
