@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from typing import Any
 
 import headwater
 import pytest
@@ -132,6 +133,22 @@ def test_the_number_of_tasks(read: Read, topic: str, events: list[TopicRow]) -> 
     assert by_count.rdd.getNumPartitions() == 8
     assert by_size.rdd.getNumPartitions() == 9
     assert spark_rows(by_count) == spark_rows(by_size) == without_headers(events)
+
+
+def test_few_tasks_share_the_idle_cores(spark: Any, read: Read, topic: str, events: list[TopicRow]) -> None:
+    def threads(_: Any) -> Any:
+        import pyarrow as pa
+        from pyspark_headwater.cores import task_threads
+
+        yield pa.record_batch({"threads": [task_threads(count) for count in (1, 2, 3, None)]})
+
+    assert [row.threads for row in spark.range(1, numPartitions=1).mapInArrow(threads, "threads long").collect()] == [
+        2,
+        1,
+        1,
+        1,
+    ]
+    assert spark_rows(read(subscribe=topic, threads="16")) == without_headers(events)
 
 
 def test_settings_of_kafka_reach_the_client(read: Read, topic: str, events: list[TopicRow]) -> None:

@@ -13,6 +13,7 @@ import pytest
 from pyspark import TaskContext
 from pyspark_headwater import cluster
 from pyspark_headwater.batches import _named
+from pyspark_headwater.cores import executor_cores
 from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions
 from pyspark_headwater.planning import SHARED_TASK_RECORDS, OffsetRange, prorate, ranges, split, tasks
@@ -278,3 +279,18 @@ def test_the_time_zone_of_a_session(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(("text", "ms"), [("250", 250), ("2min", 120_000), ("30 S", 30_000), ("1h30m", 5_400_000)])
 def test_durations(text: str, ms: int) -> None:
     assert ReadOptions.parse(READ | {"maxTriggerDelay": text}, Use.STREAM).max_trigger_delay_ms == ms
+
+
+@pytest.mark.parametrize(
+    ("settings", "cores"),
+    [
+        ({"spark.master": "local"}, 1),
+        ({"spark.master": "local[4,2]", "resource.executor.cores": "1"}, 4),
+        ({"spark.master": "local[*]"}, os.cpu_count()),
+        ({"spark.master": "yarn", "spark.executor.cores": "8"}, 8),
+        ({"spark.master": "yarn", "spark.executor.cores": "8", "resource.executor.cores": "2"}, 2),
+        ({}, 1),
+    ],
+)
+def test_the_cores_of_an_executor(settings: dict[str, str], cores: int) -> None:
+    assert executor_cores(settings.get) == cores
