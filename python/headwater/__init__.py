@@ -84,7 +84,10 @@ from headwater.errors import (
 if _typing.TYPE_CHECKING:
     from headwater._cluster.cluster import Cluster
     from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
+    from headwater._duckdb.live import watch_sql
     from headwater._duckdb.session import sql
+    from headwater._live.view import View
+    from headwater._replay import Replay, replay
     from headwater._scans.scan import Scan, infer_schema, scan
     from headwater._topic import Topic, Topics
     from headwater.copies._backup import Backup, backup, check_backup, describe_backup, restore
@@ -96,6 +99,9 @@ else:
         "_cluster.status": ("ClusterStatus", "NodeStatus", "PartitionStatus"),
         "_scans.scan": ("Scan", "infer_schema", "scan"),
         "_duckdb.session": ("sql",),
+        "_duckdb.live": ("watch_sql",),
+        "_live.view": ("View",),
+        "_replay": ("Replay", "replay"),
         "_topic": ("Topic", "Topics"),
         "copies._backup": ("Backup", "backup", "check_backup", "describe_backup", "restore"),
         "copies._clusters": ("Mirror", "clone", "cloned_broker"),
@@ -170,6 +176,7 @@ __all__ = [
     "RecordMetadata",
     "Records",
     "Redriven",
+    "Replay",
     "Scan",
     "Settings",
     "ShareConsumer",
@@ -181,6 +188,7 @@ __all__ = [
     "TopicPartition",
     "Topics",
     "TransactionError",
+    "View",
     "__version__",
     "backup",
     "check_backup",
@@ -189,7 +197,9 @@ __all__ = [
     "describe_backup",
     "export",
     "infer_schema",
+    "replay",
     "restore",
     "scan",
     "sql",
+    "watch_sql",
 ]

@@ -5,30 +5,62 @@ from __future__ import annotations
 import importlib
 import re
 import shlex
+import sys
+from functools import cache
 from typing import Any
 
+from headwater import _notebook
 from headwater.errors import MissingLibraryError
 
 
 def require(module: str, extra: str) -> Any:
-    """Imports and returns `module`, or raises a `MissingLibraryError` that says how to install its extra."""
+    """Imports and returns `module`.
+
+    Raises:
+        MissingLibraryError: it is missing or too old; the hint has the command that installs its extra.
+    """
+    package = module.partition(".")[0]
     try:
+        _check_version(importlib.import_module(package), extra)
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
         missing = (error.name or module).partition(".")[0]
         raise MissingLibraryError(
             f"this feature needs the package `{missing}`, which is part of the extra `{extra}`",
-            hint=f"pip install {_libraries(extra) or missing}",
+            hint=f"{_pip()} install {shlex.join(_requirements(extra)) or missing}",
         ) from error
 
 
-def _libraries(extra: str) -> str:
-    """Returns the libraries of an extra as arguments for pip, which would look up `headwater[extra]` on PyPI."""
-    # Imported here, because it is slow to import and only needed for an error.
+def _check_version(package: Any, extra: str) -> None:
+    name, version = package.__name__, str(getattr(package, "__version__", ""))
+    for requirement in _requirements(extra):
+        lowest = re.search(r">=([\d.]+)", requirement) if re.match(rf"{name}[<>]", requirement) else None
+        if lowest and _numbers(version) and _numbers(version) < _numbers(lowest[1]):
+            then = ", and restart the kernel" if _notebook.shell() else ""
+            raise MissingLibraryError(
+                f"this feature needs {name} {lowest[1]} or later, but {sys.executable} has {version}",
+                hint=f"run `{_pip()} install --upgrade {shlex.quote(requirement)}`{then}",
+            )
+
+
+def _numbers(version: str) -> list[int]:
+    found = re.match(r"\d+(\.\d+)*", version)
+    return [int(part) for part in found[0].split(".")] if found else []
+
+
+def _pip() -> str:
+    """In a notebook, only `%pip` is sure to install into the environment of the kernel."""
+    return "%pip" if _notebook.shell() else "pip"
+
+
+@cache
+def _requirements(extra: str) -> list[str]:
+    """Returns the libraries of an extra, because pip would look up `headwater[extra]` on PyPI."""
+    # Imported here, because it is slow to import and not needed without extras.
     from importlib import metadata
 
     try:
         lines = metadata.requires("headwater") or []
     except metadata.PackageNotFoundError:
-        return ""
-    return shlex.join(line.partition(";")[0].strip() for line in lines if re.search(f"extra == .{extra}\\b", line))
+        return []
+    return [line.partition(";")[0].strip() for line in lines if re.search(f"extra == .{extra}\\b", line)]

@@ -68,6 +68,7 @@ __all__ = [
     "duration_seconds",
     "error_codes",
     "exchange_paths",
+    "first_rows",
     "forget_inferences",
     "is_backup",
     "manifest_file",
@@ -143,13 +144,16 @@ class Broker:
         StorageError: the directory cannot be used, another process uses it (the message names the process), or a broker
             in this process uses it with other arguments.
         ConfigError: a setting is unknown, unsupported or has an invalid value.
+        MisuseError: `data` is an address.
 
     Can be used as a context manager, which stops the broker at the end. Clients in this process connect without a
     socket.
 
-    If a broker in this process already runs on `data` with the same arguments, the new object shares it, so a notebook
-    cell can run again and existing clients keep working. `stop()` stops it for all objects. The end of a `with` block
-    and garbage collection only stop it if no other `Broker` object shares it.
+    `Broker(listen="localhost:9092")` starts a broker at the address that most tutorials use.
+
+    If a broker in this process already runs on `data` or on that fixed port with the same arguments, the new object
+    shares it, so a notebook cell can run again and existing clients keep working. `stop()` stops it for all objects.
+    The end of a `with` block and garbage collection only stop it if no other `Broker` object shares it.
 
     Raises the soft limit of open files of the process (`ulimit -n`) to the hard limit, as the server does.
     """
@@ -504,13 +508,17 @@ class RecordMetadata:
     """Where a delivered record is stored. `offset` is -1 with `acks=0`; `timestamp` is in milliseconds."""
     def __new__(cls, topic: str, partition: int, offset: int, timestamp: int) -> Self: ...
     @property
-    def topic(self) -> str: ...
+    def topic(self) -> str:
+        """The name of the topic."""
     @property
-    def partition(self) -> int: ...
+    def partition(self) -> int:
+        """The number of the partition."""
     @property
-    def offset(self) -> int: ...
+    def offset(self) -> int:
+        """The position of the record in its partition, counted from 0."""
     @property
-    def timestamp(self) -> int: ...
+    def timestamp(self) -> int:
+        """The time of the record, in milliseconds since the epoch."""
     def __hash__(self) -> int: ...
     def __eq__(self, other: object, /) -> bool: ...
     def _repr_html_(self) -> str: ...
@@ -527,9 +535,11 @@ class Delivery:
     def done(self) -> bool:
         """Whether the record is delivered or has failed."""
     @property
-    def topic(self) -> str: ...
+    def topic(self) -> str:
+        """The name of the topic."""
     @property
-    def partition(self) -> int: ...
+    def partition(self) -> int:
+        """The number of the partition."""
     def __await__(self) -> Generator[Any, None, RecordMetadata]: ...
     def _wait(self) -> Operation: ...
 
@@ -569,11 +579,14 @@ class Record:
     def __hash__(self) -> int: ...
     def __eq__(self, other: object, /) -> bool: ...
     @property
-    def topic(self) -> str: ...
+    def topic(self) -> str:
+        """The name of the topic."""
     @property
-    def partition(self) -> int: ...
+    def partition(self) -> int:
+        """The number of the partition."""
     @property
-    def offset(self) -> int: ...
+    def offset(self) -> int:
+        """The position of the record in its partition, counted from 0."""
     @property
     def timestamp(self) -> int:
         """Milliseconds since the epoch; -1 if the record has none."""
@@ -662,7 +675,8 @@ class Consumer:
         """Returns up to `max_records` records, immediately if some are available.
 
         Otherwise waits up to `timeout` for the first one (None: forever) and then returns an empty list. Warns
-        if there are no records because no broker is reachable or a topic does not exist.
+        if there are no records because no broker is reachable or a topic does not exist, or because a new group has
+        started after them by default.
 
         If a deserializer raises, the records before that one are returned first. The next call raises the exception,
         whose note says how to skip the record.
@@ -1289,8 +1303,10 @@ class InferredSchema:
 class ArrowBatch:
     """Records as Arrow, from `Consumer.poll_arrow`."""
     @property
-    def num_rows(self) -> int: ...
+    def num_rows(self) -> int:
+        """The number of records."""
     def __len__(self) -> int: ...
+    def _repr_html_(self) -> str: ...
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object: ...
     def __arrow_c_array__(self, requested_schema: object | None = None) -> tuple[object, object]: ...
     def __arrow_c_schema__(self) -> object: ...
@@ -1335,7 +1351,7 @@ def is_backup(cluster: ClusterOrFiles) -> bool:
 
 @final
 class Connections:
-    """An address whose plans share their connections, and what the cluster has told about a topic. Internal."""
+    """An address whose plans share their connections, and the metadata of their topics. Internal."""
     def __new__(cls, address: str | Sequence[str]) -> Self: ...
 
 def pinned(cluster: ClusterOrFiles) -> Any:
@@ -1343,6 +1359,9 @@ def pinned(cluster: ClusterOrFiles) -> Any:
 
 def topic_names(cluster: Any, config: Mapping[str, Any] | None, isolation_level: str | None = None) -> list[str]:
     """Returns the names of the topics of a running cluster, without the internal ones. Internal."""
+
+def first_rows(data: _ArrowData, count: int) -> list[tuple[str, list[bytes | str | None]]]:
+    """Returns the first rows by column: bytes as they are, and other values as JSON text. Internal, for notebooks."""
 
 def forget_inferences() -> None:
     """Makes the next inference read all records again. Internal, for benchmarks and tests."""

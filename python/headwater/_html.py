@@ -19,7 +19,7 @@ SHOWN_ROWS = 50
 """Maximum rows of a table; a note below it shows the total."""
 
 _LINE = "1px solid rgba(128,128,128,.35)"
-_TABLE = "border-collapse:collapse;color:inherit;background:transparent;font-size:90%"
+_TABLE = "border-collapse:collapse;color:inherit;background:transparent;font-size:90%;margin-left:0;table-layout:auto"
 _CELL = f"padding:.2em .7em;border:{_LINE};text-align:left;vertical-align:top;color:inherit;background:transparent"
 _NUMBER = _CELL.replace("text-align:left", "text-align:right;font-variant-numeric:tabular-nums")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -29,6 +29,28 @@ class Markup(str):
     """Text that is already HTML. Everything else is escaped."""
 
     __slots__ = ()
+
+
+class Number(str):
+    """The text of a number, which a table aligns to the right."""
+
+    __slots__ = ()
+
+
+def block(html: str) -> str:
+    """Wraps a whole output. Without these classes, Jupyter takes the text between two dollar signs for a formula."""
+    return f'<div class="mathjax_ignore tex2jax_ignore" style="color:inherit;overflow-x:auto">{html}</div>'
+
+
+def problem(text: str) -> str:
+    style = "border-left:3px solid rgb(229,72,77);background:rgba(229,72,77,.12);padding:.2em .6em;white-space:pre-wrap"
+    return f'<div style="{style}">⚠ {escape(text[:1000])}</div>'
+
+
+def shortened(text: str, length: int) -> str:
+    """Returns at most `length` characters of one line."""
+    shown = "".join(map(_visible, text[: length + 1])).replace("\n", " ")
+    return shown if len(shown) <= length else f"{shown[: length - 1]}…"
 
 
 def escape(value: object) -> str:
@@ -63,12 +85,12 @@ def data(value: object) -> str:
         return dim("None")
     if isinstance(value, (bytes, bytearray, memoryview)):
         raw = bytes(value)
-        return _cut(*_text_of(raw), f"{len(raw):,} bytes")
+        return _cut(*text_of(raw), f"{len(raw):,} bytes")
     text = value if isinstance(value, str) else repr(value)
     return _cut(text[: SHOWN_CHARACTERS + 3], True, f"{len(text):,} characters")
 
 
-def _text_of(raw: bytes) -> tuple[str, bool]:
+def text_of(raw: bytes) -> tuple[str, bool]:
     """Returns the start of the bytes as text or hexadecimal, and whether that is all of them."""
     # Enough bytes for the displayed text: a UTF-8 character has at most four.
     head = raw[: 4 * SHOWN_CHARACTERS]
@@ -96,12 +118,14 @@ def _visible(character: str) -> str:
     return character.encode("unicode_escape").decode()
 
 
-def table(title: object, head: Sequence[str], rows: Iterable[Sequence[object]], note: str = "") -> str:
+def table(
+    title: object, head: Sequence[str], rows: Iterable[Sequence[object]], note: str = "", *, wraps: bool = True
+) -> str:
     """Renders a title, a table of at most `SHOWN_ROWS` rows and a note."""
     rows = list(rows)
-    parts = [f'<div style="color:inherit"><div>{escape(title)}</div>']
+    parts = [f"<div>{escape(title)}</div>"]
     if rows:
-        parts.append(f'<table style="{_TABLE}"><thead><tr>')
+        parts.append(f'<table style="{_TABLE}{"" if wraps else ";white-space:nowrap"}"><thead><tr>')
         parts += [f'<th style="{_CELL}">{escape(name)}</th>' for name in head]
         parts.append("</tr></thead><tbody>")
         for row in rows[:SHOWN_ROWS]:
@@ -111,13 +135,13 @@ def table(title: object, head: Sequence[str], rows: Iterable[Sequence[object]], 
         note = f"{len(rows):,} rows, showing the first {SHOWN_ROWS}. {note}".strip()
     if note:
         parts.append(f"<div>{dim(note)}</div>")
-    return "".join([*parts, "</div>"])
+    return block("".join(parts))
 
 
 def _cell(value: object) -> str:
     if isinstance(value, int) and not isinstance(value, bool):
         return f'<td style="{_NUMBER}">{value:,}</td>'
-    return f'<td style="{_CELL}">{escape(value)}</td>'
+    return f'<td style="{_NUMBER if isinstance(value, Number) else _CELL}">{escape(value)}</td>'
 
 
 def heading(kind: str, name: object, rest: str = "") -> Markup:

@@ -11,13 +11,16 @@ import importlib
 import operator
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
+from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, Any
 
 from headwater import _frames, _html
+from headwater._durations import Duration, seconds
 from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import Scan, check_topic_name, recognized_scan, scan, source_of
+from headwater._sources.preview import decoded_fields
 from headwater._sources.source import converted
 from headwater._types import ClusterLike, ClusterOrFiles, PartitionOffsets, Records, Settings, TopicDescription
 from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
@@ -26,6 +29,8 @@ if TYPE_CHECKING:
     import pandas
     import polars
     import pyarrow
+
+    from headwater._live.view import View
 
 _TIMESTAMP = operator.attrgetter("timestamp")
 
@@ -70,7 +75,7 @@ class Topic:
         """
         ranges = {p.partition: (p.start, p.end) for p in self.partitions}
         found = self._read(ranges, _at_least_zero(n))
-        return Records(list(heapq.merge(*found, key=_TIMESTAMP))[:n])
+        return self._records(list(heapq.merge(*found, key=_TIMESTAMP))[:n])
 
     def tail(self, n: int = 10) -> Records:
         """Returns the last `n` committed records, oldest first.
@@ -81,7 +86,36 @@ class Topic:
         last = [self._last(partition, n) for partition in self.partitions]
         # The merge runs backwards. Reverse the partitions too, so that the lower one ends up first on a tie.
         backwards = heapq.merge(*(found[::-1] for found in reversed(last)), key=_TIMESTAMP, reverse=True)
-        return Records(list(backwards)[:n][::-1])
+        return self._records(list(backwards)[:n][::-1])
+
+    def _records(self, found: list[Record]) -> Records:
+        records = Records(found)
+        records._decode = partial(decoded_fields, self.cluster, self._config)
+        return records
+
+    def watch(
+        self, *, partitions: Sequence[int] | None = None, groups: Sequence[str] | None = None, interval: Duration = 0.5
+    ) -> View:
+        """Shows a live picture of the topic below a notebook's cell, while you run other cells.
+
+        Each partition is a row of records with their offsets and keys. Each group has a marker at its committed offset,
+        with its lag and the member that reads the partition. The picture also has the rate, the newest records as
+        columns, and the last rebalances, compactions and deletions. It works on any Kafka cluster, and commits nothing.
+
+        Args:
+            partitions: the partitions to draw; default: the first 8. The totals and the rate cover all.
+            groups: the groups to draw, at most 3; default: the first ones that read the topic.
+            interval: the shortest time between two pictures, in seconds or as text such as "5s".
+
+        Raises:
+            BrokerError: the topic does not exist.
+        """
+        from headwater._live import picture, survey, view
+
+        chosen = [groups] if isinstance(groups, str) else groups
+        cluster, rest = self._running("watch"), seconds("interval", interval, 0.1)
+        asking = survey.Survey(self.name, cluster, self._config, partitions, chosen)
+        return view.View(lambda: picture.draw(asking.look()), rest, asking.close)._start()
 
     def _last(self, partition: PartitionOffsets, n: int) -> list[Record]:
         """Returns the last `n` records of a partition; reads further back while gaps leave too few."""

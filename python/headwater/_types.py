@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date
 from os import PathLike
-from typing import Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from headwater import _html
 from headwater._headwater import Broker, Record, Snapshot
+
+if TYPE_CHECKING:
+    from headwater._rows import Fields
 
 __all__ = [
     "Acl",
@@ -450,35 +453,20 @@ class Feature(NamedTuple):
 
 
 class Records(list["Record"]):
-    """A list of records."""
+    """A list of records. A notebook shows the fields of their values as columns."""
 
-    __slots__ = ()
+    __slots__ = ("_decode",)
+    # Set if the schema registry of the records is known.
+    _decode: Callable[[Sequence[Record]], Fields]
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Records, (list(self),)
 
     def _repr_html_(self) -> str:
-        topics = {record.topic for record in self}
-        has_headers = any(record.headers for record in self[: _html.SHOWN_ROWS])
-        head = [*(["topic"] if len(topics) > 1 else []), "partition", "offset", "timestamp", "key", "value"]
-        head += ["headers"] if has_headers else []
+        from headwater._rows import records_table
 
-        def row(record: Record) -> list[object]:
-            cells: list[object] = [record.topic] if len(topics) > 1 else []
-            cells += [
-                record.partition,
-                record.offset,
-                _html.moment(record.timestamp),
-                _html.data(record.key),
-                _html.data(record.value),
-            ]
-            if has_headers:
-                cells.append(
-                    _html.Markup(
-                        ", ".join(f"{_html.escape(name)}: {_html.data(value)}" for name, value in record.headers)
-                    )
-                )
-            return cells
-
-        shown = [row(record) for record in self[: _html.SHOWN_ROWS]]
-        cut = len(self) > _html.SHOWN_ROWS
-        note = f"showing the first {_html.SHOWN_ROWS}" if cut else ""
+        topics, shown = {record.topic for record in self}, self[: _html.SHOWN_ROWS]
         subtitle = f"of topic {next(iter(topics))}" if len(topics) == 1 else ""
-        return _html.table(_html.heading("", _html.counted(len(self), "record"), subtitle), head, shown, note)
+        title = _html.heading("", _html.counted(len(self), "record"), subtitle)
+        note = f"showing the first {len(shown)}" if len(self) > len(shown) else ""
+        return records_table(title, shown, self._decode(shown) if hasattr(self, "_decode") else None, note)

@@ -7,7 +7,9 @@ All errors derive from `HeadwaterError` and, where one fits, from a builtin exce
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Mapping
+from types import TracebackType
 
 __all__ = [
     "AuthenticationError",
@@ -29,6 +31,8 @@ __all__ = [
     "TimedOutError",
     "TransactionError",
 ]
+
+_HIDDEN_PACKAGES = ("headwater", "IPython", "duckdb", "polars", "pyarrow")
 
 
 class HeadwaterError(Exception):
@@ -70,6 +74,16 @@ class HeadwaterError(Exception):
     def _text(self) -> str:
         return f"{self.message}\nhint: {self.hint}" if self.hint else self.message
 
+    def _render_traceback_(self) -> list[str]:
+        """Makes IPython and Jupyter show only the user's own lines, and the cause only if it was raised in these."""
+        shell = sys.modules["IPython"].get_ipython()
+        shown = self.reworded()
+        if self.__cause__ and _users_frames(self.__cause__.__traceback__):
+            shown.__cause__ = self.__cause__
+        frames = _users_frames(self.__traceback__)
+        lines: list[str] = shell.InteractiveTB.structured_traceback(type(self), shown, frames, tb_offset=0)
+        return lines
+
     def reworded(self, message: str | None = None, *, hint: str | None = None) -> HeadwaterError:
         """Returns a copy with another message or hint. It keeps the class and all other attributes."""
         copy = type(self).__new__(type(self))
@@ -88,6 +102,19 @@ class HeadwaterError(Exception):
                 text = text.replace(f'`{name}="{value}"`', f"`{spell(name, value)}`")
             text = text.replace(f"`{name}`", f"`{spell(name, None)}`")
         return text
+
+
+def _users_frames(traceback: TracebackType | None) -> TracebackType | None:
+    """Returns the frames outside of this package, the standard library, and the libraries that run its queries."""
+    kept = []
+    while traceback is not None:
+        package = str(traceback.tb_frame.f_globals.get("__name__")).partition(".")[0]
+        if package not in _HIDDEN_PACKAGES and package not in sys.stdlib_module_names:
+            kept.append(traceback)
+        traceback = traceback.tb_next
+    for each in reversed(kept):
+        traceback = TracebackType(traceback, each.tb_frame, each.tb_lasti, each.tb_lineno)
+    return traceback
 
 
 class BrokerError(HeadwaterError):
@@ -133,7 +160,7 @@ class QueryError(HeadwaterError):
 
 
 class MissingLibraryError(HeadwaterError, ImportError):
-    """An optional library is not installed; the message says how to install it."""
+    """An optional library is not installed, or is too old; the message says how to install it."""
 
 
 class ClosedError(HeadwaterError, RuntimeError):
@@ -152,10 +179,6 @@ class DataLossError(OffsetError):
     """
 
     kinds: frozenset[str] = frozenset()
-
-    def _render_traceback_(self) -> list[str]:
-        """Replaces the traceback in IPython and Jupyter, because no line of code is at fault."""
-        return [f"{type(self).__name__}: {self}"]
 
 
 class CorruptRecordError(HeadwaterError):

@@ -17,7 +17,7 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-from pyspark.sql.pandas.types import from_arrow_schema, is_variant, to_arrow_schema, to_arrow_type
+from pyspark.sql.pandas.types import from_arrow_schema, to_arrow_schema, to_arrow_type
 from pyspark.sql.types import (
     ArrayType,
     DataType,
@@ -27,11 +27,14 @@ from pyspark.sql.types import (
     StructField,
     StructType,
     UserDefinedType,
-    VariantType,
-    VariantVal,
 )
 
 from pyspark_headwater.errors import OptionError, SourceError
+from pyspark_headwater.spark_version import HAS_VARIANTS
+
+if HAS_VARIANTS:
+    from pyspark.sql.pandas.types import is_variant
+    from pyspark.sql.types import VariantType, VariantVal
 
 #: The metadata of a string field that contains JSON text.
 _JSON = {b"ARROW:extension:name": b"arrow.json"}
@@ -60,7 +63,7 @@ def _supported(column: pa.Field) -> pa.Field:
     """Replaces the types that Spark lacks."""
     kind = column.type
     if _is_json(column):
-        kind = to_arrow_type(VariantType())
+        kind = to_arrow_type(VariantType()) if HAS_VARIANTS else pa.string()
     elif pa.types.is_struct(kind):
         kind = pa.struct(map(_supported, kind))
     elif pa.types.is_map(kind):
@@ -93,7 +96,7 @@ def headwater_field(column: StructField, written_as: str | None = None, around: 
     def inside(name: str, inner: DataType, nullable: bool) -> pa.Field:
         return headwater_field(StructField(name, inner, nullable), written_as, f"{path}.")
 
-    if isinstance(kind, VariantType) and written_as != "avro":
+    if kind.typeName() == "variant" and written_as != "avro":
         return pa.field(column.name, pa.string(), column.nullable, _JSON)
     if isinstance(kind, StructType) and 0 < len(kind) == len(set(kind.names)):
         arrow = pa.struct([inside(field.name, field.dataType, field.nullable) for field in kind])
@@ -141,7 +144,7 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
         return array
     if _is_json(to):
         array = _variants_to_json(array)
-    elif pa.types.is_struct(kind) and is_variant(kind):
+    elif HAS_VARIANTS and pa.types.is_struct(kind) and is_variant(kind):
         variants = (None if text is None else VariantVal.parseJson(text) for text in array.to_pylist())
         array = pa.array([found and {"value": found.value, "metadata": found.metadata} for found in variants], kind)
     elif pa.types.is_struct(kind):

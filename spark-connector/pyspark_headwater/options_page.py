@@ -96,6 +96,8 @@ or `kafka.config.file`.
 - Streams can write with `outputMode("append")` or `"complete"`. Spark does not support `"update"` for Python sinks;
   write such a query with
   `foreachBatch(lambda rows, _: rows.write.format("headwater").mode("append").options(**options).save())`.
+- Spark 4.2 refuses the real-time mode (`trigger(realTime=…)`) for Python sources. Use micro-batches or
+  spark-sql-kafka.
 - In SQL, use a temporary view: `CREATE TEMPORARY VIEW … USING headwater OPTIONS (…)`. Catalog tables are not supported,
   because Spark passes their options to a Python source only when the table is created, not when it is read.
 - Each action reads the current records, as in spark-sql-kafka, but the first action on a DataFrame fixes its tasks. The

@@ -9,9 +9,8 @@ import heapq
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from pyspark.sql.datasource import InputPartition
-
 from pyspark_headwater.offsets import Offsets
+from pyspark_headwater.spark_version import InputPartition
 
 #: Maximum number of records that several partitions of a micro-batch share in one task. The overhead of a task equals
 #: reading many thousands of records, so small partitions should share one. But the rest of the query runs per task

@@ -12,8 +12,6 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from pyspark.sql.datasource import DataSourceReader, InputPartition
-
 from pyspark_headwater.batches import read_task
 from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.errors import OptionError, warn, without_traceback
@@ -23,6 +21,7 @@ from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import OffsetRange, Task, ranges, split
 from pyspark_headwater.schema import Layout
+from pyspark_headwater.spark_version import DataSourceReader, InputPartition
 from pyspark_headwater.subscription import Pattern, TopicPartition
 
 if TYPE_CHECKING:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from pyspark.sql.datasource import DataSource
 from pyspark.sql.types import StructType
 
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions, snapshot_of
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.secrets import check_secrets
+from pyspark_headwater.spark_version import DataSource
 
 if TYPE_CHECKING:
     from pyspark.sql.datasource import (

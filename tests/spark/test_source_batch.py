@@ -10,6 +10,7 @@ import headwater
 import pytest
 from pyspark.errors import AnalysisException
 from pyspark.sql import DataFrame, SparkSession
+from support.spark.loading import check_load
 from support.spark.rows import FIRST_MS, STEP_MS, TopicRow, sort_key, spark_rows, write_events, write_transactions
 
 Read = Callable[..., DataFrame]
@@ -208,3 +209,7 @@ def test_a_time_range_has_exactly_its_records(read: Read, bootstrap: str, topic:
     assert found(startingTimestamp="10", endingTimestamp="20") == [10, 15, 19] * 3
     starts, ends = by_partition(topic, 20, 0, 30), by_partition(topic, 31, 6, 20)
     assert found(startingOffsetsByTimestamp=starts, endingOffsetsByTimestamp=ends) == [30, 20, 5]
+
+
+def test_load_needs_no_data_source(spark: Any) -> None:
+    check_load(spark)

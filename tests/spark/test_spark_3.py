@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import importlib
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -14,9 +15,11 @@ from support.spark.session import JARS, QUICK_JVM
 pytestmark = pytest.mark.slow
 
 
-def test_the_connector_asks_for_spark_4() -> None:
-    with pytest.raises(ImportError, match=r"needs Spark 4\.0 or later, but this is Spark 3\.5"):
-        importlib.import_module("pyspark_headwater")
+def test_a_batch_without_jars(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYSPARK_PYTHON", sys.executable)
+    # The guide's session has JARs, so this one needs another JVM.
+    program = "import sys; sys.path[:0] = sys.argv[1:]; from support.spark.loading import main; main()"
+    subprocess.run([sys.executable, "-c", program, str(Path(__file__).parents[1])], check=True, timeout=280)
 
 
 def test_the_guide(own_server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -29,6 +32,7 @@ def test_the_guide(own_server: Server, tmp_path: Path, monkeypatch: pytest.Monke
     }
     (tmp_path / "spark-defaults.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
     monkeypatch.setenv("SPARK_CONF_DIR", str(tmp_path))
+    monkeypatch.setenv("PYSPARK_PYTHON", sys.executable)
     monkeypatch.chdir(tmp_path)
     try:
         run_page(SPARK_3_PAGE, own_server.bootstrap)

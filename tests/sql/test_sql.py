@@ -231,6 +231,28 @@ def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str
 
 
 @pytest.mark.usefixtures("_large")
+def test_a_field_is_not_taken_for_an_alias_or_a_clock(broker: Any, topic: str) -> None:
+    send(
+        broker, topic, [{"n": n, "current_date": "2020-01-01"} | ({"total": 5} if n == 50 else {}) for n in range(100)]
+    )
+    assert rows(f'SELECT n AS total FROM "{topic}" WHERE total = 5 LIMIT 1', broker) == [(50,)]
+    assert rows(f"""SELECT count(*) FROM "{topic}" WHERE "current_date" < '2021-01-01'""", broker) == [(100,)]
+
+
+def test_ctrl_c_ends_a_query_beside_polars(broker: Any) -> None:
+    program = f"""
+import os, signal, threading, headwater, polars
+headwater.sql("SELECT 1", "{broker.bootstrap_servers}")
+threading.Timer(0.5, signal.pthread_kill, [threading.get_ident(), signal.SIGINT]).start()
+try:
+    headwater.sql("SELECT max(hash(range)) FROM range(1e15::bigint)", "{broker.bootstrap_servers}")
+except KeyboardInterrupt:
+    print("interrupted")
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60) == "interrupted\n"
+
+
+@pytest.mark.usefixtures("_large")
 def test_a_rare_field_is_not_taken_for_one_in_another_case(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"userId": 1}] * 30, {"userID": 2}, *[{"userId": 1}] * 30])
     with pytest.raises(headwater.QueryError, match="userID_2"):

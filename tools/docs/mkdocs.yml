@@ -112,6 +112,7 @@ nav:
   - Get started:
       - Install: start/install.md
       - Student: start/student.md
+      - Teacher: start/teacher.md
       - Python developer: start/python.md
       - Data analyst: start/analyst.md
       - Spark user: start/spark.md
@@ -133,6 +134,7 @@ nav:
           - Connect with TLS and SASL: guides/secured-clusters.md
           - Example programs: guides/examples.md
       - Analyse data:
+          - Watch streams in a notebook: guides/notebooks.md
           - Topics as DataFrames: guides/tables.md
           - SQL and filter pushdown: guides/sql.md
           - Avro, Protobuf and Debezium: guides/formats.md
@@ -162,6 +164,7 @@ nav:
       - Migrate:
           - From Apache Kafka: guides/move-from-kafka.md
           - From kafka-python: guides/kafka-python.md
+          - From confluent-kafka: guides/confluent-kafka.md
           - Clone topics: guides/clone.md
           - Back to Kafka with MirrorMaker 2: guides/mirror-maker.md
   - Reference:
@@ -176,6 +179,7 @@ nav:
           - asyncio: reference/python/asyncio.md
           - pytest: reference/python/testing.md
           - Topics and Arrow: reference/python/arrow.md
+          - Live views: reference/python/views.md
           - Exports: reference/python/lake.md
           - Clones and mirrors: reference/python/copies.md
           - Backups: reference/python/backups.md

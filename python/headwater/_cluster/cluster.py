@@ -7,6 +7,7 @@ import sys
 import threading
 import time
 import weakref
+from collections import deque
 from collections.abc import Mapping
 from os import PathLike
 from pathlib import Path
@@ -15,15 +16,19 @@ from typing import TYPE_CHECKING, Any
 
 from headwater import _html
 from headwater._cluster.nodes import Nodes
-from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, read_status
+from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, changes, read_status
 from headwater._console import ConsoleLink
 from headwater._durations import Duration, milliseconds, real_clock, seconds
+from headwater._live.view import Picture, View
+from headwater._mistakes import check_directory
 from headwater._secure import client_settings
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
 
 if TYPE_CHECKING:
     # In the standard library from Python 3.11 on; the wheel does not depend on the package.
     from typing import Self
+
+EVENTS_MAX = 6
 
 _by_directory: weakref.WeakValueDictionary[Path, Nodes] = weakref.WeakValueDictionary()
 _opening = threading.Lock()
@@ -68,6 +73,7 @@ class Cluster:
     ) -> None:
         if not isinstance(nodes, int) or nodes < 1:
             raise MisuseError(f"nodes expects a number ≥ 1, got {nodes!r}")
+        check_directory("Cluster", data)
         with _opening:
             self._nodes = _open(nodes, None if data is None else Path(data).resolve(), dict(config or {}), secure)
             self._nodes.users.add(self)
@@ -125,6 +131,33 @@ class Cluster:
             BrokerError: one of `topics` does not exist.
         """
         return read_status(self.nodes, self._nodes.order, topics, self.client_settings(), with_offsets=True)
+
+    def watch(self, *topics: str, interval: Duration = 0.5) -> View:
+        """Shows `status` below a notebook's cell and keeps it up to date, so that you can see a failover.
+
+        The last changes of nodes, leaders and in-sync replicas are listed with their times.
+
+        Args:
+            topics: the topics to include; by default all but the internal ones.
+            interval: the shortest time between two pictures, in seconds or as text such as "5s".
+
+        Raises:
+            BrokerError: one of `topics` does not exist.
+        """
+        events, last = deque[str](maxlen=EVENTS_MAX), list[ClusterStatus]()
+
+        def draw() -> Picture:
+            # Unlike `status`, this raises once the cluster is stopped.
+            _ = self.bootstrap_servers
+            status = self.status(*topics)
+            events.extend(
+                f"{time.strftime('%H:%M:%S')} {event}" for before in last for event in changes(before, status)
+            )
+            last[:] = [status]
+            lines = "".join(f"<div>{_html.dim(event)}</div>" for event in events)
+            return Picture(status._repr_html_() + lines, "\n".join([repr(status), *events]))
+
+        return View(draw, seconds("interval", interval, 0.1), rest_factor=1)._start()
 
     def leader(self, topic: str, partition: int = 0, *, timeout: Duration = 60) -> int:
         """Returns the id of a partition's leader. After a failure, waits until a running node leads it.

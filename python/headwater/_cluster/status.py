@@ -113,6 +113,27 @@ class ClusterStatus(NamedTuple):
         return _picture(self)
 
 
+def changes(before: ClusterStatus, after: ClusterStatus) -> list[str]:
+    """Describes what has happened to the nodes, the leaders and the in-sync replicas."""
+    events = [
+        f"node {new.id} is {new.state}"
+        for old, new in zip(before.nodes, after.nodes, strict=True)
+        if old.state != new.state
+    ]
+    earlier = {(each.topic, each.partition): each for each in before.partitions}
+    # Partitions with the same change share a line.
+    changed: dict[str, list[str]] = {}
+    for new in after.partitions:
+        old, name = earlier.get((new.topic, new.partition), new), f"{new.topic}-{new.partition}"
+        if new.leader != old.leader:
+            changed.setdefault("no node leads" if new.leader is None else f"node {new.leader} now leads", []).append(
+                name
+            )
+        for node in sorted({*old.isr} ^ {*new.isr}):
+            changed.setdefault(f"node {node} {'joins' if node in new.isr else 'leaves'} the ISR of", []).append(name)
+    return events + [f"{what} {_html.shortened(', '.join(names), 80)}" for what, names in changed.items()]
+
+
 def _known(offset: int | None) -> str:
     return "?" if offset is None else str(offset)
 

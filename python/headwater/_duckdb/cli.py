@@ -14,8 +14,8 @@ from typing import Any
 
 from headwater._command import cluster_to_read, with_flags
 from headwater._duckdb.session import RESULT, Session, split_script, statements
+from headwater._notebook import note
 from headwater._sources.names import DECODED, RAW
-from headwater._sources.notes import note
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
@@ -120,6 +120,8 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
     # A file gets its name when it is complete. Others, such as /dev/null, must not be replaced.
     path = Path(to).resolve() if to else None
     is_file = path is not None and (path.is_file() or not path.exists())
+    if path and not path.parent.is_dir():
+        raise StorageError(f"cannot write the result: there is no directory {path.parent}")
     with tempfile.TemporaryDirectory(prefix=".headwater-sql-", dir=path.parent if path and is_file else None) as folder:
         written = Path(folder, "rows")
         try:

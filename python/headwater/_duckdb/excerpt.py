@@ -7,10 +7,10 @@ fields that those lack. If the query then reads a record that would have changed
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 
+from headwater._duckdb.outline import Outline
 from headwater._headwater import Plan, TableColumns
-from headwater._sources.notes import note
+from headwater._notebook import note
 from headwater._sources.source import Source, TopicSource
 
 # Inference reads all of a topic up to about this size.
@@ -34,9 +34,7 @@ def record_bytes_if_large(whole: Source) -> int | None:
     return size if size * _offsets(plan) > SMALL_TOPIC_BYTES else None
 
 
-def excerpt(
-    whole: Source, record_bytes: int, selected: Plan | None, columns: Sequence[str] | None, statement: str
-) -> Source | None:
+def excerpt(whole: Source, record_bytes: int, selected: Plan | None, outline: Outline, statement: str) -> Source | None:
     """Returns the topic with the fields of its ends and of the `selected` records; None if these are not enough."""
     plan = whole.plan
     if selected and (selected.times, _offsets(selected)) == (plan.times, _offsets(plan)):
@@ -46,15 +44,17 @@ def excerpt(
     firsts = {at: (first, min(first + count, end)) for at, (first, end) in longest}
     lasts = {at: (max(firsts[at][1], end - count), end) for at, (_, end) in longest}
     parts = [plan.select([]).narrow(ranges) for ranges in (firsts, lasts)]
-    source = TopicSource(plan.inferred_from([*parts, selected] if selected else parts, columns).narrow(plan.ranges))
+    source = TopicSource(
+        plan.inferred_from([*parts, selected] if selected else parts, outline.columns).narrow(plan.ranges)
+    )
     inference, schema = source.plan.inference, source.plan.value_schema
     assert inference is not None
     types = TableColumns(schema).types().values()
     # Other records can show that a map of plain JSON is a struct. And only `whole` reports bad records.
     if not types or ("map" in types and not inference.record_types) or inference.bad_records:
         return None
-    if missing := _misunderstood(statement, source):
-        note(f"inferring the fields from all records, because the selected ones have no `{min(missing)}`")
+    if missing := _misunderstood(statement, source) | outline.unknown_names(source.columns):
+        note(f"inferring the fields from all records, because the excerpt does not tell what `{min(missing)}` means")
         return None
     note(f"value schema of {plan.topic}, from an excerpt: {schema}")
     return source

@@ -10,6 +10,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
+from contextvars import copy_context
 from typing import TYPE_CHECKING, TypeVar
 
 from headwater._headwater import set_stop_check
@@ -36,8 +37,12 @@ class Interruption:
     def run(self, work: Callable[[], T], connection: duckdb.DuckDBPyConnection) -> T:
         """Returns the result of `work`. The exception of a signal handler is raised once `work` has ended."""
         outcome: Future[T] = Future()
+        arguments = self._complete, outcome, work
         try:
-            threading.Thread(target=self._complete, args=(outcome, work), name="headwater-sql", daemon=True).start()
+            threading.Thread(target=copy_context().run, args=arguments, name="headwater-sql", daemon=True).start()
+            # Polars installs a signal handler that restarts system calls, so a wait without a timeout would not end.
+            while not wait([outcome], _INTERRUPT_SECONDS).done:
+                pass
             return outcome.result()
         finally:
             # Repeated, because interrupting DuckDB between two of its calls has no effect.
@@ -46,7 +51,7 @@ class Interruption:
                 connection.interrupt()
                 wait([outcome], _INTERRUPT_SECONDS)
             # The traceback of an error refers to this frame, and the cycle would keep the connection alive.
-            del outcome
+            del outcome, arguments
 
     def _complete(self, outcome: Future[T], work: Callable[[], T]) -> None:
         if outcome.set_running_or_notify_cancel():

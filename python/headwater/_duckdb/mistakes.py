@@ -17,7 +17,7 @@ _HINTS = {
         "in a decoded topic, the columns of the record begin with `__`, as in `__key` and `__offset`"
     ),
     r"Referenced column .* not found": "`DESCRIBE name` lists the columns of a topic; write text in single quotes",
-    r"types '(date_|time_bucket)[^']*VARCHAR": (
+    r"types '(date_|time_bucket|year|month|day|hour|strftime)[^']*VARCHAR": (
         "a field is text unless all its values are ISO 8601 times; convert it with `try_cast` or `strptime`"
     ),
 }

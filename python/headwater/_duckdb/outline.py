@@ -66,9 +66,18 @@ class Outline:
         keys = [order["expression"] for each in self._query["modifiers"] for order in each.get("orders", ())]
         others = [key for key in keys if key["class"] != "COLUMN_REF" or not self._used(key) <= aliases]
         rest = [each for each in self._query["modifiers"] if "orders" not in each]
-        return self._used([self._query | {"modifiers": rest}, others]) <= {*columns, *_CLOCKS}
+        return self._used([self._query | {"modifiers": rest}, others]) <= {*columns}
 
-    def filters_without(self, columns: Collection[str]) -> bool:
+    def unknown_names(self, columns: Collection[str]) -> set[str]:
+        """Returns the names in its results and conditions that mean something else if there is such a column."""
+        used, known = (
+            self._used([self._query["select_list"], self._query["where_clause"]]),
+            set(map(str.lower, columns)),
+        )
+        # A clock was taken for metadata, which is wrong if a field has its name.
+        return {name for name in used if name and (name in known) == (name in _CLOCKS)}
+
+    def filters_on_none_of(self, columns: Collection[str]) -> bool:
         """Returns whether it has conditions, and none of them uses one of these columns."""
         clauses = [self._query[clause] for clause in ("where_clause", "having", "qualify")]
         return any(clauses) and self._used(clauses).isdisjoint([*columns, None])
@@ -82,7 +91,10 @@ class Outline:
 
     @property
     def listing_limit(self) -> int | None:
-        """The constant `LIMIT` of a query that lists columns, without computing, sorting or grouping anything."""
+        """The constant `LIMIT` of a query that lists columns, without computing, sorting or grouping anything.
+
+        It does not include the `OFFSET`.
+        """
         query = self._query
         computes = any(part["class"] not in ("STAR", "COLUMN_REF") for part in _expressions(query["select_list"]))
         groups = query["group_expressions"] or query["aggregate_handling"] != "STANDARD_HANDLING"

@@ -25,8 +25,8 @@ from headwater._duckdb.tables import Catalog, Table
 from headwater._duckdb.views import STATE, View, Views, call_with, quoted
 from headwater._extras import require
 from headwater._headwater import Plan
+from headwater._notebook import note
 from headwater._scans.scan import Scan
-from headwater._sources.notes import note
 from headwater._topic import Topic
 from headwater._types import ClusterOrFiles
 from headwater.errors import CorruptRecordError, MisuseError, QueryError
@@ -142,7 +142,7 @@ class Session:
         try:
             return interruption.run(lambda: self._run(text, params, topics, interruption), self.connection)
         except self.engine.Error as error:
-            raise explained(str(error).replace(STATE, ""), text, topics) from error
+            raise explained(str(error).replace(STATE, ""), text, topics) from error.with_traceback(None)
         finally:
             # Not a part of `_run`: if this were interrupted, a view would stay and hide its topic.
             self._views.drop()
@@ -166,7 +166,7 @@ class Session:
         if table is None or self._views.has_macros:
             return attempt()
         record = table.whole.record
-        if outline.filters_without([record.partition, record.offset, record.timestamp]):
+        if outline.filters_on_none_of([record.partition, record.offset, record.timestamp]):
             # We could skip no record, and DuckDB filters faster itself: on all threads, and without the GIL.
             self._views.override("disabled_optimizers", "filter_pushdown")
         rows_min = self._choose_shortcut(table, outline, text, params, interruption)
@@ -175,10 +175,12 @@ class Session:
         try:
             if (result := attempt()) is None or not rows_min or len(result) >= rows_min:
                 return result
-            reason = "because the answer may depend on unread ones"
+            reason = "because fewer rows than the limit have matched"
         except (self.engine.InterruptException, self.engine.OutOfMemoryException):
             raise
-        except (self.engine.Error, CorruptRecordError) as error:
+        except CorruptRecordError:
+            reason = "because a record does not fit the types of the excerpt"
+        except self.engine.Error as error:
             reason = f"after this: {str(error).splitlines()[0]}"
         note(f"inferring the fields from all records, {reason}")
         table.shortcut, table.checked = None, ()
@@ -197,7 +199,7 @@ class Session:
             selected = self._probe(table, *outline.selecting(on_metadata, params), stop) if on_metadata else None
             if selected and limit is not None:
                 selected = selected.narrow({at: (first, first + limit) for at, (first, _) in selected.ranges.items()})
-            source = excerpt(table.whole, record_bytes, selected, outline.columns, text)
+            source = excerpt(table.whole, record_bytes, selected, outline, text)
         table.shortcut = source
         if source is None or limit is None:
             return 0

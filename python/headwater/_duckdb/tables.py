@@ -12,9 +12,9 @@ from typing import Any
 from headwater._duckdb.outline import Outline
 from headwater._duckdb.views import View
 from headwater._headwater import Snapshot, TableColumns, is_backup, pinned, topic_names
+from headwater._notebook import note
 from headwater._scans.scan import Scan, recognized_scan, source_of
 from headwater._sources.names import DECODED, renamings
-from headwater._sources.notes import note
 from headwater._sources.source import Source, TopicSource
 from headwater._topic import Topic
 from headwater.errors import MisuseError

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
-from headwater import _html
+from headwater import _html, _notebook
 from headwater.errors import MisuseError
 
 
@@ -61,10 +61,7 @@ class Display(Generic[R]):
 
 def notebook_bar(label: str) -> NotebookBar | None:
     """Returns a progress bar if this code runs in a notebook (IPython with a kernel), otherwise None."""
-    # Do not import IPython: if it is not loaded, this is not a notebook.
-    ipython = sys.modules.get("IPython")
-    shell = ipython.get_ipython() if ipython is not None else None
-    return NotebookBar(label) if getattr(shell, "kernel", None) is not None else None
+    return NotebookBar(label) if _notebook.shell() else None
 
 
 class NotebookBar:

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Literal
 
+from headwater import _html, _notebook, _rows
 from headwater._extras import require
 from headwater._headwater import InferredSchema, Plan, pinned
 from headwater._sources.formats import recognize, recognized
 from headwater._sources.source import Source, TopicSource
 from headwater._types import ClusterOrFiles, Offsets, Position
-from headwater.errors import MisuseError
+from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:
     import polars
 
     from headwater._headwater import _Definition, _Envelope, _Format, _Isolation, _Registry, _ValueSchema
+
+# The first rows of a scan are shown with the fields of this many records.
+PREVIEW_RECORDS = 10
 
 
 class Scan:
@@ -29,8 +34,8 @@ class Scan:
     The pickle contains `config` and `schema_registry`, including any passwords.
     """
 
-    def __init__(self, source: Source, label: str) -> None:
-        self._source, self._label = source, label
+    def __init__(self, source: Source, label: str, preview: Callable[[], Source] | None = None) -> None:
+        self._source, self._label, self._preview = source, label, preview
 
     def split(self) -> list[Scan]:
         """Returns a scan for each partition, for example for a process pool. All have the schema of this one.
@@ -98,6 +103,21 @@ class Scan:
 
     def __repr__(self) -> str:
         return f"Scan({self._label})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Scan, (self._source, self._label)
+
+    def _repr_html_(self) -> str | None:
+        """Shows the first rows of a second scan, so that looking at this one neither pins it nor reads all records."""
+        if self._preview is None:
+            return None
+        title = _html.heading("Scan of", self._source.plan.topic)
+        try:
+            with _notebook.quiet():
+                columns = _rows.columns_of(self._preview(), _rows.SHOWN_ROWS)
+        except (HeadwaterError, ValueError) as error:
+            return _html.table(title, [], [], str(error))
+        return _rows.arrow_table(title, columns, "the first rows")
 
 
 def scan(
@@ -167,8 +187,8 @@ def scan(
             Kafka's serializers, such as `LongSerializer`, as one field.
         value_schema: the fields: a DDL string such as `"carrier string, delay long"`, a mapping of names to types
             (Arrow or Spark SQL names), or anything with `__arrow_c_schema__`, such as a `pyarrow.Schema`. None infers
-            the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints it to
-            stderr. `"price decimal(10, 2), ..."` or `{"price": …, ...: ...}` fixes these fields, and infers the others.
+            the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints
+            it. `"price decimal(10, 2), ..."` or `{"price": …, ...: ...}` fixes these fields, and infers the others.
             Missing fields are null; fields that are not in a schema of your own are ignored. A field
             that looks misspelled gets a `RuntimeWarning`. With a registry, the fields are those of all versions of the
             subject, and renames and Avro's defaults apply.
@@ -221,7 +241,12 @@ def scan(
     options = {name: value for name, value in locals().items() if name not in ("topic", "cluster")}
     check_topic_name("topic", topic, 'scan("flights", broker)')
     cluster = pinned(cluster)
-    return Scan(_open(topic, cluster, **options), f'"{topic}", {cluster!r}')
+    source = _open(topic, cluster, **options)
+    preview = None
+    if isinstance(source, TopicSource):
+        few = {"batch_size": _rows.SHOWN_ROWS, "sample": None if source.plan.has_columns else sample or PREVIEW_RECORDS}
+        preview = partial(_open, topic, cluster, **options | source.plan.options | few)
+    return Scan(source, f'"{topic}", {cluster!r}', preview)
 
 
 def infer_schema(

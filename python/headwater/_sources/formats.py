@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from headwater._headwater import Plan, Recognition
-from headwater._sources.notes import note
+from headwater._notebook import note
 from headwater.errors import MisuseError
 
 # How many records are searched for a value if those at the ends have none.

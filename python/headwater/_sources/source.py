@@ -8,6 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
+from headwater import _notebook
 from headwater._headwater import Plan
 from headwater._runtime.checkpoints import accept
 from headwater._sources.names import ALL_FIELDS, OPTIONAL_COLUMNS, VALUE_ERRORS, RecordColumns, record_columns
@@ -78,6 +79,9 @@ class Source(ABC):
     @abstractmethod
     def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
         """Returns an Arrow C stream. It only passes on the text of an error, so `failures` gets the exception."""
+
+    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
+        return self.stream(requested_schema, [])
 
     @abstractmethod
     def count(self) -> int:
@@ -194,6 +198,8 @@ class _WatchedStream:
 
 def warn_of_missing_records(plan: Plan) -> None:
     """Warns of the losses that a plan has accepted, and if it ends early."""
+    if _notebook.is_quiet():
+        return
     accept(plan.losses, "warn")
     for shortfall in plan.shortfalls:
         warnings.warn(shortfall, RuntimeWarning, stacklevel=1)

@@ -40,6 +40,16 @@ def immediate(
     return functools.wraps(native)(instead or method)
 
 
+def documented_by(native: type) -> Callable[[T], T]:
+    """Gives the function of a property the docstring of the native one."""
+
+    def document(function: Any) -> Any:
+        function.__doc__ = getattr(native, function.__name__).__doc__
+        return function
+
+    return document
+
+
 def serializers(**given: object) -> dict[str, Any]:
     """Returns the serializers that are set. They must be plain functions, because nothing awaits their results."""
     for name, function in given.items():

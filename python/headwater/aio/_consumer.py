@@ -16,7 +16,7 @@ from headwater._durations import Duration, seconds
 from headwater._headwater import Consumer as Native
 from headwater._headwater import Record
 from headwater._types import ClusterLike, GroupMembership, GroupMetadata, TopicPartition
-from headwater.aio._client import Client, awaited, immediate, serializers
+from headwater.aio._client import Client, awaited, documented_by, immediate, serializers
 from headwater.aio._loop import run
 from headwater.errors import MisuseError
 
@@ -126,14 +126,17 @@ class Consumer(Client):
     high_watermark = immediate(Native.high_watermark)
 
     @property
+    @documented_by(Native)
     def member_id(self) -> str | None:
         return cast(Native, self._native).member_id
 
     @property
+    @documented_by(Native)
     def membership(self) -> GroupMembership | None:
         return cast(Native, self._native).membership
 
     @property
+    @documented_by(Native)
     def group_metadata(self) -> GroupMetadata:
         return cast(Native, self._native).group_metadata
 

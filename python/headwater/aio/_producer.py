@@ -12,7 +12,7 @@ from headwater._durations import Duration
 from headwater._headwater import Delivery, RecordMetadata
 from headwater._headwater import Producer as Native
 from headwater._types import ClusterLike, GroupMetadata, OffsetAndMetadata
-from headwater.aio._client import Client, awaited, can_wait, immediate, serializers
+from headwater.aio._client import Client, awaited, can_wait, documented_by, immediate, serializers
 from headwater.aio._consumer import Consumer
 from headwater.aio._loop import run
 from headwater.errors import HeadwaterError, MisuseError
@@ -108,6 +108,7 @@ class Producer(Client):
         await run(self._native.send_offsets_to_transaction(offsets, group, timeout))
 
     @property
+    @documented_by(Native)
     def buffered_bytes(self) -> int:
         return int(self._native.buffered_bytes)
 

@@ -9,7 +9,7 @@ from headwater._headwater import Record
 from headwater._headwater import ShareConsumer as Native
 from headwater._share import Loop
 from headwater._types import ClusterLike
-from headwater.aio._client import Client, awaited, immediate, serializers
+from headwater.aio._client import Client, awaited, documented_by, immediate, serializers
 from headwater.aio._loop import run
 
 if TYPE_CHECKING:
@@ -51,6 +51,7 @@ class ShareConsumer(Client):
     subscription = immediate(Native.subscription)
 
     @property
+    @documented_by(Native)
     def member_id(self) -> str:
         return cast(Native, self._native).member_id
 

@@ -50,6 +50,7 @@ pub use scans::peek::{Peek, first_record_type};
 pub use scans::plan::ScanPlan;
 pub use scans::scan::Scan;
 pub use send::import::{ImportedStream, import_array};
+pub use send::json::json_texts;
 pub use sources::error::{FilePosition, PartitionError, SourceError};
 pub use sources::topic_state::Needs;
 pub use tables::BadRows;

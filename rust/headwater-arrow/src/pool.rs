@@ -68,14 +68,14 @@ impl Pool {
 }
 
 /// One user of a pool. Its first task starts the threads, and they keep running until it is dropped.
-pub(crate) struct Workers {
+pub(crate) struct PoolHandle {
     pub(crate) pool: Pool,
     threads: std::cell::OnceCell<Option<Arc<ThreadPool>>>,
 }
 
-impl Workers {
-    pub(crate) fn new(pool: &Pool) -> Workers {
-        Workers { pool: pool.clone(), threads: std::cell::OnceCell::new() }
+impl PoolHandle {
+    pub(crate) fn new(pool: &Pool) -> PoolHandle {
+        PoolHandle { pool: pool.clone(), threads: std::cell::OnceCell::new() }
     }
 
     /// Returns whether other threads can take tasks.
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn clones_share_threads_that_end_with_their_last_user() {
         let pool = Pool::new(2);
-        let users = [Workers::new(&pool), Workers::new(&pool.clone())];
+        let users = [PoolHandle::new(&pool), PoolHandle::new(&pool.clone())];
         for workers in &users {
             let name = workers.spawn(|| std::thread::current().name().map(str::to_owned));
             assert_eq!(name.wait(&Uninterrupted), Ok(Some("headwater-pool".to_owned())));
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn a_wait_can_be_interrupted_and_a_panic_reaches_the_caller() {
         let (workers, flag, (_sender, never)) =
-            (Workers::new(&Pool::new(2)), CancelFlag::new(), sync_channel::<()>(0));
+            (PoolHandle::new(&Pool::new(2)), CancelFlag::new(), sync_channel::<()>(0));
         flag.cancel();
         assert_eq!(workers.spawn(move || never.recv().is_ok()).wait(&flag), Err(Interruption::Cancelled));
         let failing = workers.spawn(|| panic!("on purpose"));

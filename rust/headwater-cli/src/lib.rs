@@ -13,6 +13,7 @@
 //!
 //! Deliberately absent: the actual work. Commands call the client, the broker, the log and the exporter.
 
+mod address_file;
 mod arguments;
 mod client_flags;
 mod commands;
@@ -43,6 +44,8 @@ pub use logging::log_to_stderr;
 pub use options::parse_rate;
 pub use python::{Outcome, PythonCommand};
 pub use secrets::Secrets;
+
+pub use crate::address_file::{address_of, write_address};
 
 /// Runs the command with `arguments` (without the program's name) and returns its exit code: 0 success, 1 failure,
 /// 2 invalid usage, 130 interrupted by Ctrl-C or SIGTERM. `start` returns 0 after a signal and a clean shutdown, and

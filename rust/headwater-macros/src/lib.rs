@@ -1,7 +1,9 @@
-//! The attribute [`macro@boxed`], which shortens builds.
+//! The attributes [`macro@boxed`], which shortens builds, and [`macro@from_stub`], which documents Python classes.
 //!
 //! `async-recursion` and `async-trait` also box futures, but they add `where` clauses for lifetimes. rustc then proves
 //! again for every function that all types in it are `Send`, which makes its checks of the client take 50 % longer.
+
+mod stub;
 
 use proc_macro::TokenStream;
 use quote::quote;
@@ -11,6 +13,23 @@ use syn::{
     Ident, ItemFn, Lifetime, PatIdent, Receiver, ReceiverKind, ReturnType, TypeReference, parse_macro_input,
     parse_quote,
 };
+
+/// Gives a `#[pyclass]`, or its `#[pymethods]`, the docstrings and signatures that the Python stub has for them.
+///
+/// So editors, the reference and `help()` have one source. Put it before the attribute of PyO3.
+#[proc_macro_attribute]
+pub fn from_stub(options: TokenStream, item: TokenStream) -> TokenStream {
+    parse_macro_input!(options as Nothing);
+    let mut item = parse_macro_input!(item);
+    let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
+    let path = format!("{folder}/../../python/headwater/_headwater.pyi");
+    let stub = std::fs::read_to_string(&path).unwrap_or_default();
+    match stub::document(&stub, &mut item) {
+        // The constant makes cargo compile the crate again if the stub changes.
+        Ok(()) => quote!(#item const _: &[u8] = include_bytes!(#path);).into(),
+        Err(error) => error.into_compile_error().into(),
+    }
+}
 
 /// Makes an `async fn` return a boxed future, so that it is compiled once, in its own crate.
 ///

@@ -18,7 +18,7 @@ use std::future::poll_fn;
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -33,6 +33,7 @@ use pyo3::pyclass::boolean_struct::True;
 use pyo3::{IntoPyObjectExt, PyClass};
 
 use crate::errors::IntoPyErr;
+use crate::outage::{EXPLAIN_AFTER, Outage};
 use crate::runtime::{OwnerProcess, runtime};
 use crate::wait::block_on;
 
@@ -93,14 +94,20 @@ fn coarse_time() -> Duration {
 }
 
 /// How the methods of one client wait. Blocking by default.
-#[derive(Default)]
 pub(crate) struct Style {
     is_asyncio: AtomicBool,
+    outage: Arc<Outage>,
+}
+
+impl Clone for Style {
+    fn clone(&self) -> Self {
+        Self { is_asyncio: self.is_asyncio().into(), outage: Arc::clone(&self.outage) }
+    }
 }
 
 impl Style {
-    pub(crate) fn new(is_asyncio: bool) -> Self {
-        Self { is_asyncio: is_asyncio.into() }
+    pub(crate) fn new(client: &headwater_client::Client) -> Self {
+        Self { is_asyncio: false.into(), outage: Arc::new(Outage::new(client)) }
     }
 
     pub(crate) fn use_asyncio(&self) {
@@ -118,15 +125,35 @@ impl Style {
         Operation { future: Some(future), waker: None, owner: OwnerProcess::current() }.into_py_any(py)
     }
 
-    /// Waits for `future`, which must not use Python. Ctrl-C or a cancellation drops it.
+    /// Waits for `future`, which must not use Python, and explains a long wait. Ctrl-C or a cancellation drops it.
     pub(crate) async fn wait<T: Send, E: Send + IntoPyErr>(
         &self,
         py: Python<'_>,
         future: impl Future<Output = Result<T, E>> + Send,
     ) -> PyResult<T> {
         let mut result = None;
-        self.drive(py, Box::pin(async { result = Some(future.await) })).await?;
+        self.drive(py, Box::pin(async { result = Some(future.await) }), Some(&self.outage)).await?;
         result.expect("the future has completed").map_err(|error| error.into_py_err(py))
+    }
+
+    /// Like [`Style::wait`], for a poll, which explains itself why there are no records.
+    pub(crate) async fn wait_for_records<T: Send, E: Send + IntoPyErr>(
+        &self,
+        py: Python<'_>,
+        future: impl Future<Output = Result<T, E>> + Send,
+    ) -> PyResult<T> {
+        let mut result = None;
+        self.drive(py, Box::pin(async { result = Some(future.await) }), None).await?;
+        result.expect("the future has completed").map_err(|error| error.into_py_err(py))
+    }
+
+    /// Like [`Style::wait`], outside of [`call`]. The style must be the blocking one.
+    pub(crate) fn block<T: Send, E: Send + IntoPyErr>(
+        &self,
+        py: Python<'_>,
+        future: impl Future<Output = Result<T, E>> + Send,
+    ) -> PyResult<T> {
+        run_blocking(self.wait(py, future))
     }
 
     /// Not generic, so that the code for waiting is compiled once.
@@ -134,9 +161,30 @@ impl Style {
         &self,
         py: Python<'_>,
         mut future: Pin<Box<dyn Future<Output = ()> + Send + '_>>,
+        outage: Option<&Outage>,
+    ) -> PyResult<()> {
+        loop {
+            let mut is_done = false;
+            self.run(
+                py,
+                pin!(async { is_done = tokio::time::timeout(EXPLAIN_AFTER, &mut future).await.is_ok() }),
+            )
+            .await?;
+            match outage {
+                _ if is_done => return Ok(()),
+                Some(outage) => outage.explain(py)?,
+                None => {}
+            }
+        }
+    }
+
+    async fn run(
+        &self,
+        py: Python<'_>,
+        mut future: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
     ) -> PyResult<()> {
         if !self.is_asyncio() {
-            return block_on(py, future.as_mut());
+            return block_on(py, future);
         }
         let runtime = runtime()?;
         poll_fn(|context| {

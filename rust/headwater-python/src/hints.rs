@@ -3,7 +3,7 @@
 //! The client crate is independent of Python; its own messages only name Kafka's settings.
 
 use headwater_client::ClientError;
-use headwater_env::descriptors;
+use headwater_env::{LockError, descriptors};
 use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
@@ -15,6 +15,15 @@ pub(crate) fn did_you_mean(py: Python<'_>, name: &str, known: &[String]) -> PyRe
     let similar = py.import("difflib")?.call_method1("get_close_matches", (name, known, 1))?;
     let similar: Vec<String> = similar.extract()?;
     Ok(similar.first().map(|suggestion| format!(" (did you mean {suggestion:?}?)")).unwrap_or_default())
+}
+
+/// Returns how to use the broker of another process that has locked a directory, if it has an address.
+pub(crate) fn connect_to_holder(error: &LockError) -> Option<String> {
+    let LockError::Held { holder, path } = error else { return None };
+    let address = headwater_cli::address_of(holder, path)?;
+    Some(format!(
+        "its broker is running, so pass its address in place of a Broker, as in `headwater.Producer({address:?})`"
+    ))
 }
 
 /// Explains an error of the client, with the hint for Python.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Runtime threads never touch Python: callbacks run on the thread that polls, and token callbacks on a thread for
-//! blocking work. The classes are documented in the stub `python/headwater/_headwater.pyi`. Deliberately absent:
+//! blocking work. The classes are documented in the stub `python/headwater/_headwater.pyi`, from which `from_stub` copies their help. Deliberately absent:
 //! logic that a Rust caller could use too.
 
 mod admin;
@@ -23,6 +23,7 @@ mod display;
 mod dropped;
 mod errors;
 mod hints;
+mod outage;
 mod producer;
 mod runtime;
 mod signals;
@@ -91,6 +92,8 @@ mod _headwater {
     use super::tables::loss::{Loss, accept_losses};
     #[pymodule_export]
     use super::tables::plan::Plan;
+    #[pymodule_export]
+    use super::tables::preview::first_rows;
     #[pymodule_export]
     use super::tables::s3::S3Client;
     #[pymodule_export]

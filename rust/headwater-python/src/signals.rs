@@ -7,14 +7,11 @@
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_arrow::{Interrupt, Interruption};
 use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
-use tokio::time::Instant;
-
-use crate::runtime::env;
 
 /// The least time between two checks. Each needs the GIL, which takes 5 ms beside a busy Python thread.
 const CHECK_INTERVAL: Duration = Duration::from_millis(90);
@@ -95,10 +92,11 @@ pub(crate) fn replace_library_error() {
 }
 
 fn is_check_due() -> bool {
-    let now = env().ok().map(|env| env.now());
-    let is_due = now.zip(CHECKED_AT.get()).is_none_or(|(now, last)| now - last >= CHECK_INTERVAL);
+    #[expect(clippy::disallowed_methods, reason = "a time on the caller's own thread")]
+    let now = Instant::now();
+    let is_due = CHECKED_AT.get().is_none_or(|last| now - last >= CHECK_INTERVAL);
     if is_due {
-        CHECKED_AT.set(now);
+        CHECKED_AT.set(Some(now));
     }
     is_due
 }

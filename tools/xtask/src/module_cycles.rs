@@ -36,7 +36,7 @@ const ACCEPTED: [Accepted; 6] = [
     ),
     (
         "headwater-python",
-        "broker call consumer convert dropped errors hints producer runtime tables wait",
+        "broker call consumer convert dropped errors hints outage producer runtime tables wait",
         "the classes take each other as arguments, and the hint of any error can name a failed embedded broker",
     ),
     (

@@ -44,6 +44,9 @@ class KafkaConsumer(RecordClient):
         key, value = (converter(self.config[f"{part}_deserializer"], "deserialize") for part in ("key", "value"))
         self._deserialize = functools.partial(deserialize, key, value)
         settings, self._is_eager = translate(self.config)
+        if "auto_offset_reset" not in configs and self.config["group_id"] is not None:
+            # The default is the same, but then the consumer warns if a new group skips records.
+            settings["auto_offset_reset"] = None
         self._consumer = self._create(Consumer, PASSED_ON, **settings)
         self._connect()
         self._commits = Commits(self._consumer)

@@ -23,7 +23,7 @@ use parquet::schema::types::{ColumnPath, SchemaDescriptor, Type, TypePtr};
 use super::ExportError;
 use super::columns::TableColumns;
 use crate::interrupt::Uninterrupted;
-use crate::pool::{Pool, Task, Workers};
+use crate::pool::{Pool, PoolHandle, Task};
 use crate::tables::names::VALUE_RAW;
 use crate::tables::projection::Column;
 use crate::values::encoding::is_json;
@@ -47,7 +47,7 @@ pub struct TableFile {
     schema: SchemaRef,
     writer: SerializedFileWriter<AppendFile>,
     factory: ArrowRowGroupWriterFactory,
-    workers: Workers,
+    workers: PoolHandle,
     group_bytes: usize,
     /// The open row group, and its size as Arrow.
     open: (Vec<RecordBatch>, usize),
@@ -79,7 +79,7 @@ impl TableFile {
             schema: columns.0.clone(),
             writer,
             factory,
-            workers: Workers::new(pool),
+            workers: PoolHandle::new(pool),
             group_bytes: group_bytes.clamp(*ROW_GROUP_BYTES.start(), *ROW_GROUP_BYTES.end()),
             open: (Vec::new(), 0),
             encoding: VecDeque::new(),
@@ -126,7 +126,7 @@ impl TableFile {
         if !batches.is_empty() {
             let index = self.writer.flushed_row_groups().len() + self.encoding.len();
             let (mut writers, alone) =
-                (self.factory.create_column_writers(index)?.into_iter(), Workers::new(&Pool::default()));
+                (self.factory.create_column_writers(index)?.into_iter(), PoolHandle::new(&Pool::default()));
             let workers = if bytes < SHARED_BYTES_MIN { &alone } else { &self.workers };
             let tasks = self.schema.fields().iter().enumerate().map(|(column, field)| {
                 let mut leaves = Vec::new();

@@ -33,7 +33,7 @@ const SPARE_FETCHED_BYTES: usize = 16 << 20;
 pub struct Keep {
     /// Whether it decodes rows. Otherwise it only keeps batches that have come over the network.
     pub rows: bool,
-    /// The columns that the scan will probably read, in any case (default: those of the table).
+    /// The columns that the scan will probably read (default: those of the table). Names ignore case.
     pub columns: Option<Vec<String>>,
     /// The most memory for rows and batches, in bytes. The scan reads the other records again.
     pub bytes_max: usize,
@@ -91,12 +91,13 @@ impl<'a> InferenceScan<'a> {
             summary,
             begun: 0,
             kept,
-            has_learned: false,
+            are_workers_stale: false,
         };
         pass.read(Pipeline::new(pieces, plan), source)?;
         let Pass { mut inferrer, mut summary, .. } = pass;
         // Records outside a restricted scan may show which Protobuf message the topic holds.
-        inferrer.add_subjects(plan.whole_topic().is_none())?;
+        let is_whole_topic = plan.whole_topic().is_none();
+        inferrer.add_subjects(is_whole_topic)?;
         inferrer.end();
         if let Some((cache, options)) = cache {
             summary
@@ -119,7 +120,7 @@ struct Finding {
     early: Option<EarlyRows>,
 }
 
-/// Screens pieces.
+/// Checks the records of a piece against the types so far. Those that may change a type are *unusual*.
 struct Screener {
     decoder: Decoder,
     screen: Screen,
@@ -167,8 +168,8 @@ struct Pass<'a, 'b> {
     /// The number of partitions that the pass has reached.
     begun: usize,
     kept: &'a mut Kept,
-    /// Whether the screens are behind.
-    has_learned: bool,
+    /// Whether the types or the columns to decode have changed since the workers were created.
+    are_workers_stale: bool,
 }
 
 impl Pass<'_, '_> {
@@ -192,7 +193,7 @@ impl Pass<'_, '_> {
                     self.add_piece(&piece, last_batch, &mut findings.into_iter().map(Ok))?
                 }
                 None => {
-                    let is_current = |own: &Screener| !self.has_learned && !own.screen.is_outdated();
+                    let is_current = |own: &Screener| !self.are_workers_stale && !own.screen.is_outdated();
                     let current = own.take().filter(is_current).unwrap_or_else(|| self.screener());
                     let screener = own.insert(current);
                     let last_batch =
@@ -204,9 +205,13 @@ impl Pass<'_, '_> {
                     )?;
                 }
             }
-            if std::mem::take(&mut self.has_learned) {
+            if std::mem::take(&mut self.are_workers_stale) {
                 own = None;
-                if self.inferrer.version() == version { pipeline.renew_workers() } else { pipeline.restart() }
+                if self.inferrer.version() == version {
+                    pipeline.replace_workers()
+                } else {
+                    pipeline.redo_waiting()
+                }
             }
         }
         Ok(self.begin_partitions(None)?)
@@ -235,7 +240,7 @@ impl Pass<'_, '_> {
             self.inferrer.count(known.records, known.has_tombstones);
             for examples in &known.examples {
                 self.inferrer.add_rows(examples, 0..examples.num_rows())?;
-                self.has_learned = true;
+                self.are_workers_stale = true;
             }
         }
         Ok(())
@@ -271,7 +276,7 @@ impl Pass<'_, '_> {
             self.kept.add_fetched(piece.partition, piece.offsets.start, raw);
         }
         rows.into_iter().for_each(|rows| self.kept.add_rows(piece.partition, piece.offsets.clone(), rows));
-        self.has_learned |= bytes > bytes_max && self.selection.take().is_some();
+        self.are_workers_stale |= bytes > bytes_max && self.selection.take().is_some();
         Ok(())
     }
 
@@ -289,12 +294,13 @@ impl Pass<'_, '_> {
         self.inferrer.count(count as u64, has_tombstones);
         let Some((batch, unusual)) = unusual else { return Ok(early) };
         let bad_before = self.inferrer.inferred.bad;
-        let notable = self.inferrer.add_rows(&batch, unusual.into_iter().take_while(|row| *row < count))?;
+        let changed_or_bad =
+            self.inferrer.add_rows(&batch, unusual.into_iter().take_while(|row| *row < count))?;
         let bad_count = self.inferrer.inferred.bad - bad_before;
         // Only a decoder reports the values that do not fit a table.
-        let may_have_misfits = self.inferrer.is_published() && !notable.is_empty();
-        self.has_learned |= !notable.is_empty();
-        self.summary.add_examples(self.begun - 1, &batch, self.inferrer.columns().len(), notable)?;
+        let may_have_misfits = self.inferrer.is_published() && !changed_or_bad.is_empty();
+        self.are_workers_stale |= !changed_or_bad.is_empty();
+        self.summary.add_examples(self.begun - 1, &batch, self.inferrer.columns().len(), changed_or_bad)?;
         let is_current =
             |early: &EarlyRows| early.selection.fields(&self.inferrer.inferred.fields) == early.fields;
         Ok(early.filter(|early| bad_count == 0 && !may_have_misfits && is_current(early)))

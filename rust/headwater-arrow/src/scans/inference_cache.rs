@@ -33,11 +33,11 @@ const TOPIC_BYTES_MIN: usize = 1 << 20;
 #[derive(Clone, Default)]
 pub struct InferenceCache(Arc<Mutex<VecDeque<(Key, Summary)>>>);
 
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct Key {
     options: String,
     topic: (Arc<str>, Uuid),
-    /// The first partition. Reads of other parts of the topic have their own entries.
+    /// The first partition. Reads that begin elsewhere have their own entries.
     first: Option<(i32, i64)>,
 }
 
@@ -169,8 +169,10 @@ impl InferenceCache {
         interrupt: &dyn Interrupt,
     ) -> Result<Summary, ScanError> {
         let (key, mut empty) = (Key::new(options, extent), Summary::empty(extent, true));
-        let found = self.0.lock().iter().find(|(known, _)| *known == key).map(|(_, summary)| summary.clone());
-        let Some(mut summary) = found.filter(|summary| summary.is_start_of(extent)) else { return Ok(empty) };
+        let fits = |(known, summary): &&(Key, Summary)| *known == key && summary.is_start_of(extent);
+        let found =
+            self.0.lock().iter().filter(fits).max_by_key(|(_, summary)| summary.stored_bytes).cloned();
+        let Some((_, mut summary)) = found else { return Ok(empty) };
         let mut is_valid =
             || Ok(source.is_append_only(interrupt)? && summary.is_unchanged(source, interrupt)?);
         match is_valid() {
@@ -187,7 +189,8 @@ impl InferenceCache {
     pub(super) fn put(&self, options: &str, extent: &Extent, summary: Summary) {
         if summary.is_complete && summary.stored_bytes >= TOPIC_BYTES_MIN {
             let (key, mut entries) = (Key::new(options, extent), self.0.lock());
-            entries.retain(|(known, _)| *known != key);
+            // A read of fewer records does not replace the entry of the whole topic.
+            entries.retain(|(known, summary)| *known != key || !summary.is_start_of(extent));
             entries.truncate(ENTRIES_MAX - 1);
             entries.push_front((key, summary));
         }

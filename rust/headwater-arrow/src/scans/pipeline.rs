@@ -12,7 +12,7 @@ use super::error::ScanError;
 use super::pieces::{Piece, Pieces, Step};
 use super::plan::ScanPlan;
 use crate::interrupt::Interrupt;
-use crate::pool::{Task, Workers};
+use crate::pool::{PoolHandle, Task};
 use crate::sources::TopicSource;
 
 /// The calling thread does the first pieces itself, up to this size, so that a small read starts no threads.
@@ -42,7 +42,7 @@ pub(super) type Next<W> = Option<(Step, Option<<W as Worker>::Output>)>;
 
 pub(super) struct Pipeline<W: Worker> {
     pieces: Pieces,
-    workers: Workers,
+    handle: PoolHandle,
     interrupt: Arc<dyn Interrupt>,
     waiting: VecDeque<Waiting<W>>,
     /// Workers that can take another piece. They keep their buffers, and the order of the keys that they have met.
@@ -59,7 +59,7 @@ impl<W: Worker> Pipeline<W> {
     pub(super) fn new(pieces: Pieces, plan: &ScanPlan) -> Pipeline<W> {
         Pipeline {
             pieces,
-            workers: Workers::new(&plan.pool),
+            handle: PoolHandle::new(&plan.pool),
             interrupt: plan.interrupt.clone(),
             waiting: VecDeque::new(),
             idle: Vec::new(),
@@ -71,14 +71,14 @@ impl<W: Worker> Pipeline<W> {
     }
 
     /// Gives further pieces to new workers. The results of the old ones stay valid.
-    pub(super) fn renew_workers(&mut self) {
+    pub(super) fn replace_workers(&mut self) {
         self.generation += 1;
         self.idle.clear();
     }
 
-    /// Also gives the pieces that were read ahead to new workers, because the state of the pass has changed.
-    pub(super) fn restart(&mut self) {
-        self.renew_workers();
+    /// Replaces the workers, and drops their results for the pieces that were read ahead.
+    pub(super) fn redo_waiting(&mut self) {
+        self.replace_workers();
         self.waiting.iter_mut().for_each(|waiting| waiting.task = None);
     }
 
@@ -88,11 +88,11 @@ impl<W: Worker> Pipeline<W> {
         source: &mut dyn TopicSource,
         fork: &dyn Fn() -> W,
     ) -> Result<Next<W>, ScanError> {
-        let is_shared =
-            self.workers.pool.threads() > 1 && self.taken_bytes >= ALONE_BYTES.min(self.pieces.bytes_max());
+        let uses_pool =
+            self.handle.pool.threads() > 1 && self.taken_bytes >= ALONE_BYTES.min(self.pieces.bytes_max());
         // Waiting for the network would hold back the results that are ready.
         while self.waiting.is_empty()
-            || is_shared && self.waiting.len() < self.window && self.pieces.has_arrived(source)
+            || uses_pool && self.waiting.len() < self.window && self.pieces.has_arrived(source)
         {
             match self.pieces.next(source, &*self.interrupt).transpose() {
                 None => break,
@@ -100,9 +100,9 @@ impl<W: Worker> Pipeline<W> {
                 Some(step) => self.waiting.push_back(Waiting { step, task: None }),
             }
         }
-        if is_shared && (self.waiting.len() > 1 || !self.pieces.is_empty()) {
+        if uses_pool && (self.waiting.len() > 1 || !self.pieces.is_empty()) {
             self.start_tasks(fork);
-            self.window = (self.window + 2).min(self.workers.pool.tasks_max());
+            self.window = (self.window + 2).min(self.handle.pool.tasks_max());
         }
         let Some(Waiting { step, task }) = self.waiting.pop_front() else { return Ok(None) };
         if let Ok(Step::Piece(piece)) = &step {
@@ -119,13 +119,13 @@ impl<W: Worker> Pipeline<W> {
     fn start_tasks(&mut self, fork: &dyn Fn() -> W) {
         for waiting in self.waiting.iter_mut().filter(|waiting| waiting.task.is_none()) {
             let Ok(Step::Piece(piece)) = &waiting.step else { continue };
-            if !self.workers.are_available() {
+            if !self.handle.are_available() {
                 return;
             }
             let (piece, mut worker) = (piece.clone(), self.idle.pop().unwrap_or_else(fork));
             let (generation, bytes_max) = (self.generation, self.result_bytes_max);
             let run = move || worker.run(&piece, bytes_max).map(|output| (worker, generation, output));
-            waiting.task = Some(self.workers.spawn(run));
+            waiting.task = Some(self.handle.spawn(run));
         }
     }
 }

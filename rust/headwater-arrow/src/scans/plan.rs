@@ -22,11 +22,11 @@ pub struct ScanPlan {
     pub start: ScanBound,
     /// Where to end, exclusive (default: after the last record that is visible when the scan begins).
     pub end: ScanBound,
-    /// The partitions to read, in this order (default: all sources).
+    /// The partitions to read, in this order (default: all).
     pub partitions: Option<Vec<i32>>,
     /// The losses that only cause a warning (default: none).
     pub on_data_loss: OnDataLoss,
-    /// What to look for if the topic is compacted and `start` has a topic id (default: nothing).
+    /// Which records count as lost if compaction has removed them after the checkpoint in `start` (default: none).
     pub needs: Option<Needs>,
     /// The extent of an earlier scan with these bounds, to read the same records again (default: look it up).
     pub extent: Option<Arc<Extent>>,

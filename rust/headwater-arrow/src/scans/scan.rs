@@ -125,7 +125,7 @@ impl Scan {
                 return Ok(batch);
             }
             if std::mem::replace(version, decoder.version()) != *version {
-                pipeline.restart();
+                pipeline.redo_waiting();
             }
             match pipeline.next(&mut **source, &|| decoder.fork())? {
                 None => return Ok(None),

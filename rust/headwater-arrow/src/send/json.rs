@@ -82,6 +82,21 @@ impl Json {
     }
 }
 
+/// Returns each value of a column as the JSON text that a download has; `None` for null.
+///
+/// # Errors
+/// JSON has no form for the type, or for a value.
+pub fn json_texts(field: &FieldRef, array: &ArrayRef) -> Result<Vec<Option<String>>, ArrowError> {
+    let json = Json::with_nulls();
+    let column = json.column(field, array.clone());
+    let mut rows = column.rows()?;
+    let text = |row| Ok(rows.of(row)?.map(|text| String::from_utf8_lossy(text).into_owned()));
+    (0..array.len())
+        .map(text)
+        .collect::<Result<_, RowProblem>>()
+        .map_err(|problem| ArrowError::JsonError(problem.to_string()))
+}
+
 /// A column of one batch to write as JSON.
 pub(crate) struct JsonColumn<'a> {
     json: &'a Json,

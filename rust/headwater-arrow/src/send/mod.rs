@@ -43,7 +43,7 @@ use plan::{SendPlan, ValueRows};
 use topics::Topics;
 
 use crate::interrupt::Uninterrupted;
-use crate::pool::{Task, Workers};
+use crate::pool::{PoolHandle, Task};
 
 /// The maximum number of rows between two calls of [`RecordSink::check`].
 const ROWS_BETWEEN_CHECKS: usize = 4_096;
@@ -127,7 +127,7 @@ fn send_in_parts<S: RecordSink>(
         None => Topics::named_by_rows(),
     };
     let mut sender =
-        Sender { plan: Arc::new(plan), workers: Workers::new(&columns.pool), topics, sink, sent: 0 };
+        Sender { plan: Arc::new(plan), workers: PoolHandle::new(&columns.pool), topics, sink, sent: 0 };
     loop {
         let batches = data.by_ref().take(batches_max).map(|batch| input::batch(&batch?, &schema));
         let batches = batches.collect::<Result<Vec<_>, _>>();
@@ -170,7 +170,7 @@ fn slices(batch: &RecordBatch) -> Vec<RecordBatch> {
 
 struct Sender<'a, S: RecordSink> {
     plan: Arc<SendPlan>,
-    workers: Workers,
+    workers: PoolHandle,
     topics: Topics<S::Topic>,
     sink: &'a mut S,
     sent: u64,

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headwater_arrow::sources::{Bounds, Source, Stored, Topic, TopicSource};
-use headwater_arrow::{BadRows, InferenceCache, InferenceScan, Inferred, Keep, Kept, Scan, ScanPlan, Interrupt, PartitionError, SourceError};
+use headwater_arrow::{
+    BadRows, InferenceCache, InferenceScan, Inferred, Interrupt, Keep, Kept, PartitionError, Scan, ScanPlan,
+    SourceError,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -185,13 +188,23 @@ fn lines(count: usize, line: impl Fn(usize) -> String) -> Vec<Vec<u8>> {
 /// Returns how many of 300 rows a scan has to decode again, if the one in the middle is `odd`.
 fn decoded_again(odd: &str, column: &str) -> usize {
     let values = lines(300, |at| if at == 150 { odd } else { r#"{"a":1,"b":{"x":1}}"# }.into());
-    let (table, plan) = (options("", &["__offset", column], None).unwrap(), ScanPlan { piece_bytes: 1, ..ScanPlan::default() });
-    let (mut inferred, mut kept, keep) = (Inferred::default(), Kept::default(), Keep { rows: true, columns: None, bytes_max: ALL });
-    InferenceScan { keep, ..InferenceScan::new(&table, &plan) }.run(&mut inferred, &mut *topic(&[&values]), &mut kept).unwrap();
+    let (table, plan) = (
+        options("", &["__offset", column], None).unwrap(),
+        ScanPlan { piece_bytes: 1, ..ScanPlan::default() },
+    );
+    let (mut inferred, mut kept, keep) =
+        (Inferred::default(), Kept::default(), Keep { rows: true, columns: None, bytes_max: ALL });
+    InferenceScan { keep, ..InferenceScan::new(&table, &plan) }
+        .run(&mut inferred, &mut *topic(&[&values]), &mut kept)
+        .unwrap();
     let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
-    let [one, other] = [(); 2].map(|()| Vec::from_iter(Scan::after(plan.clone(), topic(&[&values]), &kept).unwrap().flatten()));
+    let [one, other] = [(); 2]
+        .map(|()| Vec::from_iter(Scan::after(plan.clone(), topic(&[&values]), &kept).unwrap().flatten()));
     // Two scans share the columns that inference has kept.
-    let new = one.iter().zip(&other).filter(|(one, other)| !one.column(0).to_data().ptr_eq(&other.column(0).to_data()));
+    let new = one
+        .iter()
+        .zip(&other)
+        .filter(|(one, other)| !one.column(0).to_data().ptr_eq(&other.column(0).to_data()));
     new.map(|(batch, _)| batch.num_rows()).sum()
 }
 
@@ -213,6 +226,7 @@ fn a_second_inference_reads_only_new_records() {
     assert!(passes(engine, "__fields", &[&long[..1200], &short[..15]]) >= 2.0);
     // The new field of the first partition comes before those of the second.
     assert!(passes(engine, "__fields", &[&long, &short]) < 1.25);
+    assert!(passes(engine, "__fields", &[&long[..1200]]) >= 2.0);
     assert!(passes(engine, "__fields", &[&long, &short]) < 1.05);
     let rolled_back = [&long[..1400], &lines(200, |_| r#"{"f4":"changed"}"#.into())].concat();
     assert!(passes(engine, "__fields", &[&rolled_back, &short]) >= 2.0);

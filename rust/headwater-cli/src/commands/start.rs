@@ -217,6 +217,10 @@ impl Server {
             .await?;
         tracing::info!(node_id = broker.node_id(), data = %data.display(), cluster_id = %broker.cluster_id(), memory_bytes, "started");
         let http = http.map(|http| http.attach(&broker));
+        crate::address_file::write_address(
+            &data,
+            broker.local_address().map(|address| address.to_string()).as_deref(),
+        );
         if let Some(address) = broker.local_address() {
             let link = http.as_ref().map(|http| format!("console and REST API at {}\n", http.link()));
             // Ignore a closed stdout.

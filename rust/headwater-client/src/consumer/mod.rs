@@ -262,6 +262,12 @@ impl Consumer {
         }
     }
 
+    /// Returns the partitions that have started at `auto.offset.reset`, because the group had no offset for them.
+    pub fn partitions_without_offset(&self) -> Vec<TopicPartition> {
+        let state = self.shared().state();
+        state.without_offset.iter().filter(|name| state.partitions.contains_key(name)).cloned().collect()
+    }
+
     /// Returns the subscribed or assigned topics that do not exist according to the latest metadata.
     pub fn missing_topics(&self) -> Vec<Arc<str>> {
         let image = self.client().metadata();

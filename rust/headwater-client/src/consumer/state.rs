@@ -93,6 +93,8 @@ pub(super) struct State {
     /// Counts changes of the subscription.
     pub(super) subscription_version: u64,
     pub(super) partitions: BTreeMap<TopicPartition, PartitionState>,
+    /// Assigned partitions in which the group had no committed offset.
+    pub(super) without_offset: BTreeSet<TopicPartition>,
     events: VecDeque<RebalanceEvent>,
     /// Notified when the queued events are handled; one sender per event in `events`.
     acknowledge: Vec<oneshot::Sender<()>>,

@@ -13,6 +13,7 @@ use headwater_client::{
     AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata,
 };
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
@@ -30,7 +31,8 @@ use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{OwnerProcess, env};
 
-/// Administers a cluster; see the stub for the documentation of each method.
+/// Administers a cluster.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Admin {
     inner: headwater_client::Admin,
@@ -39,6 +41,7 @@ pub(crate) struct Admin {
     owner: OwnerProcess,
 }
 
+#[from_stub]
 #[pymethods]
 impl Admin {
     #[new]
@@ -55,9 +58,9 @@ impl Admin {
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         Ok(Self {
+            style: Style::new(inner.client()),
             inner,
             cluster: cluster.clone().unbind(),
-            style: Style::default(),
             owner: OwnerProcess::current(),
         })
     }
@@ -351,7 +354,7 @@ impl Admin {
         })
     }
 
-    #[pyo3(signature = (partitions, *, at=None), text_signature = "(self, partitions, *, at='latest')")]
+    #[pyo3(signature = (partitions, *, at=None))]
     fn list_offsets(
         slf: &Bound<'_, Self>,
 

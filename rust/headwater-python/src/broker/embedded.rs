@@ -81,6 +81,14 @@ pub(crate) fn running() -> Vec<(Arc<Embedded>, Handle)> {
     started.into_iter().filter(|broker| broker.owner.is_current()).filter_map(with_handle).collect()
 }
 
+/// Returns the temporary directory of the broker that was started with this `listen`.
+pub(crate) fn temporary_at(listen: &str) -> Option<PathBuf> {
+    let is_it = |broker: &Arc<Embedded>| {
+        broker.arguments.listen.as_deref() == Some(listen) && broker.temporary.lock().is_some()
+    };
+    running().into_iter().map(|(broker, _)| broker).find(is_it).map(|broker| broker.directory.clone())
+}
+
 /// Returns the broker that runs on `directory`. Fails if it has other arguments.
 ///
 /// A broker that has failed, or whose directory was removed or replaced, is of no use to anybody and is stopped.

@@ -5,6 +5,7 @@ pub(crate) mod embedded;
 pub(crate) mod secure;
 pub(crate) mod temporary;
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,6 +19,7 @@ use headwater_env::sync::Mutex;
 use headwater_env::{LockError, descriptors};
 use headwater_error::Explain;
 use headwater_log::{Log, OpenDirError, StorageError};
+use headwater_macros::from_stub;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -42,7 +44,8 @@ const SECRETS_FOLDER: &str = ".security";
 /// The partitions of a topic and their logs.
 type LocalLogs = Vec<(i32, Log)>;
 
-/// A broker inside this process; see the stub for the documentation of each method.
+/// A broker inside this process.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Broker {
     inner: Arc<Embedded>,
@@ -74,13 +77,17 @@ impl Prepared {
         secure: bool,
     ) -> PyResult<Self> {
         descriptors::raise_limit();
+        py.import("headwater._mistakes")?
+            .call_method1("check_directory", ("Broker", data.as_ref().map(|data| data.as_os_str())))?;
         let listener = listen.map(|listen| listener(py, listen)).transpose()?;
         let mut config = pairs(config)?;
         let has_listeners = |config: &[(String, String)]| config.iter().any(|(key, _)| key == "listeners");
         if has_listeners(&config) && (secure || listen != Some(DEFAULT_LISTEN)) {
             return Err(misuse(py, "the setting listeners cannot be combined with listen or secure"));
         }
-        let (data, temporary) = match data {
+        let has_fixed_port = listener.as_ref().is_some_and(|listener| listener.port != 0);
+        let earlier = listen.filter(|_| has_fixed_port).and_then(embedded::temporary_at);
+        let (data, temporary) = match data.or(earlier) {
             Some(data) => (data, None),
             None => {
                 let made: PathBuf =
@@ -145,6 +152,7 @@ impl Prepared {
             users: AtomicUsize::new(0),
             owner: OwnerProcess::current(),
         };
+        headwater_cli::write_address(&broker.directory, broker.bootstrap_servers.as_deref());
         Broker::using(embedded::add(py, broker), self.data)
     }
 }
@@ -178,13 +186,12 @@ fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
     Ok(broker)
 }
 
+#[from_stub]
 #[pymethods]
 impl Broker {
     #[new]
     #[pyo3(
-        signature = (data=None, *, listen=Some(DEFAULT_LISTEN), config=None, secure=false),
-        text_signature = "(data=None, *, listen='127.0.0.1:0', config=None, secure=False)"
-    )]
+        signature = (data=None, *, listen=Some(DEFAULT_LISTEN), config=None, secure=false))]
     fn new(
         py: Python<'_>,
         data: Option<PathBuf>,
@@ -388,8 +395,24 @@ impl IntoPyErr for StartError {
         let message = self.explain();
         match self {
             Self::Config(error) => error.into_py_err(py),
-            Self::Listen { .. } => {
-                let message = message.with_hint("choose another address, or port 0 for a free port");
+            Self::Listen { address, source } => {
+                let is_own = embedded::running().iter().any(|(broker, _)| {
+                    broker
+                        .bootstrap_servers
+                        .as_ref()
+                        .is_some_and(|own| own.rsplit(':').next() == address.rsplit(':').next())
+                });
+                let hint = match source.kind() {
+                    ErrorKind::AddrInUse if is_own => {
+                        "a Broker of this process has that port; use it, or call its stop()".to_owned()
+                    }
+                    ErrorKind::AddrInUse => format!(
+                        "if a broker runs there, as in another notebook, pass its address in place of a Broker, as in \
+                         `headwater.Producer({address:?})`; otherwise choose another port, or 0 for a free one"
+                    ),
+                    _ => "choose another address, or port 0 for a free port".to_owned(),
+                };
+                let message = message.with_hint(&hint);
                 ExceptionClass::ConnectionFailed.error(py, &message, None, true, true)
             }
             Self::Directory(OpenDirError::Storage(StorageError::StorageFull { .. })) => {
@@ -400,10 +423,13 @@ impl IntoPyErr for StartError {
                 let message = message.with_hint("data expects a directory that can be created and written");
                 ExceptionClass::Storage.error(py, &message, None, false, true)
             }
-            Self::Directory(OpenDirError::Lock(LockError::Held { holder, .. })) => {
-                let hint = match holder.pid {
-                    pid if pid == std::process::id() => "call stop() on the Broker that uses it",
-                    _ => "stop that process",
+            Self::Directory(OpenDirError::Lock(ref error @ LockError::Held { ref holder, .. })) => {
+                let hint = match hints::connect_to_holder(error) {
+                    _ if holder.pid == std::process::id() => {
+                        "call stop() on the Broker that uses it".to_owned()
+                    }
+                    Some(connect) => format!("{connect}; or stop that process"),
+                    None => "stop that process".to_owned(),
                 };
                 ExceptionClass::Storage.error(
                     py,

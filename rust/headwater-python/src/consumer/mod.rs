@@ -23,6 +23,7 @@ use headwater_client::{
 };
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
@@ -55,7 +56,8 @@ const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(30));
 /// How long dropping an open consumer waits for leaving its group.
 const DROP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reads records; see the stub for the documentation of each method.
+/// Reads records.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Consumer {
     pub(crate) inner: headwater_client::Consumer,
@@ -108,6 +110,7 @@ impl State {
     }
 }
 
+#[from_stub]
 #[pymethods]
 impl Consumer {
     #[new]
@@ -137,6 +140,7 @@ impl Consumer {
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         let consumer = Self {
+            style: Style::new(inner.client()),
             ahead: ReadAhead::new(inner.clone()),
             inner,
             deserializers,
@@ -144,7 +148,6 @@ impl Consumer {
             registry: LastRegistry::default(),
             decoding_warnings: Default::default(),
             warning: PollWarning::default(),
-            style: Style::default(),
             polling: Default::default(),
             callback_ended: Notify::new(),
             closing: AtomicBool::new(false),
@@ -509,7 +512,7 @@ impl Consumer {
         tuples::group_metadata(py, self.inner.group_metadata().map_err(|error| error.into_py_err(py))?)
     }
 
-    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=30.0)")]
+    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)))]
     fn close(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
         let (timeout, has_failed) =
             (timeout.unwrap_or(CLOSE_TIMEOUT), close::is_handling_exception(slf.py()));

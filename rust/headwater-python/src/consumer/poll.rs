@@ -44,7 +44,7 @@ impl Consumer {
         self.style.yield_if_due().await;
         let locked =
             async { Ok::<_, PyErr>(tokio::time::timeout_at(deadline.into(), self.polling.lock()).await) };
-        let locked = self.style.wait(py, locked).await?;
+        let locked = self.style.wait_for_records(py, locked).await?;
         self.check_open(py)?;
         Ok(locked.ok().map(|guard| Turn(Some(guard))))
     }
@@ -109,6 +109,7 @@ impl Consumer {
             self.warning
                 .warn(py, &self.style, self.inner.client(), self.inner.missing_topics(), now())
                 .await?;
+            self.warning.explain_start(py, &self.style, &self.inner, now()).await?;
             let left = deadline.saturating_duration_since(now());
             if left.is_zero() {
                 return Ok(partitions);
@@ -119,7 +120,7 @@ impl Consumer {
                 true => Poll::Ready(Err(ClientError::Closed)),
                 false => poll.as_mut().poll(context),
             });
-            polled = self.style.wait(py, while_open).await?;
+            polled = self.style.wait_for_records(py, while_open).await?;
         }
     }
 

@@ -12,6 +12,7 @@ use headwater_arrow::{
 };
 use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple, PyType};
 use tokio::task::JoinHandle;
@@ -30,17 +31,23 @@ use crate::wait::without_gil;
 const POLL_BYTES: usize = 32 << 20;
 
 /// Records as Arrow batches with the columns of a scan.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct ArrowBatch {
     schema: SchemaRef,
     batches: Vec<RecordBatch>,
 }
 
+#[from_stub]
 #[pymethods]
 impl ArrowBatch {
     #[getter]
     fn num_rows(&self) -> usize {
         self.batches.iter().map(RecordBatch::num_rows).sum()
+    }
+
+    fn _repr_html_<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("headwater._rows")?.call_method1("arrow_batch", (slf,))
     }
 
     fn __len__(&self) -> usize {

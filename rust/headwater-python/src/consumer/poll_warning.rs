@@ -1,25 +1,26 @@
-//! Warns once per outage when polls return no records because no broker is reachable or a topic does not exist.
-//!
-//! A warning and not an exception: like Kafka's clients, `poll` keeps retrying, since the broker may restart and the
-//! topic may be created.
+//! Warns once per outage when polls return no records because no broker is reachable or a topic does not exist, and
+//! once if a new group has skipped the records that its user probably expects.
 
-use std::ffi::CString;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_client::{Client, ClientError};
+use headwater_client::{Client, ClientError, Consumer};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
-use pyo3::exceptions::{PyException, PyRuntimeWarning};
+use headwater_record::TopicPartition;
+use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 
 use crate::call::Style;
 use crate::hints;
+use crate::outage::{is_users_thread, warn};
 
 /// How long polls may return nothing before the warning about unreachable brokers.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(900);
 /// The same for missing topics. Longer, because a new topic is not in the metadata immediately.
 const MISSING_AFTER: Duration = Duration::from_secs(3);
+/// The same for a member without partitions.
+const UNASSIGNED_AFTER: Duration = Duration::from_secs(7);
 /// How long to wait for the names of similar topics.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a waiting poll checks whether to warn.
@@ -38,6 +39,8 @@ struct State {
     last: Option<Reason>,
     /// The number of reported outages that are over.
     outages: u64,
+    /// Whether the consumer has returned records, or has explained why it starts without any.
+    has_started: bool,
 }
 
 impl State {
@@ -62,7 +65,7 @@ impl PollWarning {
     /// A poll returned records.
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
-        state.since = None;
+        (state.since, state.has_started) = (None, true);
         // A topic can still be missing while others have records.
         if matches!(state.last, Some(Reason::Unreachable(_))) {
             state.end_outage();
@@ -109,7 +112,75 @@ impl PollWarning {
             }
         };
         self.state.lock().last = Some(reason);
-        PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &CString::new(message)?, 1)
+        warn(py, message)
+    }
+
+    /// Explains once why a member of a group gets none of the records that its topics have.
+    pub(crate) async fn explain_start(
+        &self,
+        py: Python<'_>,
+        style: &Style,
+        consumer: &Consumer,
+        now: Instant,
+    ) -> PyResult<()> {
+        let is_due = |state: &State| {
+            !state.has_started && state.since.is_some_and(|since| now >= since + MISSING_AFTER)
+        };
+        let (Some(group), true) = (&consumer.config().group_id, is_due(&self.state.lock())) else {
+            return Ok(());
+        };
+        let (assigned, positions) = (consumer.assignment(), consumer.positions());
+        // A new member briefly has no partitions.
+        let waits_for_partitions = assigned.is_empty()
+            && (consumer.group_membership().is_none()
+                || !consumer.missing_topics().is_empty()
+                || self.state.lock().since.is_some_and(|since| now < since + UNASSIGNED_AFTER));
+        let is_at_end = assigned.iter().all(|partition| consumer.lag(partition) == Some(0));
+        if waits_for_partitions || !is_at_end || !consumer.paused().is_empty() {
+            return Ok(());
+        }
+        self.state.lock().has_started = true;
+        if !is_users_thread(py)? {
+            return Ok(());
+        }
+        if assigned.is_empty() {
+            return note(
+                py,
+                &format!("no records: the other members of the group {group:?} have all its partitions"),
+            );
+        }
+        let quickly = consumer.within(TOPICS_TIMEOUT);
+        let firsts = async { Ok::<_, PyErr>(quickly.beginning_offsets(&assigned).await.unwrap_or_default()) };
+        let firsts = style.wait(py, firsts).await?;
+        let earlier = |partitions: &[TopicPartition]| -> i64 {
+            partitions.iter().filter_map(|name| Some(positions.get(name)?.offset - firsts.get(name)?)).sum()
+        };
+        match (earlier(&consumer.partitions_without_offset()), earlier(&assigned)) {
+            (skipped @ 1.., _) if consumer.config().auto_offset_reset.is_none() => {
+                let problem = format!(
+                    "no records yet: the new group {group:?} starts at the end, and skips {skipped} earlier records"
+                );
+                let hint = "call seek_to_beginning() to read them; a new group with auto_offset_reset=\"earliest\" starts with them, and with \"latest\" it waits without this warning";
+                warn(py, problem.with_hint(hint).to_lines())
+            }
+            (0, read @ 1..) => note(
+                py,
+                &format!(
+                    "no new records: the group {group:?} continues after {read} earlier ones; seek_to_beginning() reads them again"
+                ),
+            ),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Shows a note, but only in a notebook. In a service, the situation is normal.
+fn note(py: Python<'_>, text: &str) -> PyResult<()> {
+    let notebook = py.import("headwater._notebook")?;
+    if notebook.call_method0("shell")?.is_none() {
+        Ok(())
+    } else {
+        notebook.call_method1("note", (text,)).map(drop)
     }
 }
 

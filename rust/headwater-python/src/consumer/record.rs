@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use headwater_arrow::Part;
 use headwater_client::{FetchedPartition, RecordFormat, ShareRecord};
+use headwater_macros::from_stub;
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
 use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
@@ -31,6 +32,7 @@ struct Span {
 const NULL: Span = Span { start: u32::MAX, length: 0 };
 
 /// One consumed record.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Record {
     batch: Arc<Batch>,
@@ -171,6 +173,7 @@ impl Record {
     }
 }
 
+#[from_stub]
 #[pymethods]
 impl Record {
     #[new]
@@ -178,10 +181,7 @@ impl Record {
         signature = (
             topic, partition, offset, timestamp=-1, key=None, value=None, headers=None, leader_epoch=None,
             timestamp_type=0, delivery_count=None
-        ),
-        text_signature = "(topic, partition, offset, timestamp=-1, key=None, value=None, headers=None, leader_epoch=None, \
-                          timestamp_type=0, delivery_count=None)"
-    )]
+        ))]
     #[expect(clippy::too_many_arguments, reason = "the attributes of a record")]
     fn new(
         topic: Bound<'_, PyString>,

@@ -11,6 +11,7 @@ use headwater_client::{
     Acknowledgement, ClientError, ErrorCode, RecordLock, ShareConsumerConfig, ShareRecord, counted,
 };
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use pyo3::exceptions::{PyException, PyRuntimeWarning};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -29,7 +30,8 @@ use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::runtime::{OwnerProcess, env};
 
-/// Takes records from a share group; see the stub for the documentation of each method.
+/// Takes records from a share group.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct ShareConsumer {
     inner: headwater_client::ShareConsumer,
@@ -61,6 +63,7 @@ impl Drop for Lock {
     }
 }
 
+#[from_stub]
 #[pymethods]
 impl ShareConsumer {
     #[new]
@@ -88,11 +91,11 @@ impl ShareConsumer {
                 .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         Ok(Self {
+            style: Style::new(inner.client()),
             inner,
             deserializers,
             forgotten: Arc::default(),
             warning: PollWarning::default(),
-            style: Style::default(),
             closed: AtomicBool::new(false),
             owner: OwnerProcess::current(),
         })
@@ -111,7 +114,7 @@ impl ShareConsumer {
             loop {
                 let left = deadline.saturating_duration_since(now()).min(CHECK_INTERVAL);
                 let poll = async { this.inner.poll(max_records, left).await.map_err(PollError) };
-                let acquired = this.style.wait(py, poll).await?;
+                let acquired = this.style.wait_for_records(py, poll).await?;
                 if let Err(error) = this.issue_warnings(py) {
                     this.inner.put_back(acquired);
                     return Err(error);
@@ -169,7 +172,7 @@ impl ShareConsumer {
         self.inner.member_id()
     }
 
-    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=30.0)")]
+    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)))]
     fn close(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
         call(slf, async move |py, this| this.shut_down(py, timeout.unwrap_or(CLOSE_TIMEOUT)).await)
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink, Producer, ReportedRecord};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -19,9 +20,9 @@ use crate::call::{Client, Outcome, Style, call};
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
 use crate::runtime::OwnerProcess;
-use crate::wait::wait;
 
 /// Topic, partition, offset and timestamp of a delivered record.
+#[from_stub]
 #[pyclass(frozen, get_all, eq, hash, module = "headwater")]
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) struct RecordMetadata {
@@ -31,6 +32,7 @@ pub(crate) struct RecordMetadata {
     timestamp: i64,
 }
 
+#[from_stub]
 #[pymethods]
 impl RecordMetadata {
     #[new]
@@ -324,6 +326,7 @@ fn reject_coroutine(result: Bound<'_, PyAny>) -> PyResult<()> {
 }
 
 /// The pending delivery of a record sent with `Producer.send`.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Delivery {
     handle: DeliveryHandle,
@@ -340,7 +343,7 @@ impl Delivery {
             handle,
             reports,
             is_claimed: AtomicBool::new(false),
-            style: Style::new(style.is_asyncio()),
+            style: style.clone(),
             owner: OwnerProcess::current(),
         }
     }
@@ -362,6 +365,7 @@ impl Drop for Delivery {
     }
 }
 
+#[from_stub]
 #[pymethods]
 impl Delivery {
     #[pyo3(signature = (timeout=None))]
@@ -375,7 +379,7 @@ impl Delivery {
         }
         self.owner.check("Delivery")?;
         let timeout = timeout.map(Into::into);
-        let waited = wait(py, async {
+        let waited = self.style.block(py, async {
             let Some(timeout) = timeout else { return self.handle.wait().await };
             tokio::time::timeout(timeout, self.handle.wait()).await.unwrap_or_else(|_| {
                 let operation = format!("delivery to {}-{}", self.handle.topic(), self.handle.partition());

@@ -16,6 +16,7 @@ use headwater_arrow::send::SendColumns;
 use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, TopicHandle};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use headwater_record::RecordHeader;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -45,7 +46,8 @@ const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(120));
 /// How often `produce_many` checks whether other asyncio tasks should run.
 const RECORDS_PER_TIME_CHECK: usize = 64;
 
-/// Sends records; see the stub for the documentation of each method.
+/// Sends records.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Producer {
     inner: Arc<headwater_client::Producer>,
@@ -88,6 +90,7 @@ enum Receipt {
     Delivery,
 }
 
+#[from_stub]
 #[pymethods]
 impl Producer {
     #[new]
@@ -112,13 +115,13 @@ impl Producer {
         let inner = Arc::new(inner);
         open_producers::add(py, &inner, &reports)?;
         Ok(Self {
+            style: Style::new(inner.client()),
             inner,
             reports,
             topics: Mutex::default(),
             key_serializer,
             value_serializer,
             registry: LastRegistry::default(),
-            style: Style::default(),
             queue: Arc::default(),
             ending: Arc::default(),
             commit_failure: Arc::default(),
@@ -270,7 +273,7 @@ impl Producer {
         })
     }
 
-    #[pyo3(signature = (timeout=Some(Timeout(Duration::ZERO))), text_signature = "($self, timeout=0.0)")]
+    #[pyo3(signature = (timeout=Some(Timeout(Duration::ZERO))))]
     fn poll(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
         call(slf, async move |py, this| {
             this.style.yield_if_due().await;
@@ -362,7 +365,7 @@ impl Producer {
         })
     }
 
-    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=120.0)")]
+    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)))]
     fn close(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
         call(slf, async move |py, this| this.shut_down(py, timeout.unwrap_or(CLOSE_TIMEOUT).0).await)
     }

@@ -18,6 +18,7 @@ use pyo3::prelude::*;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::call::Style;
 use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse, with_kind};
 use crate::producer::delivery::Reports;
 use crate::runtime::{env, runtime};
@@ -54,7 +55,12 @@ pub(super) async fn run(
     columns: SendColumns,
 ) -> PyResult<u64> {
     let Some(place) = producer.turn(columns.topic.as_deref().unwrap_or_default()).await else {
-        return send_rows(&producer.inner, Caller::Thread(&producer.reports), data.bind(py), &columns);
+        return send_rows(
+            &producer.inner,
+            Caller::Thread(&producer.reports, &producer.style),
+            data.bind(py),
+            &columns,
+        );
     };
     let (inner, (task, _until_cancelled)) = (Arc::clone(&producer.inner), oneshot::channel());
     let sending = runtime()?.spawn_blocking(move || {
@@ -68,7 +74,7 @@ pub(super) async fn run(
 /// Who waits for the rows to be sent.
 enum Caller<'a> {
     /// This thread, which runs signal handlers and delivery callbacks in between.
-    Thread(&'a Reports),
+    Thread(&'a Reports, &'a Style),
     /// An asyncio task. The channel closes when it is cancelled.
     Task(oneshot::Sender<()>),
 }
@@ -162,8 +168,8 @@ impl RecordSink for Sink<'_> {
                 Err(ProduceError::WouldBlock(_)) => Python::attach(|py| {
                     let ready = self.producer.ready(topic, record);
                     match &mut self.caller {
-                        Caller::Thread(reports) => {
-                            wait(py, ready).and_then(|()| reports.run_unless_nested(py))
+                        Caller::Thread(reports, style) => {
+                            style.block(py, ready).and_then(|()| reports.run_unless_nested(py))
                         }
                         Caller::Task(task) => wait(py, async {
                             tokio::select! {
@@ -180,7 +186,7 @@ impl RecordSink for Sink<'_> {
     }
 
     fn check(&mut self) -> PyResult<()> {
-        let Caller::Thread(reports) = self.caller else { return Ok(()) };
+        let Caller::Thread(reports, _) = self.caller else { return Ok(()) };
         let now = self.env.now();
         if now - self.attached < ATTACH_EVERY {
             return Ok(());

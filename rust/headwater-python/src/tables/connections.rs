@@ -16,6 +16,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use tokio::time::Instant;
 
+use crate::call::Style;
 use crate::convert::client_settings::warn;
 use crate::convert::cluster;
 use crate::errors::IntoPyErr;
@@ -24,18 +25,21 @@ use crate::runtime::{Owned, env, runtime};
 /// How long the results of one pass wait for the next. Later, compaction may have changed the topic too much.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
+type Settings = Arc<Py<PyDict>>;
+
 /// The address of a cluster, and its connections. They are closed when the last scan that uses them is dropped.
 #[pyclass(frozen, module = "headwater._headwater")]
 pub(crate) struct Connections {
     address: Py<PyAny>,
     /// By the settings that the user has given. Only locked with the GIL held.
-    open: Mutex<Vec<(Arc<Py<PyDict>>, Arc<Owned<Connection>>)>>,
+    open: Mutex<Vec<(Settings, Arc<Owned<Connection>>)>>,
 }
 
 /// The connections with one set of settings.
 pub(crate) struct Connection {
     pub(crate) sources: ClusterSources,
     pub(crate) cluster: Cluster,
+    pub(crate) style: Style,
     /// The schemas in the cluster's own topic.
     pub(crate) registry: Registry,
     /// What recognizing the format of each topic has fetched.
@@ -104,6 +108,12 @@ impl Connection {
         let admin = Admin::with_client(sources.client().clone(), admin_config);
         let registry = Registry::in_cluster(admin.clone());
         let admin = admin.within(Duration::from_millis(config.default_api_timeout_ms));
-        Ok(Connection { sources, cluster: Cluster { admin, runtime }, registry, peeked: Mutex::default() })
+        Ok(Connection {
+            style: Style::new(sources.client()),
+            sources,
+            cluster: Cluster { admin, runtime },
+            registry,
+            peeked: Mutex::default(),
+        })
     }
 }

@@ -20,7 +20,7 @@ use crate::consumer::record::{Deserializers, Record, decode};
 use crate::errors::IntoPyErr;
 use crate::signals::python_interrupt;
 use crate::tables::sources::{Metadata, Origin};
-use crate::wait::{wait, without_gil};
+use crate::wait::without_gil;
 
 /// Bytes per read. Small, because only a few records are needed; a read always returns at least one whole batch.
 const READ_BYTES: usize = 64 << 10;
@@ -34,7 +34,7 @@ pub(crate) fn partition_bounds(
 ) -> PyResult<Vec<(i32, i64, i64)>> {
     let (py, interrupt) = (cluster.py(), python_interrupt());
     let origin = Origin::read(cluster, config, Some("read_uncommitted"))?;
-    let mut source = origin.open(py, topic, Metadata::Current, &*interrupt)?;
+    let mut source = origin.open(py, topic, Metadata::Current)?;
     let partitions = source.topic().partitions.clone();
     let bounds = without_gil(py, || source.bounds(&partitions, &*interrupt))
         .map_err(|(_, error)| error.into_py_err(py))?;
@@ -54,7 +54,9 @@ pub(crate) fn topic_names(
     isolation_level: Option<&str>,
 ) -> PyResult<Vec<String>> {
     let (py, origin) = (cluster.py(), Origin::read(cluster, config, isolation_level)?);
-    let topics = origin.connected(py, |connection| wait(py, connection.cluster.admin.list_topics(false)))?;
+    let topics = origin.connected(py, |connection| {
+        connection.style.block(py, connection.cluster.admin.list_topics(false))
+    })?;
     Ok(topics.into_iter().map(|topic| topic.name).collect())
 }
 
@@ -75,7 +77,7 @@ pub(crate) fn read_records(
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<BTreeMap<i32, Vec<Py<Record>>>> {
     let (py, interrupt, origin) = (cluster.py(), python_interrupt(), Origin::read(cluster, config, None)?);
-    let mut source = origin.open(py, topic, Metadata::Current, &*interrupt)?;
+    let mut source = origin.open(py, topic, Metadata::Current)?;
     let partitions =
         Vec::from_iter(source.topic().partitions.iter().copied().filter(|at| ranges.contains_key(at)));
     let bounds = without_gil(py, || source.bounds(&partitions, &*interrupt))

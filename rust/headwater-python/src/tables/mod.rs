@@ -8,6 +8,7 @@ pub(crate) mod inference;
 pub(crate) mod inspect;
 pub(crate) mod loss;
 pub(crate) mod plan;
+pub(crate) mod preview;
 pub(crate) mod s3;
 pub(crate) mod scan;
 pub(crate) mod schema_registry;

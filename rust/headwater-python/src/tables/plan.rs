@@ -457,7 +457,7 @@ impl Plan {
     fn open(&self, py: Python<'_>) -> PyResult<(ScanPlan, Source)> {
         self.owner.check("Scan")?;
         let metadata = if self.extent.get().is_some() { Metadata::Known } else { Metadata::Current };
-        let mut source = self.origin.open(py, &self.topic, metadata, &*self.records.interrupt)?;
+        let mut source = self.origin.open(py, &self.topic, metadata)?;
         if self.extent.get().is_none() {
             let extent = without_gil(py, || Extent::of(&self.records, &mut *source));
             let extent = extent.map_err(|error| error.into_py_err(py))?;

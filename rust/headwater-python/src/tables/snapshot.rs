@@ -11,6 +11,7 @@ use headwater_bucket::{At, Backup, Bucket, Error, IDENTITY_KEY, State, bucket_at
 use headwater_client::IsolationLevel;
 use headwater_env::Disk;
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use headwater_registry::Registry;
 use pyo3::prelude::*;
 use pyo3::types::PyString;
@@ -26,6 +27,7 @@ use crate::wait::wait;
 const FIRST_RETRIES_FOR: Duration = Duration::from_secs(5);
 
 /// A backup at one manifest.
+#[from_stub]
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Snapshot {
     #[pyo3(get)]
@@ -61,6 +63,7 @@ pub(crate) fn pinned<'py>(cluster: &Bound<'py, PyAny>) -> PyResult<Bound<'py, Py
     }
 }
 
+#[from_stub]
 #[pymethods]
 impl Snapshot {
     #[new]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::sources::{LogSource, ReadOnlySources, SCAN_SETTINGS, Source, StoppedDirError};
-use headwater_arrow::{DecodeLimit, Interrupt, Schemas};
+use headwater_arrow::{DecodeLimit, Schemas};
 use headwater_client::{AdminConfig, ConsumerConfig, IsolationLevel};
 use headwater_error::Explain;
 use headwater_log::OpenDirError;
@@ -72,7 +72,9 @@ impl Origin {
         let cluster = self.cluster.bind(py);
         let place =
             if cluster.is_instance_of::<Broker>() { String::new() } else { cluster.repr()?.to_string() };
-        Ok(format!("{place} {:?} {:?}", self.config.isolation_level, self.limit()))
+        // A new backup in the same place numbers its manifests from the start again.
+        let time = cluster.is_instance_of::<Snapshot>().then(|| cluster.getattr("time")).transpose()?;
+        Ok(format!("{place} {time:?} {:?} {:?}", self.config.isolation_level, self.limit()))
     }
 
     /// Returns the connections that the query shares; `None` unless the cluster is an address.
@@ -94,13 +96,7 @@ impl Origin {
     }
 
     /// Opens the source of a topic.
-    pub(crate) fn open(
-        &self,
-        py: Python<'_>,
-        topic: &str,
-        metadata: Metadata,
-        interrupt: &dyn Interrupt,
-    ) -> PyResult<Source> {
+    pub(crate) fn open(&self, py: Python<'_>, topic: &str, metadata: Metadata) -> PyResult<Source> {
         let (cluster, isolation) = (self.cluster.bind(py), self.config.isolation_level);
         if let Ok(broker) = cluster.cast::<Broker>()
             && let Some(logs) = broker.get().local_logs(py, topic)?
@@ -118,10 +114,9 @@ impl Origin {
                 without_gil(py, || ReadOnlySources::open(env, &directory)?.of_topic(topic, isolation));
             return opened.map_err(|error| error.into_py_err(py));
         }
-        let found = self.connected(py, |Connection { sources, .. }| {
+        let found = self.connected(py, |Connection { sources, style, .. }| {
             match (metadata == Metadata::Known).then(|| sources.of_known_topic(topic)).flatten() {
-                None => without_gil(py, || sources.of_topic(topic, interrupt))
-                    .map_err(|error| error.into_py_err(py)),
+                None => style.block(py, sources.look_up(topic)),
                 known => Ok(known),
             }
         })?;
@@ -195,10 +190,15 @@ impl IntoPyErr for StoppedDirError {
             Self::UnknownTopic { .. } => Some("UNKNOWN_TOPIC_OR_PARTITION"),
             Self::Directory(_) => None,
         };
+        let connect = if let Self::Directory(OpenDirError::Lock(error)) = &self {
+            hints::connect_to_holder(error)
+        } else {
+            None
+        };
         let hint = match &self {
-            Self::Directory(OpenDirError::Lock(_)) => {
-                Some("while a broker is running, pass the Broker or its address instead of the directory")
-            }
+            Self::Directory(OpenDirError::Lock(_)) => connect.as_deref().or(Some(
+                "while a broker is running, pass the Broker or its address instead of the directory",
+            )),
             Self::Directory(OpenDirError::Missing { .. }) => {
                 Some("expected the data directory of a broker, or a backup")
             }

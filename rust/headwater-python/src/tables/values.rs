@@ -11,6 +11,7 @@ use headwater_arrow::{
     ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
 use headwater_error::Explain;
+use headwater_macros::from_stub;
 use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
@@ -123,11 +124,7 @@ fn encoding<'py>(
 
 /// Writes a line to Python's stderr. Notebooks do not show the stderr of the process.
 pub(crate) fn print_note(py: Python<'_>, note: &str) -> PyResult<()> {
-    let stderr = py.import("sys")?.getattr("stderr")?;
-    if !stderr.is_none() {
-        stderr.call_method1("write", (format!("headwater: {note}\n"),))?;
-    }
-    Ok(())
+    py.import("headwater._notebook")?.call_method1("note", (note,)).map(drop)
 }
 
 /// Prints an inferred schema.
@@ -140,8 +137,11 @@ pub(crate) fn print_schema(
     print_note(py, &format!("value schema of {topic}, {}", inferred.summary(coverage)))
 }
 
-/// Issues a `RuntimeWarning` for each sentence.
+/// Issues a `RuntimeWarning` for each sentence, unless the read only serves a picture in a notebook.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
+    if warnings.is_empty() || py.import("headwater._notebook")?.call_method0("is_quiet")?.is_truthy()? {
+        return Ok(());
+    }
     let category = py.get_type::<PyRuntimeWarning>();
     warnings.iter().try_for_each(|text| PyErr::warn(py, &category, &CString::new(text.as_str())?, 1))
 }
@@ -192,6 +192,7 @@ fn field(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Field> {
 }
 
 /// The schema of values. Can be passed as `value_schema` or to anything that reads Arrow schemas.
+#[from_stub]
 #[pyclass(frozen, module = "headwater", eq)]
 pub(crate) struct InferredSchema {
     schema: ValueSchema,
@@ -235,6 +236,7 @@ impl InferredSchema {
     }
 }
 
+#[from_stub]
 #[pymethods]
 impl InferredSchema {
     /// The number of records that it was inferred from.

@@ -242,7 +242,7 @@ impl Shared {
         }
         let bytes = data.records.unwrap_or_default();
         let (mut walk, mut last, mut largest) = (batches(&bytes), None, 0);
-        while let Some(batch) = walk.next() {
+        for batch in walk.by_ref() {
             match batch {
                 Ok(batch) => (last, largest) = (Some(*batch.header()), largest.max(batch.bytes().len())),
                 Err(error) if last.is_none() => return corrupt(error.to_string()),

@@ -73,8 +73,15 @@ impl ClusterSources {
     /// # Errors
     /// [`SourceError`].
     pub fn of_topic(&self, topic: &str, interrupt: &dyn Interrupt) -> Result<Option<Source>, SourceError> {
-        let found = wait(&self.runtime, interrupt, self.consumer.partitions_for(topic))?;
-        Ok(found.and_then(|_| self.of_known_topic(topic)))
+        wait(&self.runtime, interrupt, self.look_up(topic))
+    }
+
+    /// Like [`ClusterSources::of_topic`], without blocking.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or refuses.
+    pub async fn look_up(&self, topic: &str) -> Result<Option<Source>, ClientError> {
+        Ok(self.consumer.partitions_for(topic).await?.and_then(|_| self.of_known_topic(topic)))
     }
 
     /// Returns the source of a topic that the client knows already. A read notices if the topic has changed since.

@@ -72,6 +72,11 @@ impl Fetcher {
                 },
             }
         }
+        if let Ok(found) = &outcome {
+            let State { without_offset, partitions, .. } = &mut *state;
+            without_offset.extend(requested.keys().cloned());
+            without_offset.retain(|name| partitions.contains_key(name) && !found.contains_key(name));
+        }
         for name in without {
             state.fail(ClientError::NoOffset { topic: name.topic, partition: name.partition });
         }

@@ -1,0 +1,139 @@
+"""`headwater.watch_sql`: the result of a query, or a chart of it, that follows its topics."""
+
+from __future__ import annotations
+
+import base64
+import importlib
+import inspect
+import io
+import re
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+from headwater import _html, _notebook, _rows
+from headwater._duckdb.mistakes import WORD
+from headwater._duckdb.session import sql
+from headwater._durations import Duration, seconds
+from headwater._headwater import partition_bounds, pinned, topic_names
+from headwater._live.view import Picture, View
+from headwater._types import ClusterLike
+from headwater.errors import MissingLibraryError, MisuseError, QueryError
+
+SHOWN_ROWS = 20
+# A query with these can have a new result without new records.
+CLOCKS = re.compile(r"\b(now|today|random|current_\w+|get_current_\w+|local(time|timestamp))\b(?<!current_state)", re.I)
+
+
+def watch_sql(
+    query: str,
+    cluster: ClusterLike,
+    *,
+    chart: Callable[..., Any] | None = None,
+    interval: Duration = 1,
+    **options: Any,
+) -> View:
+    """Shows the result of a query below a notebook's cell, and runs it again when its topics get new records.
+
+    Each run reads the topics as `headwater.sql` does. After a run, the view rests at least four times as long as
+    that took, so a slow query refreshes less often. It waits for topics that do not exist yet, or are empty.
+
+    Args:
+        query, cluster, options: as in `headwater.sql`.
+        chart: a function that makes a picture from the result, which is a relation as `headwater.sql` returns it. With
+            a second parameter, it gets new axes of Matplotlib to draw on: `lambda rows, axes: rows.df().plot(ax=axes)`.
+            Otherwise it returns anything that a notebook displays. Default: a table of the first 20 rows.
+        interval: the shortest time between two runs, in seconds or as text such as "5s".
+
+    Raises:
+        QueryError: the first run fails, although its topics have records. Later errors appear in the view.
+    """
+    if chart is not None and not callable(chart):
+        raise MisuseError(
+            f"`chart` expects a function, got {type(chart).__name__}", hint="write `lambda rows, axes: …`"
+        )
+    if not isinstance(query, str):
+        raise MisuseError(f"`query` expects SQL, got {query!r}", hint="the query comes first, then the cluster")
+    return View(_Query(query, cluster, chart, options).draw, seconds("interval", interval, 0.1))._start()
+
+
+class _Query:
+    def __init__(self, text: str, cluster: Any, chart: Callable[..., Any] | None, options: dict[str, Any]) -> None:
+        self._text, self._cluster, self._chart, self._options = text, pinned(cluster), chart, options
+        # The offsets that the picture shows, by topic.
+        self._offsets: dict[str, Any] = {}
+        self._picture: Picture | None = None
+
+    def draw(self) -> Picture:
+        offsets, began = self._look_up(), time.monotonic()
+        has_other_inputs = not offsets or self._options.get("tables") or CLOCKS.search(self._text)
+        if self._picture and offsets == self._offsets and not has_other_inputs:
+            return self._picture
+        try:
+            result = sql(self._text, self._cluster, **self._options)
+        except QueryError as error:
+            is_empty = any(all(start == end for _, start, end in bounds) for bounds in offsets.values())
+            if not (is_empty or "Table with name" in error.message):
+                raise
+            text = f"waiting for records; so far: {error}"
+            return Picture(f"<div>{_html.dim(text)}</div>", text)
+        self._picture, self._offsets = self._drawn(result, time.monotonic() - began), offsets
+        return self._picture
+
+    def _look_up(self) -> dict[str, Any]:
+        config, words = self._options.get("config"), set(WORD.findall(self._text.lower()))
+        words |= {part for word in words for part in word.split(".")}
+        names = [name for name in topic_names(self._cluster, config) if name.lower() in words]
+        return {name: partition_bounds(name, self._cluster, config) for name in names}
+
+    def _drawn(self, result: Any, took: float) -> Picture:
+        count, first = len(result), result.limit(SHOWN_ROWS).to_arrow_table()
+        columns = _rows.columns_of(first, SHOWN_ROWS)
+        lines = [[name for name, _ in columns], *zip(*(values for _, values in columns), strict=True)]
+        text = "\n".join("  ".join(_html.shortened(str(value), 40) for value in line) for line in lines)
+        when = f"as of {time.strftime('%H:%M:%S')}, in {took:.2f} s"
+        if self._chart is None:
+            title = _html.heading("Query with", _html.counted(count, "row"), when)
+            note = f"showing the first {SHOWN_ROWS}" if count > SHOWN_ROWS else ""
+            return Picture(_rows.arrow_table(title, columns, note), text)
+        return (
+            _picture_of(_call(self._chart, result), text)
+            if count
+            else Picture(f"<div>{_html.dim('no rows yet')}</div>", text)
+        )
+
+
+def _call(chart: Callable[..., Any], result: Any) -> Any:
+    try:
+        inspect.signature(chart).bind(result)
+    except TypeError:
+        # The figures of pyplot are global, so they would get mixed up with those of the running cell.
+        figure = _figure_class()(figsize=(7, 3), layout="constrained")
+        chart(result, figure.subplots())
+        return figure
+    return chart(result)
+
+
+def _figure_class() -> Any:
+    try:
+        return importlib.import_module("matplotlib.figure").Figure
+    except ImportError as error:
+        raise MissingLibraryError("a `chart` with axes needs Matplotlib", hint="pip install matplotlib") from error
+
+
+def _picture_of(drawn: Any, text: str) -> Picture:
+    if drawn is None:
+        raise MisuseError("`chart` has returned None", hint="return the chart, or draw on axes: `lambda rows, axes: …`")
+    if hasattr(figure := getattr(drawn, "figure", drawn), "savefig"):
+        figure.savefig(image := io.BytesIO(), format="png", dpi=110, facecolor="white")
+        if pyplot := sys.modules.get("matplotlib.pyplot"):
+            pyplot.close(figure)
+        source = f"data:image/png;base64,{base64.b64encode(image.getvalue()).decode()}"
+        return Picture(f'<img src="{source}" alt="{_html.escape(text)}" style="max-width:100%">', text)
+    if (shell := _notebook.shell()) is None:
+        return Picture("", str(drawn))
+    if hasattr(drawn, "_repr_mimebundle_") and isinstance(bundle := drawn._repr_mimebundle_(), dict):
+        return Picture("", text, bundle)
+    bundle, _ = shell.display_formatter.format(drawn)
+    return Picture("", bundle.get("text/plain", text), bundle)

@@ -1,0 +1,238 @@
+"""Asks a cluster about a topic and its groups. It joins no group, and commits nothing.
+
+The cost of a survey has a limit: it reads a few offsets of a few partitions, and asks about a few groups.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from headwater._headwater import Record, partition_bounds, pinned, read_records
+from headwater._rows import Fields
+from headwater._runtime.clients import Clients
+from headwater._sources.preview import decoded_fields
+from headwater._types import ClusterLike, GroupDescription, GroupLag, PartitionOffsets
+from headwater.errors import AuthorizationError, BrokerError, MisuseError
+
+PARTITIONS_MAX = 8
+GROUPS_MAX = 3
+# How many other groups a survey asks whether they read the topic.
+CANDIDATES_MAX = 5
+# The offsets that are read at the start and at the end of a partition.
+FIRST_OFFSETS, LAST_OFFSETS = 3, 9
+NEWEST_RECORDS = 5
+KEY_BYTES_MAX = 500
+COLORED_KEYS_MAX = 1000
+# Compaction changes records without changing the ends of their partition.
+REREAD_SECONDS = 3.0
+RATE_SECONDS = 5.0
+RATES_MAX = 30
+EVENTS_MAX = 3
+# A failover should show, and not block the view for a minute.
+TIMEOUT_MS = 3000
+
+
+class Slot(NamedTuple):
+    """What is shown of a record."""
+
+    key: bytes | None
+    is_tombstone: bool
+    # The same for equal keys, and as far as possible not for others.
+    color: int
+
+
+class Partition(NamedTuple):
+    """A partition, with the ranges of offsets that were read, and their records."""
+
+    offsets: PartitionOffsets
+    windows: list[range]
+    slots: dict[int, Slot]
+
+
+class Group(NamedTuple):
+    """A group that reads the topic. `members` has a number and the partitions of each member."""
+
+    name: str
+    kind: str
+    state: str
+    lag: int
+    is_exact: bool
+    # By partition: the committed offset and the lag.
+    positions: dict[int, tuple[int | None, int | None]]
+    members: dict[int, list[int]]
+
+
+class Scene(NamedTuple):
+    """All that a picture shows."""
+
+    topic: str
+    offsets: list[PartitionOffsets]
+    partitions: list[Partition]
+    groups: list[Group]
+    other_groups: int
+    # In records per second, the oldest first.
+    rates: list[float]
+    events: list[str]
+    newest: list[Record]
+    fields: Fields
+
+
+class Survey:
+    """Keeps the connections, and what is needed to tell what has changed."""
+
+    def __init__(
+        self,
+        topic: str,
+        cluster: ClusterLike,
+        config: Mapping[str, Any],
+        partitions: Sequence[int] | None,
+        groups: Sequence[str] | None,
+    ) -> None:
+        self._topic, self._chosen_partitions, self._chosen_groups = topic, partitions, groups
+        clients = Clients(cluster, {"default_api_timeout_ms": TIMEOUT_MS, **config})
+        self._admin, self._cluster, self._config = clients.admin(), pinned(cluster), clients.for_scans
+        self._scene = Scene(topic, [], [], [], 0, [], [], [], {})
+        self._read_at = 0.0
+        # By the hash of a key, in the order in which the keys have appeared.
+        self._colors: dict[int, int] = {}
+        self._ends = deque[tuple[float, int]]()
+        self._rates, self._events = deque[float](maxlen=RATES_MAX), deque[str](maxlen=EVENTS_MAX)
+        # The groups that are known to read the topic, and those that wait to be asked.
+        self._readers, self._candidates = dict[str, None](), list[str]()
+        # For each shown group, the numbers of its members. They stay the same in a rebalance.
+        self._numbers: dict[str, dict[str, int]] = {}
+
+    def close(self) -> None:
+        self._admin.close()
+        self._cluster = None
+
+    def look(self) -> Scene:
+        before = self._scene
+        # The groups come first, so that no position lies after the end of its partition.
+        groups = self._groups()
+        offsets = [PartitionOffsets(*each) for each in partition_bounds(self._topic, self._cluster, self._config)]
+        self._measure(offsets)
+        shown, partitions, newest = self._shown(offsets), before.partitions, before.newest
+        if shown != [each.offsets for each in partitions] or time.monotonic() > self._read_at + REREAD_SECONDS:
+            partitions, newest = self._read(shown)
+        fields = before.fields if newest == before.newest else decoded_fields(self._cluster, self._config, newest)
+        others = max(len(self._readers) - GROUPS_MAX, 0)
+        scene = Scene(self._topic, offsets, partitions, groups, others, list(self._rates), [], newest, fields)
+        if before.offsets:
+            self._events.extend(f"{time.strftime('%H:%M:%S')} {event}" for event in changes(before, scene))
+        self._scene = scene._replace(events=list(self._events))
+        return self._scene
+
+    def _measure(self, offsets: list[PartitionOffsets]) -> None:
+        now, end = time.monotonic(), sum(each.end for each in offsets)
+        while len(self._ends) > 1 and self._ends[0][0] < now - RATE_SECONDS:
+            self._ends.popleft()
+        if self._ends:
+            since, earlier = self._ends[0]
+            self._rates.append(max(end - earlier, 0) / (now - since))
+        self._ends.append((now, end))
+
+    def _shown(self, offsets: list[PartitionOffsets]) -> list[PartitionOffsets]:
+        if self._chosen_partitions is None:
+            # In a large topic, those with records come first.
+            return sorted(sorted(offsets, key=lambda each: not each.end)[:PARTITIONS_MAX])
+        if missing := set(self._chosen_partitions) - {each.partition for each in offsets}:
+            raise MisuseError(f"the topic `{self._topic}` has no partition {min(missing, key=str)!r}")
+        return [each for each in offsets if each.partition in self._chosen_partitions]
+
+    def _read(self, shown: list[PartitionOffsets]) -> tuple[list[Partition], list[Record]]:
+        self._read_at = time.monotonic()
+        partitions = {each.partition: Partition(each, _windows(each), {}) for each in shown}
+        newest: list[Record] = []
+        for index in (0, 1):
+            windows = {at: each.windows[index] for at, each in partitions.items() if len(each.windows) > index}
+            ranges = {at: (window.start, window.stop) for at, window in windows.items() if window}
+            limit = FIRST_OFFSETS + LAST_OFFSETS + 1
+            for at, records in (
+                read_records(self._topic, self._cluster, ranges, limit, self._config) if ranges else {}
+            ).items():
+                partitions[at].slots.update((each.offset, self._slot(each)) for each in records)
+                if index + 1 == len(partitions[at].windows):
+                    newest += records[-NEWEST_RECORDS:]
+        newest.sort(key=lambda each: (each.timestamp, each.offset), reverse=True)
+        return list(partitions.values()), newest[:NEWEST_RECORDS]
+
+    def _slot(self, record: Record) -> Slot:
+        key = record.key
+        if key is not None and len(self._colors) < COLORED_KEYS_MAX:
+            self._colors.setdefault(hash(key), len(self._colors))
+        return Slot(key and key[:KEY_BYTES_MAX], record.value is None, self._colors.get(hash(key), hash(key)))
+
+    def _groups(self) -> list[Group]:
+        try:
+            existing = self._chosen_groups or [each.group for each in self._admin.list_groups()]
+        except AuthorizationError:
+            return []
+        self._readers = dict.fromkeys(name for name in existing if name in self._readers)
+        shown = list(self._readers)[:GROUPS_MAX]
+        self._candidates = self._candidates or [name for name in existing if name not in shown]
+        asked, self._candidates = self._candidates[:CANDIDATES_MAX], self._candidates[CANDIDATES_MAX:]
+        found = {name: self._group(name) for name in dict.fromkeys([*shown, *asked])}
+        self._readers = dict.fromkeys(name for name in self._readers | found if found.get(name, True))
+        groups = [group for name in list(self._readers)[:GROUPS_MAX] if (group := found.get(name))]
+        self._numbers = {group.name: self._numbers[group.name] for group in groups}
+        return groups
+
+    def _group(self, name: str) -> Group | None:
+        try:
+            lag = self._admin.lag(name)
+            is_known = name in self._readers or any(row.topic == self._topic for row in lag)
+            return self._described(self._admin.describe_group(name), lag) if is_known else None
+        except BrokerError:
+            # It was deleted, or this user may not see it.
+            return None
+
+    def _described(self, group: GroupDescription, lag: GroupLag) -> Group | None:
+        rows = [row for row in lag if row.topic == self._topic]
+        if not (rows or group.members):
+            return None
+        ids, numbers = [member.member_id for member in group.members], self._numbers.get(group.group, {})
+        numbers = self._numbers[group.group] = {member: numbers[member] for member in ids if member in numbers}
+        for member in sorted(set(ids) - set(numbers)):
+            numbers[member] = max(numbers.values(), default=0) + 1
+        members = {
+            numbers[member.member_id]: sorted(each.partition for each in member.assignment if each.topic == self._topic)
+            for member in group.members
+        }
+        positions = {row.partition: (row.committed, row.lag) for row in rows}
+        total, is_exact = sum(row.lag or 0 for row in rows), lag.exact
+        return Group(
+            group.group, group.group_type, group.state, total, is_exact, positions, dict(sorted(members.items()))
+        )
+
+
+def _windows(offsets: PartitionOffsets) -> list[range]:
+    _, start, end = offsets
+    if end - start <= FIRST_OFFSETS + LAST_OFFSETS + 1:
+        return [range(start, end)]
+    return [range(start, start + FIRST_OFFSETS), range(end - LAST_OFFSETS, end)]
+
+
+def changes(before: Scene, after: Scene) -> list[str]:
+    """Describes what has happened between two surveys, apart from new records and commits."""
+    events = []
+    if len(after.offsets) != len(before.offsets):
+        events.append(f"the topic has {len(after.offsets)} partitions now")
+    starts = {each.partition: each.start for each in before.offsets}
+    if deleted := sum(max(each.start - starts.get(each.partition, each.start), 0) for each in after.offsets):
+        events.append(f"the oldest records were deleted: {deleted:,}")
+    earlier = {each.offsets.partition: each.slots for each in before.partitions}
+    for each in after.partitions:
+        gone = earlier.get(each.offsets.partition, {}).keys() - each.slots.keys()
+        if any(offset in window for offset in gone for window in each.windows):
+            events.append(f"compaction has removed records of partition {each.offsets.partition}")
+    members = {group.name: group.members for group in before.groups}
+    for group in after.groups:
+        is_stable = not group.members or any(group.members.values())
+        if is_stable and group.members != members.get(group.name, {}):
+            count = len(group.members)
+            events.append(f"group {group.name} has rebalanced, and has {count} member{'s' * (count != 1)}")
+    return events

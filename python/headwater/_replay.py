@@ -1,0 +1,243 @@
+"""`headwater.replay`: sends the rows of a table at a given pace, in the background."""
+
+from __future__ import annotations
+
+import math
+import time as clock
+from bisect import bisect_right
+from collections.abc import Callable, Mapping
+from datetime import UTC, date, datetime, timedelta
+from itertools import accumulate
+from typing import Any
+
+from headwater import _frames, _html, _notebook
+from headwater._durations import Duration, seconds
+from headwater._extras import require
+from headwater._headwater import Producer
+from headwater._live.view import Picture, View
+from headwater._runtime.progress import Display
+from headwater._runtime.waits import Stopped
+from headwater._scans.scan import check_topic_name
+from headwater._types import ClusterLike
+from headwater.errors import MisuseError, TimedOutError
+
+DEFAULT_RATE = 10
+# Rows that are due within this time are sent together.
+STEP_SECONDS = 0.02
+STEP_ROWS_MAX = 50_000
+PICTURE_SECONDS = 0.25
+
+
+def replay(
+    topic: str,
+    cluster: ClusterLike,
+    data: Any,
+    *,
+    rate: float | None = None,
+    time: str | None = None,
+    speed: float | None = None,
+    config: Mapping[str, Any] | None = None,
+    **options: Any,
+) -> Replay:
+    """Sends the rows of a table in their order and at a given pace, in the background. Returns after the first one.
+
+    A notebook shows the progress below the cell. Running that cell again stops this replay, and starts a new one at the
+    first row. A script must call `wait`, because a replay ends with its process.
+
+    Args:
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
+        data: a DataFrame of pandas or Polars, an Arrow table, or anything else that `Producer.send_arrow` takes.
+        rate: rows per second; default: 10, unless you give `time`.
+        time: a column with timestamps, dates, durations or ISO 8601 text. The rows are as far apart as their times.
+            A row whose time is null, or earlier than one before it, follows at once, as a late event does.
+        speed: how many times faster than `time` says; 3600 sends an hour each second. Default: 1.
+        config: settings of the `Producer`.
+        options: those of `Producer.send_arrow`, such as `key` and `value_format`. The records get the current time,
+            unless `timestamp` names a column.
+
+    Raises:
+        MisuseError: an argument is invalid, or the first row cannot be sent.
+    """
+    check_topic_name("topic", topic, 'replay("flights", broker, frame)')
+    if time is not None and rate is not None:
+        raise MisuseError("`rate` and `time` both set the pace", hint="use `speed` to make `time` pass faster")
+    if time is None and speed is not None:
+        raise MisuseError("`speed` needs the column `time`", hint="`rate` sets the rows per second")
+    table = _table(data)
+    due: Callable[[int], float]
+    if time is None:
+        due = (1 / _positive("rate", DEFAULT_RATE if rate is None else rate)).__mul__
+    else:
+        due = _schedule(table, time, _positive("speed", 1 if speed is None else speed)).__getitem__
+    return Replay(topic, Producer(cluster, config=config), table, due, options)._start(only_in_notebook=False)
+
+
+class Replay(View):
+    """A running `headwater.replay`. `stop` ends it after the rows that are on their way.
+
+    If sending fails, it ends, and shows the error; `wait` raises it.
+    """
+
+    def __init__(
+        self, topic: str, producer: Producer, table: Any, due: Callable[[int], float], options: dict[str, Any]
+    ) -> None:
+        super().__init__(self._send_due_rows, STEP_SECONDS, self._close_producer)
+        self._topic, self._producer, self._table, self._due, self._options = topic, producer, table, due, options
+        self._sent_rows, self._began, self._shown_at = 0, math.inf, -math.inf
+        self._error: Exception | None = None
+
+    @property
+    def sent(self) -> int:
+        """The number of rows that the cluster has acknowledged."""
+        return self._sent_rows
+
+    @property
+    def total(self) -> int:
+        """The number of rows of the table."""
+        return len(self._table)
+
+    def wait(self, timeout: Duration | None = None) -> int:
+        """Waits until all rows are sent, or the replay is stopped, and returns `sent`. A terminal shows the progress.
+
+        Raises:
+            TimedOutError: it is still running after `timeout`, and continues.
+            HeadwaterError: a row could not be sent.
+        """
+        deadline = math.inf if timeout is None else clock.monotonic() + seconds("timeout", timeout)
+        terminal = Display[Any](self._topic, _notebook.shell() is None)
+        try:
+            while self._thread and self._thread.is_alive():
+                if (left := deadline - clock.monotonic()) <= 0:
+                    raise TimedOutError(f"the replay has sent {self.sent:,} of {self.total:,} rows, and continues")
+                terminal.show(_Line(self._progress()))
+                self._thread.join(min(left, PICTURE_SECONDS))
+        finally:
+            terminal.finish(succeeded=True)
+        if self._error:
+            raise self._error
+        return self.sent
+
+    def _send_due_rows(self) -> Picture:
+        if not self._stopping.is_set():
+            elapsed = max(clock.monotonic() - self._began, 0)
+            last = min(self.total, self.sent + STEP_ROWS_MAX)
+            if count := bisect_right(range(self.sent, last), elapsed, key=self._due):
+                self._producer.send_arrow(self._topic, self._table.slice(self.sent, count), **self._options)
+                self._producer.flush()
+                self._sent_rows += count
+            # Connecting and creating the topic do not count, so that the replay does not begin with a burst.
+            self._began = min(self._began, clock.monotonic())
+        if self.sent == self.total:
+            self._stopping.set()
+        elif clock.monotonic() < self._shown_at + PICTURE_SECONDS:
+            return self._picture
+        self._shown_at = clock.monotonic()
+        return self._drawn()
+
+    def _progress(self) -> str:
+        return f"{self.sent:,} of {self.total:,} rows"
+
+    def _drawn(self) -> Picture:
+        rest = ""
+        if self.sent < self.total and not self._stopping.is_set():
+            soon, end = (
+                max(self._began + self._due(row) - clock.monotonic(), 0) for row in (self.sent, self.total - 1)
+            )
+            rest = f"{_duration(end)} left" + (f"; the next row follows in {_duration(soon)}" if soon > 3 else "")
+        html = _html.labelled_progress(f"Replay to {self._topic}", self.sent, self.total, rest)
+        return Picture(html, f"Replay to {self._topic}: {self._progress()}")
+
+    def _rest(self, took: float) -> float:
+        until_next = self._began + self._due(min(self.sent, self.total - 1)) - clock.monotonic() if self.total else 0
+        return min(max(until_next, STEP_SECONDS - took, 0), PICTURE_SECONDS)
+
+    def _check_stop(self) -> None:
+        """Lets a step finish, so that `sent` is exact, unless the cluster does not answer."""
+        if self._stopping.is_set() and clock.monotonic() > self._shown_at + 1.5:
+            raise Stopped
+
+    def _fail(self, error: Exception) -> None:
+        # Sending the rows again could repeat some of them.
+        self._error = error
+        self._stopping.set()
+        super()._fail(error)
+
+    def _status(self) -> str:
+        return "✓ done" if self.sent == self.total else super()._status()
+
+    def _update(self) -> None:
+        if self._stopping.is_set():
+            self._picture = self._drawn()
+        super()._update()
+
+    def _close_producer(self) -> None:
+        try:
+            self._producer.close(0)
+        except Exception as error:
+            self._error = self._error or error
+
+
+class _Line(str):
+    __slots__ = ()
+
+    def _line(self) -> str:
+        return self
+
+
+def _duration(left: float) -> str:
+    unit, name = next(
+        each for each in [(86_400, "days"), (3600, "h"), (60, "min"), (1, "s")] if left >= 2 * each[0] or each[0] == 1
+    )
+    return f"{left / unit:,.0f} {name}"
+
+
+def _positive(name: str, value: Any) -> float:
+    if isinstance(value, bool | str) or not hasattr(value, "__float__") or not value > 0:
+        raise MisuseError(f"`{name}` expects a number above 0, got {value!r}")
+    return float(value)
+
+
+def _table(data: Any) -> Any:
+    """Returns an Arrow table or a DataFrame of Polars, which both have `slice`."""
+    table, _ = _frames.to_send(data)
+    if hasattr(table, "slice") and hasattr(table, "schema"):
+        return table
+    if not hasattr(table, "__arrow_c_stream__"):
+        raise MisuseError(
+            f"`data` expects a DataFrame or an Arrow table, got {type(data).__name__}",
+            hint="the topic comes first, then the cluster, then the rows; `pandas.DataFrame(rows)` converts a list",
+        )
+    return require("pyarrow", "lake").table(table)
+
+
+def _schedule(table: Any, column: str, speed: float) -> list[float]:
+    """Returns after how many seconds each row is due."""
+    names = getattr(table, "column_names", None) or table.columns
+    if column not in names:
+        raise MisuseError(f"`time` names the unknown column {column!r}", hint=f"the columns are: {', '.join(names)}")
+    values = table[column].to_pylist() if hasattr(table, "column_names") else table[column].to_list()
+    times = [-math.inf if value is None else _seconds(value, column) for value in values]
+    latest = list(accumulate(times, max))
+    first = next((each for each in times if each > -math.inf), 0.0)
+    if (late := sum(-math.inf < own < most for own, most in zip(times, latest, strict=True))) > len(times) / 2:
+        _notebook.note(
+            f"{late:,} rows have an earlier `{column}` than a row before them, and follow it at once; sort by it"
+        )
+    return [max(each - first, 0) / speed for each in latest]
+
+
+def _seconds(value: Any, column: str) -> float:
+    try:
+        value = datetime.fromisoformat(value) if isinstance(value, str) else value
+    except ValueError:
+        raise MisuseError(f"the column `{column}` has {value!r}, which is not a time in ISO 8601") from None
+    if isinstance(value, datetime):
+        return float((value if value.tzinfo else value.replace(tzinfo=UTC)).timestamp())
+    if isinstance(value, date):
+        return value.toordinal() * 86_400.0
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    raise MisuseError(
+        f"the column `{column}` has {value!r}, which is not a time",
+        hint='a number has no unit, so convert it first, for example with `pandas.to_datetime(numbers, unit="s")`',
+    )

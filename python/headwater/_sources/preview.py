@@ -1,0 +1,38 @@
+"""Decodes a few records for display. It reports nothing, and shows bytes instead of an error."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from headwater import _notebook
+from headwater._headwater import Plan, Record
+from headwater._rows import Fields, columns_of
+from headwater._sources.names import ALL_FIELDS, DECODED, VALUE_ERRORS
+from headwater._sources.source import TopicSource
+from headwater.errors import HeadwaterError
+
+
+def decoded_fields(cluster: Any, config: Mapping[str, Any], records: Sequence[Record]) -> Fields:
+    """Returns the fields of those records of one topic whose values name a registered schema."""
+    offsets: dict[int, list[int]] = {}
+    for record in records:
+        if record.value and record.value.startswith(b"\0"):
+            offsets.setdefault(record.partition, []).append(record.offset)
+    if not offsets:
+        return {}
+    starts, ends = {at: min(each) for at, each in offsets.items()}, {at: max(each) + 1 for at, each in offsets.items()}
+    options = {"value_format": "auto", "bad_rows": "column", "config": config, "on_data_loss": "warn"}
+    selected = {"partitions": list(offsets), "columns": [DECODED.partition, DECODED.offset, ALL_FIELDS]}
+    try:
+        with _notebook.quiet():
+            source = TopicSource(Plan(records[0].topic, cluster, start=starts, end=ends, **options, **selected))
+            (_, partitions), (_, numbers), *fields = columns_of(source, len(records))
+    except (HeadwaterError, ValueError):
+        return {}
+    errors = dict(fields).get(VALUE_ERRORS[0], [None] * len(numbers))
+    return {
+        (int(partition), int(offset)): {name: values[row] for name, values in fields if name not in VALUE_ERRORS}
+        for row, (partition, offset) in enumerate(zip(partitions, numbers, strict=True))
+        if errors[row] is None
+    }

@@ -1,0 +1,154 @@
+"""Live views in JupyterLab, in a real browser.
+
+With `HEADWATER_TEST_PICTURES=DIR`, it saves screenshots there, and the recording `watch.gif` of docs/assets.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import nbformat
+import pytest
+from playwright.sync_api import Locator, Page, expect
+from support.browser import TIMEOUT_MS, launch
+from support.cluster import until
+from support.server import free_port
+
+pytestmark = pytest.mark.external
+
+PICTURES = os.environ.get("HEADWATER_TEST_PICTURES")
+CELLS = {
+    "setup": """
+import random, threading, time, headwater, pandas as pd
+broker = headwater.Broker()
+headwater.Admin(broker).create_topic("orders", partitions=3)
+draw, shops = random.Random(1), ["oslo", "rome", "lima", "kyiv", "bonn", "pune"]
+items = ["tea", "bread", "apples", "$5 or $6"]
+rows = [(draw.choice(shops), draw.choice(items), draw.randrange(100, 2000) / 100) for _ in range(5000)]
+orders = pd.DataFrame(rows, columns=["shop", "item", "price"])
+
+def join():
+    def work():
+        settings = {"auto_offset_reset": "earliest", "auto_commit_interval_ms": 300, "heartbeat_interval_ms": 300}
+        for _ in headwater.Consumer(broker, "orders", group="billing", **settings):
+            time.sleep(0.3)
+    threading.Thread(target=work, daemon=True).start()
+""",
+    "watch": 'headwater.replay("orders", broker, orders, rate=5, key="shop")\nbroker.topics["orders"].watch()',
+    "first": "join()",
+    "second": "join()",
+    "attack": """markup = "<img src=x onerror='window.attacked = true'>"
+headwater.Producer(broker).send("other", '{"%s": "%s"}' % (markup, markup), key=markup).result()
+broker.topics["other"].watch()""",
+    "chart": """query = "SELECT item, sum(price) AS revenue FROM orders GROUP BY 1 ORDER BY 1"
+headwater.watch_sql(query, broker)
+headwater.watch_sql(query, broker, chart=lambda rows, axes: rows.df().plot.barh(x="item", ax=axes))""",
+    "tables": 'display(broker.topics["orders"].head(3), broker.topics["orders"].scan())',
+}
+
+
+@contextmanager
+def jupyterlab(folder: Path, theme: str) -> Iterator[str]:
+    """Yields the address of a notebook with `CELLS`."""
+    cells = [nbformat.v4.new_code_cell(code.strip(), id=name) for name, code in CELLS.items()]
+    kernel = {"kernelspec": {"name": "python3", "display_name": "Python 3"}}
+    nbformat.write(nbformat.v4.new_notebook(cells=cells, metadata=kernel), folder / "views.ipynb")
+    settings = folder / ".settings/@jupyterlab"
+    for name, content in {
+        "apputils-extension/themes": {"theme": f"JupyterLab {theme.title()}"},
+        "apputils-extension/notification": {"fetchNews": "false"},
+        "notebook-extension/tracker": {"windowingMode": "none"},
+    }.items():
+        (path := settings / f"{name}.jupyterlab-settings").parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(json.dumps(content))
+    port, names = free_port(), ("JUPYTER_CONFIG_DIR", "JUPYTER_DATA_DIR", "JUPYTERLAB_WORKSPACES_DIR", "IPYTHONDIR")
+    environment = os.environ | {name: str(folder / f".{name}") for name in names}
+    environment |= {
+        "JUPYTERLAB_SETTINGS_DIR": str(settings.parent),
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+    }
+    options = ["--allow-root", "--no-browser", "--ip=127.0.0.1", f"--port={port}", "--IdentityProvider.token=secret"]
+    command = [sys.executable, "-m", "jupyterlab", *options, "--LabApp.extension_manager=readonly"]
+
+    def is_up() -> bool:
+        with suppress(OSError), build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{port}/api"):
+            return True
+        return False
+
+    with subprocess.Popen(command, cwd=folder, env=environment, stderr=subprocess.DEVNULL) as server:
+        try:
+            until(is_up, "JupyterLab does not answer")
+            yield f"http://127.0.0.1:{port}/doc/tree/views.ipynb?token=secret"
+        finally:
+            server.terminate()
+
+
+def run(page: Page, name: str) -> Locator:
+    """Runs a cell, and returns its outputs."""
+    cell = page.locator(".jp-CodeCell").nth(list(CELLS).index(name))
+    prompt = cell.locator(".jp-InputPrompt")
+    before = prompt.inner_text()
+    cell.locator(".cm-content").click()
+    page.keyboard.press("Control+Enter")
+    until(lambda: prompt.inner_text() not in (before, "[*]:"), f"the cell {name} does not end")
+    return cell.locator(".jp-OutputArea-output")
+
+
+def record(page: Page, frames: list[bytes], view: Locator, seconds: float) -> None:
+    for _ in range(int(2 * seconds) if PICTURES else 0):
+        frames.append(view.screenshot())
+        page.wait_for_timeout(350)
+
+
+def save_recording(frames: list[bytes], path: Path) -> None:
+    from PIL import Image
+
+    images = [Image.open(io.BytesIO(frame)) for frame in frames]
+    size = tuple(map(max, zip(*(image.size for image in images), strict=True)))
+    pages = [Image.new("RGB", size, "white") for _ in images]
+    for page, image in zip(pages, images, strict=True):
+        page.paste(image)
+    first, *others = (page.quantize(48, dither=Image.Dither.NONE) for page in pages)
+    first.save(path, save_all=True, append_images=others, duration=500, loop=0, optimize=True)
+
+
+@pytest.mark.parametrize("theme", ["light", pytest.param("dark", marks=pytest.mark.slow)])
+def test_views(tmp_path: Path, theme: str) -> None:
+    with jupyterlab(tmp_path, theme) as address, launch() as browser:
+        page, frames = browser.new_page(viewport={"width": 1100, "height": 2700}), list[bytes]()
+        page.set_default_timeout(TIMEOUT_MS)
+        page.goto(address)
+        expect(page.locator(".jp-Notebook-ExecutionIndicator[data-status=idle]")).to_be_attached()
+        run(page, "setup")
+        outputs = run(page, "watch")
+        expect(outputs).to_have_count(2)
+        run(page, "first")
+        record(page, frames, view := outputs.last, 8)
+        expect(view).to_contain_text("member 1 (P0 P1 P2)")
+        run(page, "second")
+        expect(view).to_contain_text("has rebalanced, and has 2 members")
+        record(page, frames, view, 6)
+
+        expect(run(page, "attack")).to_contain_text("<img src=x onerror=")
+        table, chart = (charts := run(page, "chart")).first, charts.last.locator("img")
+        expect(table).to_contain_text("$5 or $6")
+        expect(chart).not_to_have_attribute("src", chart.get_attribute("src") or "")
+        expect(run(page, "tables").last).to_contain_text("item")
+        assert page.evaluate("window.attacked") is None
+        assert page.locator("[data-mime-type='application/vnd.jupyter.stderr']").count() == 0
+        if PICTURES:
+            page.screenshot(path=Path(PICTURES, f"{theme}.png"))
+        if PICTURES and theme == "light":
+            save_recording(frames, Path(PICTURES, "watch.gif"))
+
+        expect(run(page, "watch")).to_have_count(2)
+        page.keyboard.press("Control+s")
+        until(lambda: "The newest records" in (tmp_path / "views.ipynb").read_text(), "the picture is not saved")

@@ -1,0 +1,201 @@
+"""Live views and the replay, in a real kernel and without one. `test_jupyterlab.py` looks at them in a browser."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import headwater
+import pandas as pd
+import polars as pl
+import pyarrow as pa
+import pytest
+from headwater import MisuseError, Topic
+from support.cluster import until
+from support.distance import Relay
+from support.notebook import Notebook, Output, open_notebook
+
+pytestmark = pytest.mark.strict_warnings
+
+HOSTILE = "<img src=x onerror=alert(1)>\"'$x$\u202e"
+NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
+
+
+def seen(thing: Any) -> str:
+    return Output(data={"text/html": thing._repr_html_()}).text
+
+
+def picture(view: headwater.View) -> str:
+    view.refresh()
+    return str(view)
+
+
+@pytest.fixture(scope="module")
+def notebook(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Notebook]:
+    with open_notebook(tmp_path_factory.mktemp("notebook")) as opened:
+        opened.value(
+            "import headwater, threading, polars as pl; broker = headwater.Broker(); admin = headwater.Admin(broker)"
+        )
+        opened.value("producer = headwater.Producer(broker); send = lambda *a, **k: producer.send(*a, **k).result(60)")
+        opened.value("views = lambda: sum(each.name == 'headwater-view' for each in threading.enumerate())")
+        yield opened
+
+
+def test_a_view_follows_its_topic_until_its_cell_runs_again(notebook: Notebook) -> None:
+    [first] = notebook.run("admin.create_topic('a', partitions=2); broker.topics['a'].watch(interval=0.1)", "cell")
+    notebook.value(f"send('a', {json.dumps({HOSTILE: HOSTILE})!r}, key={HOSTILE!r}, partition=1)")
+    notebook.shows(first, "P1 0 <img … 1 next .*The newest records .* ● live")
+    assert ("<img" in first.html, "\u202e" in first.html) == (False, False)
+    [second] = notebook.run("view = broker.topics['a'].watch()", "cell")
+    assert (first.text.endswith("■ stopped"), notebook.value("views()")) == (True, "1")
+    notebook.value("admin.delete_topics('a')")
+    notebook.shows(second, "⚠ BrokerError: .*does not exist.* P1 0")
+    assert notebook.run("pass", "cell") == []
+    assert notebook.value("views(), view.is_running, admin.list_groups()") == "(0, False, [])"
+
+
+def test_a_replay_feeds_a_query_and_a_chart(notebook: Notebook) -> None:
+    [table] = notebook.run("headwater.watch_sql('SELECT sum(n) AS total FROM b', broker, interval=0.1)", "table")
+    [chart] = notebook.run("headwater.watch_sql('FROM b', broker, chart=lambda rows: f'{len(rows)} points')", "chart")
+    assert table.text.startswith("waiting for records")
+    cell = "replay = headwater.replay('b', broker, pl.DataFrame({'n': [1] * 40}), rate=%s)"
+    [slow] = notebook.run(cell % 0.001, "replay")
+    notebook.shows(slow, "Replay to b 1 of 40 11 h left; the next row follows in 17 min ● live")
+    [quick] = notebook.run(cell % 100, "replay")
+    for output, text in [
+        (slow, "1 of 40 ■ stopped"),
+        (quick, "40 of 40 ✓ done"),
+        (table, "total 41 "),
+        (chart, "41 points"),
+    ]:
+        notebook.shows(output, text)
+    assert notebook.run("pass", "table") == notebook.run("pass", "chart") == []
+    assert "Referenced column" in notebook.run("headwater.watch_sql('SELECT m FROM b', broker)")[-1].text
+
+
+def test_partitions_groups_and_their_changes(target: Any, broker: Any, topic: str) -> None:
+    admin, view = headwater.Admin(broker), Topic(topic, target).watch()
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, ["x"] * 30, keys=["a", "b", None] * 10, partition=0)
+        producer.produce(topic, None, key="gone", partition=1)
+    admin.alter_group_offsets(topic, {(topic, 0): 25})
+    until(lambda: "lag at least 5, no members" in picture(view), "no group")
+    assert "P0 | 0:a 1:b 2:· … 21:a 22:b" in str(view)
+    assert "P1 | 0:gone∅\nP2 |" in str(view)
+    with headwater.Consumer(broker, topic, group=topic, enable_auto_commit=False, auto_offset_reset="earliest") as one:
+        one.poll(timeout=60)
+        assert "member 1 (P0 P1 P2)" in picture(view)
+        assert f"group {topic} has rebalanced, and has 1 member" in str(view)
+    admin.delete_records({(topic, 0): 27})
+    assert re.search("P0 . 27:a 28:b 29:·\n.*the oldest records were deleted: 27", picture(view), re.S)
+    assert admin.list_group_offsets(topic)[topic, 0].offset == 25
+    with pytest.raises(MisuseError, match="no partition 7"):
+        Topic(topic, target).watch(partitions=[7])
+
+
+def test_compaction_leaves_gaps() -> None:
+    config = {
+        "cleanup.policy": "compact",
+        "segment.ms": 50,
+        "min.cleanable.dirty.ratio": 0.99,
+        "max.compaction.lag.ms": 10**9,
+    }
+    with headwater.Broker(config={"log.cleaner.backoff.ms": 50}) as broker, headwater.Producer(broker) as producer:
+        (admin := headwater.Admin(broker)).create_topic("t", partitions=1, config=config | {"cleanup.policy": "delete"})
+        for key, timestamp in [("a", 0), ("a", 0), ("b", 1000)]:
+            producer.send("t", "x", key=key, timestamp=int(datetime.now(UTC).timestamp() * 1000) + timestamp).result(60)
+        view = broker.topics["t"].watch()
+        admin.alter_config("t", config)
+        until(lambda: "P0 | (0) 1:a 2:b" in picture(view), "no gap")
+        assert "compaction has removed records of partition 0" in str(view)
+
+
+def test_the_cost_of_a_picture_has_a_limit() -> None:
+    with Relay(0) as relay, headwater.Broker(config={"advertised.listeners": f"PLAINTEXT://{relay.address}"}) as broker:
+        relay.target, admin = broker.bootstrap_servers, headwater.Admin(broker)
+        admin.create_topic("t", partitions=40)
+        with headwater.Producer(broker, batch_size=2000, compression_type="none") as producer:
+            for partition in range(40):
+                producer.produce_many("t", [b"x" * 500] * 600, partition=partition)
+        for group in range(12):
+            admin.alter_group_offsets(f"g{group}", {("t", 0): 1})
+        view = Topic("t", relay.address).watch()
+        until(lambda: "9 more groups" in picture(view), "groups are missing")
+        assert ("32 more partitions" in str(view), str(view).count("group g")) == (True, 3)
+        headwater.Producer(broker).send("t", "x", partition=0).result(60)
+        relay.reset()
+        view.refresh()
+        assert (relay.connections, relay.received_bytes < 1 << 20) == (0, True)
+
+
+def test_a_failover() -> None:
+    with headwater.Cluster(3) as cluster:
+        headwater.Admin(cluster.bootstrap_servers).create_topic("t", partitions=1, replication_factor=3)
+        view, leader = cluster.watch(), cluster.leader("t")
+        cluster.kill(leader)
+        until(lambda: f"node {leader} leaves the ISR of t-0" in picture(view), "no failover")
+        assert re.search(rf"node {leader} is down\n(.*\n)*.* node {cluster.leader('t')} now leads t-0", str(view))
+
+
+@pytest.mark.parametrize("frame", [pd.DataFrame, pl.DataFrame, pa.table])
+def test_a_replay_keeps_the_distances_of_its_times(broker: Any, topic: str, frame: Any) -> None:
+    times = [NOON + timedelta(hours=hours) for hours in (0, 2, 1, 3)]
+    replay = headwater.replay(topic, broker, frame({"at": times, "k": ["a"] * 4}), time="at", speed=36_000, key="k")
+    assert (replay.wait(60), replay.is_running) == (4, False)
+    records = broker.topics[topic].head()
+    assert [json.loads(each.value)["at"][11:13] for each in records] == ["12", "14", "13", "15"]
+    assert all(
+        each.timestamp - records[0].timestamp >= ms - 5 for each, ms in zip(records, (0, 200, 200, 300), strict=True)
+    )
+
+
+def test_a_replay_stops_and_fails_loudly(broker: Any, topic: str) -> None:
+    replay = headwater.replay(topic, broker, pa.table({"n": range(10**6)}), rate=200)
+    with replay, pytest.raises(headwater.TimedOutError, match="of 1,000,000 rows, and continues"):
+        replay.wait(0.1)
+    assert replay.wait(60) == broker.topics[topic].count()
+    failing = headwater.replay(topic, broker, pa.table({"n": [1, 2], "p": [0, 99]}), partition="p")
+    with pytest.raises(headwater.HeadwaterError, match="99"):
+        failing.wait(120)
+    assert failing.sent == 1
+    assert headwater.replay(topic, broker, pa.table({"n": pa.array([], pa.int64())})).wait(60) == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"rate": 0}, "above 0"),
+        ({"rate": 1, "time": "n"}, "both set the pace"),
+        ({"speed": 2}, "needs the column `time`"),
+        ({"time": "m"}, "unknown column"),
+        ({"time": "n"}, "a number has no unit"),
+        ({"key": "m"}, "`m`"),
+    ],
+)
+def test_mistakes_of_a_replay(broker: Any, topic: str, options: Any, message: str) -> None:
+    with pytest.raises(MisuseError, match=message):
+        headwater.replay(topic, broker, pa.table({"n": [1]}), **options)
+
+
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_records_are_shown_as_columns(target: Any, topic: str, value_format: str, capsys: Any) -> None:
+    wide = {f"column_{n}": ["x" * 100] * 30 for n in range(20)}
+    with headwater.Producer(target) as producer:
+        producer.send_arrow(
+            topic, pa.table({"id": range(30), "note": [HOSTILE] * 30, **wide}), value_format=value_format
+        )
+    with headwater.Consumer(target, topic) as consumer:
+        polled = consumer.poll_arrow(value_format=value_format, timeout=60)
+    scan, head = Topic(topic, target).scan(), Topic(topic, target).head()
+    capsys.readouterr()
+    for thing in (head, scan, polled):
+        assert re.search(r"id note column_0 .* <img src=x .* more columns: column_", seen(thing))
+        assert "<img" not in thing._repr_html_()
+    assert (capsys.readouterr().err, pickle.loads(pickle.dumps(head))) == ("", head)
+    # Looking at a scan does not pin it.
+    headwater.Producer(target).send(topic, None).result(60)
+    assert scan.count() == 31
