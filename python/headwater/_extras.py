@@ -53,14 +53,17 @@ def _pip() -> str:
     return "%pip" if _notebook.shell() else "pip"
 
 
-@cache
 def _requirements(extra: str) -> list[str]:
     """Returns the libraries of an extra, because pip would look up `headwater[extra]` on PyPI."""
+    return [line.partition(";")[0].strip() for line in _metadata() if re.search(f"extra == .{extra}\\b", line)]
+
+
+@cache
+def _metadata() -> list[str]:
     # Imported here, because it is slow to import and not needed without extras.
     from importlib import metadata
 
     try:
-        lines = metadata.requires("headwater") or []
+        return metadata.requires("headwater") or []
     except metadata.PackageNotFoundError:
         return []
-    return [line.partition(";")[0].strip() for line in lines if re.search(f"extra == .{extra}\\b", line)]

@@ -7,7 +7,7 @@ import re
 
 from headwater.errors import MisuseError
 
-_ADDRESSES = re.compile(r"(\w+://)?([\w.-]*|\[[\da-f:]+]):\d{2,5}(,.*)?|localhost|\d+(\.\d+){3}", re.I)
+_ADDRESSES = re.compile(r"(\w+://)?([\w.-]*|\[[\da-f:]+]):\d{2,5}(,.*)?|localhost|9092|\d+(\.\d+){3}", re.I)
 
 
 def check_directory(kind: str, data: str | os.PathLike[str] | None) -> None:
@@ -16,7 +16,7 @@ def check_directory(kind: str, data: str | os.PathLike[str] | None) -> None:
         return
     if _ADDRESSES.fullmatch(text):
         address = text.rpartition("://")[2]
-        address = address if ":" in address else f"{address}:9092"
+        address = "localhost:9092" if address == "9092" else address if ":" in address else f"{address}:9092"
         raise MisuseError(
             f"`{kind}` expects a directory for its data, got the address {text!r}",
             hint=f'`Broker(listen="{address}")` starts a broker there; to use one that already runs, '

@@ -6,6 +6,7 @@ import math
 import time as clock
 from bisect import bisect_right
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from itertools import accumulate
 from typing import Any
@@ -14,12 +15,12 @@ from headwater import _frames, _html, _notebook
 from headwater._durations import Duration, seconds
 from headwater._extras import require
 from headwater._headwater import Producer
-from headwater._live.view import Picture, View
+from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, Picture, View
 from headwater._runtime.progress import Display
 from headwater._runtime.waits import Stopped
 from headwater._scans.scan import check_topic_name
 from headwater._types import ClusterLike
-from headwater.errors import MisuseError, TimedOutError
+from headwater.errors import HeadwaterError, MisuseError, TimedOutError
 
 DEFAULT_RATE = 10
 # Rows that are due within this time are sent together.
@@ -63,6 +64,8 @@ def replay(
         raise MisuseError("`rate` and `time` both set the pace", hint="use `speed` to make `time` pass faster")
     if time is None and speed is not None:
         raise MisuseError("`speed` needs the column `time`", hint="`rate` sets the rows per second")
+    if not isinstance(time, str | None):
+        raise MisuseError(f"`time` expects the name of a column, got {type(time).__name__}")
     table = _table(data)
     due: Callable[[int], float]
     if time is None:
@@ -84,11 +87,12 @@ class Replay(View):
         super().__init__(self._send_due_rows, STEP_SECONDS, self._close_producer)
         self._topic, self._producer, self._table, self._due, self._options = topic, producer, table, due, options
         self._sent_rows, self._began, self._shown_at = 0, math.inf, -math.inf
+        self._step_began = 0.0
         self._error: Exception | None = None
 
     @property
     def sent(self) -> int:
-        """The number of rows that the cluster has acknowledged."""
+        """The number of rows that the cluster has acknowledged. After an error, it may have some more."""
         return self._sent_rows
 
     @property
@@ -106,11 +110,11 @@ class Replay(View):
         deadline = math.inf if timeout is None else clock.monotonic() + seconds("timeout", timeout)
         terminal = Display[Any](self._topic, _notebook.shell() is None)
         try:
-            while self._thread and self._thread.is_alive():
+            while not self._ended.is_set():
                 if (left := deadline - clock.monotonic()) <= 0:
                     raise TimedOutError(f"the replay has sent {self.sent:,} of {self.total:,} rows, and continues")
                 terminal.show(_Line(self._progress()))
-                self._thread.join(min(left, PICTURE_SECONDS))
+                self._ended.wait(min(left, PICTURE_SECONDS))
         finally:
             terminal.finish(succeeded=True)
         if self._error:
@@ -122,8 +126,7 @@ class Replay(View):
             elapsed = max(clock.monotonic() - self._began, 0)
             last = min(self.total, self.sent + STEP_ROWS_MAX)
             if count := bisect_right(range(self.sent, last), elapsed, key=self._due):
-                self._producer.send_arrow(self._topic, self._table.slice(self.sent, count), **self._options)
-                self._producer.flush()
+                self._send(self._table.slice(self.sent, count))
                 self._sent_rows += count
             # Connecting and creating the topic do not count, so that the replay does not begin with a burst.
             self._began = min(self._began, clock.monotonic())
@@ -133,6 +136,16 @@ class Replay(View):
             return self._picture
         self._shown_at = clock.monotonic()
         return self._drawn()
+
+    def _send(self, rows: Any) -> None:
+        self._step_began = clock.monotonic()
+        try:
+            self._producer.send_arrow(self._topic, rows, **self._options)
+            self._producer.flush()
+        except HeadwaterError as error:
+            if not self.sent:
+                raise
+            raise error.reworded(f"counting from row {self.sent} of the table, {error.message}") from None
 
     def _progress(self) -> str:
         return f"{self.sent:,} of {self.total:,} rows"
@@ -152,9 +165,13 @@ class Replay(View):
         return min(max(until_next, STEP_SECONDS - took, 0), PICTURE_SECONDS)
 
     def _check_stop(self) -> None:
-        """Lets a step finish, so that `sent` is exact, unless the cluster does not answer."""
-        if self._stopping.is_set() and clock.monotonic() > self._shown_at + 1.5:
+        """Is called while a step waits. Lets it finish, so that `sent` is exact, unless the cluster does not answer."""
+        waited = clock.monotonic() - self._step_began
+        if self._stopping.is_set() and waited > STOP_SECONDS / 2:
             raise Stopped
+        if waited > TIMEOUT_MS / 1000 and not self._problem:
+            self._problem = "the cluster does not acknowledge the rows; still trying"
+            self._update()
 
     def _fail(self, error: Exception) -> None:
         # Sending the rows again could repeat some of them.
@@ -171,10 +188,9 @@ class Replay(View):
         super()._update()
 
     def _close_producer(self) -> None:
-        try:
+        # Only rows that do not count as sent can be left.
+        with suppress(HeadwaterError):
             self._producer.close(0)
-        except Exception as error:
-            self._error = self._error or error
 
 
 class _Line(str):
@@ -199,7 +215,11 @@ def _positive(name: str, value: Any) -> float:
 
 def _table(data: Any) -> Any:
     """Returns an Arrow table or a DataFrame of Polars, which both have `slice`."""
-    table, _ = _frames.to_send(data)
+    is_pandas = type(data).__module__.startswith("pandas")
+    if is_pandas and not hasattr(data, "columns"):
+        raise MisuseError("`data` expects a DataFrame, got a single column", hint="add `.to_frame()`")
+    # Arrow would share the memory of a frame, which other cells can change meanwhile.
+    table, _ = _frames.to_send(data.copy() if is_pandas else data.clone() if hasattr(data, "clone") else data)
     if hasattr(table, "slice") and hasattr(table, "schema"):
         return table
     if not hasattr(table, "__arrow_c_stream__"):

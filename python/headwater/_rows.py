@@ -32,10 +32,10 @@ def columns_of(data: Any, count: int) -> Columns:
 
 
 def _parsed(text: str | bytes) -> Any:
-    return json.loads(text, parse_float=_Number, parse_int=_Number)
+    return json.loads(text, parse_float=NumberText, parse_int=NumberText)
 
 
-class _Number(str):
+class NumberText(str):
     """A number with the digits that were written."""
 
     __slots__ = ()
@@ -94,7 +94,7 @@ def arrow_batch(batch: ArrowBatch) -> str:
 def _table(title: object, columns: Columns, note: str) -> str:
     """Leaves out the columns for which there is no room, and names them."""
     # With few columns, each may be wider.
-    widest = max(CELL_CHARACTERS, WIDTH - 16 * len(columns))
+    widest = max(CELL_CHARACTERS, WIDTH - 18 * len(columns))
     shown: list[tuple[str, list[object]]] = []
     width = 0
     for name, values in columns:
@@ -116,7 +116,7 @@ def _text(value: object) -> str:
         return _html.text_of(bytes(value[: 4 * _html.SHOWN_CHARACTERS + 1]))[0]
     if isinstance(value, _Time):
         return value[:19].replace("T", " ")
-    if isinstance(value, _Number) and "." in value and len(value) > 16:
+    if isinstance(value, NumberText) and len(value.partition(".")[2]) > 8 and len(value) > 16:
         # A sum of doubles often ends in a long row of nines.
         return f"{float(value):.14g}"
     if isinstance(value, Mapping):
@@ -133,7 +133,7 @@ def _nested(value: object) -> str:
 def _cell(value: object, text: str, limit: int) -> object:
     if value is None or value is _BLANK:
         return _html.dim("None") if value is None else _BLANK
-    if isinstance(value, _Number | int | float) and not isinstance(value, bool):
+    if isinstance(value, NumberText | int | float) and not isinstance(value, bool):
         return _html.Number(_html.shortened(text, limit))
     whole = value if isinstance(value, _Time) else text
     shown = _html.shortened(text, limit)

@@ -112,6 +112,7 @@ class Topic:
         """
         from headwater._live import picture, survey, view
 
+        partitions = [partitions] if isinstance(partitions, int) else partitions
         chosen = [groups] if isinstance(groups, str) else groups
         cluster, rest = self._running("watch"), seconds("interval", interval, 0.1)
         asking = survey.Survey(self.name, cluster, self._config, partitions, chosen)

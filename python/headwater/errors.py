@@ -76,7 +76,8 @@ class HeadwaterError(Exception):
 
     def _render_traceback_(self) -> list[str]:
         """Makes IPython and Jupyter show only the user's own lines, and the cause only if it was raised in these."""
-        shell = sys.modules["IPython"].get_ipython()
+        if (shell := getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)()) is None:
+            return [f"{type(self).__name__}: {self}"]
         shown = self.reworded()
         if self.__cause__ and _users_frames(self.__cause__.__traceback__):
             shown.__cause__ = self.__cause__

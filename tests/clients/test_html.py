@@ -46,8 +46,8 @@ def test_records_are_shown_as_an_escaped_table(records: headwater.Records) -> No
     assert "&lt;script&gt;" in html
     head, first, second, third = cells(html)
     assert head == ["partition", "offset", "timestamp", "key", "value", "headers"]
-    assert first == ["0", "0", "1970-01-01T00:00:00.000Z", SCRIPT, SCRIPT, f"{SCRIPT}: {SCRIPT}"]
-    assert second == ["0", "1", "2023-11-14T22:13:20.123Z", "None", "0xff0001", ""]
+    assert first == ["0", "0", "1970-01-01 00:00:00", *[f"{SCRIPT[:25]}…"] * 3]
+    assert second == ["0", "1", "2023-11-14 22:13:20", "None", "0xff0001", ""]
     assert third[3:5] == ["k", "None"]
     assert text(html).startswith("3 records")
 

@@ -75,7 +75,7 @@ UNKNOWN_TOPIC = ["ordres", "Admin.list_topics()", "Admin.create_topic()"]
         (lambda b: headwater.Admin(b).delete_topics("ordres"), UNKNOWN_TOPIC),
         (lambda b: headwater.Admin(b).list_offsets([("ordres", 0)]), UNKNOWN_TOPIC),
         (lambda b: headwater.export("ordres", b, "never"), UNKNOWN_TOPIC),
-        (lambda b: headwater.Producer(b, max_block_ms=3_000).produce("ordres", "v"), UNKNOWN_TOPIC),
+        (lambda b: headwater.Producer(b, max_block_ms=2_500).produce("ordres", "v"), UNKNOWN_TOPIC),
     ],
 )
 def test_an_unknown_topic(broker: headwater.Broker, case: Case, expected: list[str]) -> None:
@@ -322,12 +322,12 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     "directory as an address": (lambda _: headwater.Admin("/var/data"), ["pathlib.Path", "headwater.Broker"]),
     "target of a wrong type": (lambda _: headwater.Admin(9092), ["cluster expects a Broker", "got int"]),  # type: ignore[arg-type]
     # Broker
-    "port in use": (lambda b: headwater.Broker(listen=over_tcp(b)), ["in use", "port 0"]),
+    "port in use": (lambda b: headwater.Broker(listen=over_tcp(b)), ["in use", "call its stop()"]),
     "address to listen on": (lambda _: headwater.Broker(listen="9092"), ['listen expects "host:port" or None']),
     "data that is a file": (lambda _: headwater.Broker(__file__), ["test_messages.py", "expects a directory"]),
     "directory of a running broker": (
         lambda b: scan("orders", Path(b.data)),
-        ["locked by this process itself", "pass the Broker or its address instead"],
+        ["locked by this process itself", "pass its address"],
     ),
     "directory that is in use": (lambda b: headwater.Broker(b.data, listen=None), ["this process", "call stop()"]),
     "directory that does not exist": (

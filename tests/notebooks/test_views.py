@@ -132,6 +132,25 @@ def test_the_cost_of_a_picture_has_a_limit() -> None:
         assert (relay.connections, relay.received_bytes < 1 << 20) == (0, True)
 
 
+def test_a_query_shows_every_type_and_notices_a_recreated_topic(broker: Any, topic: str) -> None:
+    with pytest.raises(headwater.QueryError, match="Parser Error"):
+        headwater.watch_sql(f'SELEC 1 FROM "{topic}"', broker)
+    view = headwater.watch_sql(f'SELECT sum(a), INTERVAL 1 DAY, histogram(a), NULL FROM "{topic}"', broker)
+    for a in (1, 500):
+        headwater.Producer(broker).send(topic, json.dumps({"a": a}), partition=0).result(60)
+        assert picture(view).endswith(f"{a}  1 day  {{{a}=1}}  None")
+        (admin := headwater.Admin(broker)).delete_topics(topic)
+        admin.create_topic(topic, partitions=3)
+
+
+def test_a_replay_ignores_later_changes_of_its_frame(broker: Any, topic: str) -> None:
+    frame = pd.DataFrame({"a": range(5)})
+    replay = headwater.replay(topic, broker, frame, rate=50)
+    frame.loc[:, "a"] = -1
+    replay.wait(60)
+    assert sorted(broker.topics[topic].to_arrow()["a"].to_pylist()) == [0, 1, 2, 3, 4]
+
+
 def test_a_failover() -> None:
     with headwater.Cluster(3) as cluster:
         headwater.Admin(cluster.bootstrap_servers).create_topic("t", partitions=1, replication_factor=3)

@@ -16,14 +16,16 @@ from headwater import _html, _notebook, _rows
 from headwater._duckdb.mistakes import WORD
 from headwater._duckdb.session import sql
 from headwater._durations import Duration, seconds
-from headwater._headwater import partition_bounds, pinned, topic_names
-from headwater._live.view import Picture, View
+from headwater._headwater import Plan, pinned, topic_names
+from headwater._live.view import TIMEOUT_MS, Picture, View
+from headwater._runtime.clients import Clients
 from headwater._types import ClusterLike
 from headwater.errors import MissingLibraryError, MisuseError, QueryError
 
 SHOWN_ROWS = 20
-# A query with these can have a new result without new records.
-CLOCKS = re.compile(r"\b(now|today|random|current_\w+|get_current_\w+|local(time|timestamp))\b(?<!current_state)", re.I)
+# A query with a clock or a file can have a new result without new records.
+OTHER_INPUTS = re.compile(r"\b(now|today|random|\w*current_(date|time\w*)|localtime\w*|read_\w+)\b|\.\w+'", re.I)
+NUMBERS = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|FLOAT|DOUBLE|DECIMAL\([\d, ]*\)")
 
 
 def watch_sql(
@@ -61,20 +63,23 @@ def watch_sql(
 class _Query:
     def __init__(self, text: str, cluster: Any, chart: Callable[..., Any] | None, options: dict[str, Any]) -> None:
         self._text, self._cluster, self._chart, self._options = text, pinned(cluster), chart, options
-        # The offsets that the picture shows, by topic.
+        self._config = Clients(
+            cluster, {"default_api_timeout_ms": TIMEOUT_MS, **(options.get("config") or {})}
+        ).for_scans
+        # The id and the offsets of each topic that the picture shows.
         self._offsets: dict[str, Any] = {}
         self._picture: Picture | None = None
 
     def draw(self) -> Picture:
         offsets, began = self._look_up(), time.monotonic()
-        has_other_inputs = not offsets or self._options.get("tables") or CLOCKS.search(self._text)
+        has_other_inputs = not offsets or self._options.get("tables") or OTHER_INPUTS.search(self._text)
         if self._picture and offsets == self._offsets and not has_other_inputs:
             return self._picture
         try:
             result = sql(self._text, self._cluster, **self._options)
         except QueryError as error:
-            is_empty = any(all(start == end for _, start, end in bounds) for bounds in offsets.values())
-            if not (is_empty or "Table with name" in error.message):
+            is_empty = any(all(start == end for start, end in ranges.values()) for _, ranges in offsets.values())
+            if not ((is_empty and "Binder Error" in error.message) or "Table with name" in error.message):
                 raise
             text = f"waiting for records; so far: {error}"
             return Picture(f"<div>{_html.dim(text)}</div>", text)
@@ -82,14 +87,19 @@ class _Query:
         return self._picture
 
     def _look_up(self) -> dict[str, Any]:
-        config, words = self._options.get("config"), set(WORD.findall(self._text.lower()))
+        words = set(WORD.findall(self._text.lower()))
         words |= {part for word in words for part in word.split(".")}
-        names = [name for name in topic_names(self._cluster, config) if name.lower() in words]
-        return {name: partition_bounds(name, self._cluster, config) for name in names}
+        names = [name for name in topic_names(self._cluster, self._config) if name.lower() in words]
+        plans = {name: Plan(name, self._cluster, config=self._config) for name in names}
+        return {name: (plan.end_offsets.topic_id, plan.ranges) for name, plan in plans.items()}
 
     def _drawn(self, result: Any, took: float) -> Picture:
-        count, first = len(result), result.limit(SHOWN_ROWS).to_arrow_table()
-        columns = _rows.columns_of(first, SHOWN_ROWS)
+        # DuckDB has a text for each of its types.
+        count, rows = len(result), result.limit(SHOWN_ROWS).project("COLUMNS(*)::VARCHAR").fetchall()
+        kinds = [_rows.NumberText if NUMBERS.fullmatch(str(kind)) else str for kind in result.types]
+        columns: _rows.Columns = [
+            (name, [row[at] and kinds[at](row[at]) for row in rows]) for at, name in enumerate(result.columns)
+        ]
         lines = [[name for name, _ in columns], *zip(*(values for _, values in columns), strict=True)]
         text = "\n".join("  ".join(_html.shortened(str(value), 40) for value in line) for line in lines)
         when = f"as of {time.strftime('%H:%M:%S')}, in {took:.2f} s"
@@ -105,14 +115,21 @@ class _Query:
 
 
 def _call(chart: Callable[..., Any], result: Any) -> Any:
+    if not _needs_axes(chart):
+        return chart(result)
+    # The figures of pyplot are global, so they would get mixed up with those of the running cell.
+    figure = _figure_class()(figsize=(7, 3), layout="constrained")
+    drawn = chart(result, figure.subplots())
+    # A function that ignores the axes has drawn elsewhere.
+    return drawn if hasattr(getattr(drawn, "figure", None), "savefig") else figure
+
+
+def _needs_axes(chart: Callable[..., Any]) -> bool:
     try:
-        inspect.signature(chart).bind(result)
+        inspect.signature(chart).bind(None)
     except TypeError:
-        # The figures of pyplot are global, so they would get mixed up with those of the running cell.
-        figure = _figure_class()(figsize=(7, 3), layout="constrained")
-        chart(result, figure.subplots())
-        return figure
-    return chart(result)
+        return True
+    return False
 
 
 def _figure_class() -> Any:

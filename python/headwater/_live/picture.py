@@ -38,6 +38,7 @@ def draw(scene: Scene) -> Picture:
         for count, what in [(len(scene.offsets) - len(scene.partitions), "partition"), (scene.other_groups, "group")]
         if count
     ]
+    left_out += [f"the group {name} does not read this topic so far" for name in scene.absent_groups]
     parts += [f"<div>{_html.dim(text)}</div>" for text in [*left_out, *scene.events]]
     if scene.newest:
         parts.append(_rows.records_table("The newest records", scene.newest, scene.fields))

@@ -10,7 +10,8 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from headwater._headwater import Record, partition_bounds, pinned, read_records
+from headwater._headwater import Broker, Record, partition_bounds, pinned, read_records
+from headwater._live.view import TIMEOUT_MS
 from headwater._rows import Fields
 from headwater._runtime.clients import Clients
 from headwater._sources.preview import decoded_fields
@@ -31,8 +32,6 @@ REREAD_SECONDS = 3.0
 RATE_SECONDS = 5.0
 RATES_MAX = 30
 EVENTS_MAX = 3
-# A failover should show, and not block the view for a minute.
-TIMEOUT_MS = 3000
 
 
 class Slot(NamedTuple):
@@ -73,6 +72,8 @@ class Scene(NamedTuple):
     partitions: list[Partition]
     groups: list[Group]
     other_groups: int
+    # The chosen groups that do not read the topic, at least not yet.
+    absent_groups: list[str]
     # In records per second, the oldest first.
     rates: list[float]
     events: list[str]
@@ -94,7 +95,7 @@ class Survey:
         self._topic, self._chosen_partitions, self._chosen_groups = topic, partitions, groups
         clients = Clients(cluster, {"default_api_timeout_ms": TIMEOUT_MS, **config})
         self._admin, self._cluster, self._config = clients.admin(), pinned(cluster), clients.for_scans
-        self._scene = Scene(topic, [], [], [], 0, [], [], [], {})
+        self._scene = Scene(topic, [], [], [], 0, [], [], [], [], {})
         self._read_at = 0.0
         # By the hash of a key, in the order in which the keys have appeared.
         self._colors: dict[int, int] = {}
@@ -111,6 +112,9 @@ class Survey:
 
     def look(self) -> Scene:
         before = self._scene
+        if isinstance(self._cluster, Broker):
+            # Unlike its clients, a stopped broker says that it will not return.
+            _ = self._cluster.topics
         # The groups come first, so that no position lies after the end of its partition.
         groups = self._groups()
         offsets = [PartitionOffsets(*each) for each in partition_bounds(self._topic, self._cluster, self._config)]
@@ -120,7 +124,8 @@ class Survey:
             partitions, newest = self._read(shown)
         fields = before.fields if newest == before.newest else decoded_fields(self._cluster, self._config, newest)
         others = max(len(self._readers) - GROUPS_MAX, 0)
-        scene = Scene(self._topic, offsets, partitions, groups, others, list(self._rates), [], newest, fields)
+        absent = [name for name in self._chosen_groups or () if name not in self._readers]
+        scene = Scene(self._topic, offsets, partitions, groups, others, absent, list(self._rates), [], newest, fields)
         if before.offsets:
             self._events.extend(f"{time.strftime('%H:%M:%S')} {event}" for event in changes(before, scene))
         self._scene = scene._replace(events=list(self._events))

@@ -17,6 +17,8 @@ from headwater.errors import ClosedError
 
 # How long `stop` waits for a refresh that has begun.
 STOP_SECONDS = 2.0
+# An outage should show, and not block a view for a minute.
+TIMEOUT_MS = 3000
 
 _running: set[View] = set()
 
@@ -42,16 +44,18 @@ class View:
     def __init__(
         self,
         draw: Callable[[], Picture],
-        interval: float,
+        rest_min: float,
         close: Callable[[], object] = lambda: None,
         rest_factor: float = 4,
     ) -> None:
         # After a refresh, it rests at least `rest_factor` times as long as that took.
-        self._draw, self._interval, self._close, self._rest_factor = draw, interval, close, rest_factor
+        self._draw, self._rest_min, self._close, self._rest_factor = draw, rest_min, close, rest_factor
         self._picture, self._problem, self._sent = Picture("", ""), "", dict[str, Any]()
         self._stopping, self._drawing = threading.Event(), threading.RLock()
         self._shell, self._display_id = _notebook.shell(), uuid.uuid4().hex
         self._thread: threading.Thread | None = None
+        # After Ctrl-C in `Thread.join`, Python 3.11 takes the thread for ended.
+        self._ended = threading.Event()
         self._cell, self._request = _current_cell(self._shell), None
 
     def _start(self, *, only_in_notebook: bool = True) -> Self:
@@ -88,7 +92,7 @@ class View:
         if self._thread is None:
             self._close()
         elif self._thread is not threading.current_thread():
-            self._thread.join(STOP_SECONDS)
+            self._ended.wait(STOP_SECONDS)
         self._update()
 
     def _run(self) -> None:
@@ -109,10 +113,11 @@ class View:
             _running.discard(self)
             self._update()
             self._close()
+            self._ended.set()
 
     def _rest(self, took: float) -> float:
         # After an error, most of the time was a timeout, and the user waits for the recovery.
-        return self._interval if self._problem else max(self._interval, self._rest_factor * took)
+        return self._rest_min if self._problem else max(self._rest_min, self._rest_factor * took)
 
     def _fail(self, error: Exception) -> None:
         self._problem = f"{type(error).__name__}: {error}"

@@ -107,7 +107,11 @@ impl Clone for Style {
 
 impl Style {
     pub(crate) fn new(client: &headwater_client::Client) -> Self {
-        Self { is_asyncio: false.into(), outage: Arc::new(Outage::new(client)) }
+        Self { is_asyncio: false.into(), outage: Arc::new(Outage::new(client, false)) }
+    }
+
+    pub(crate) fn of_producer(client: &headwater_client::Client) -> Self {
+        Self { is_asyncio: false.into(), outage: Arc::new(Outage::new(client, true)) }
     }
 
     pub(crate) fn use_asyncio(&self) {

@@ -22,7 +22,7 @@ pub(crate) fn connect_to_holder(error: &LockError) -> Option<String> {
     let LockError::Held { holder, path } = error else { return None };
     let address = headwater_cli::address_of(holder, path)?;
     Some(format!(
-        "its broker is running, so pass its address in place of a Broker, as in `headwater.Producer({address:?})`"
+        "its broker is running, so pass its address to the clients, as in `headwater.Producer({address:?})`"
     ))
 }
 

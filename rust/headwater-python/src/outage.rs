@@ -21,12 +21,14 @@ pub(crate) const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
 /// What a client has reported about its waits.
 pub(crate) struct Outage {
     client: Client,
+    /// Only a producer waits until a topic is created. The calls of other clients fail.
+    waits_for_topics: bool,
     reported: Mutex<Option<String>>,
 }
 
 impl Outage {
-    pub(crate) fn new(client: &Client) -> Outage {
-        Outage { client: client.clone(), reported: Mutex::default() }
+    pub(crate) fn new(client: &Client, waits_for_topics: bool) -> Outage {
+        Outage { client: client.clone(), waits_for_topics, reported: Mutex::default() }
     }
 
     /// Warns of the cause of a wait, unless that was the cause of the last long wait too.
@@ -45,8 +47,8 @@ impl Outage {
         {
             return Some(hints::of_client(&error).to_lines());
         }
-        let (metadata, is_unknown) =
-            (self.client.metadata(), |error: &ClientError| error.is(ErrorCode::UnknownTopicOrPartition));
+        let metadata = self.waits_for_topics.then(|| self.client.metadata())?;
+        let is_unknown = |error: &ClientError| error.is(ErrorCode::UnknownTopicOrPartition);
         let (topic, _) = metadata.topics.iter().find(|(_, known)| known.as_ref().is_err_and(is_unknown))?;
         Some(format!("topic {topic:?} does not exist").with_hint(hints::UNKNOWN_TOPIC).to_lines())
     }

@@ -115,7 +115,7 @@ impl Producer {
         let inner = Arc::new(inner);
         open_producers::add(py, &inner, &reports)?;
         Ok(Self {
-            style: Style::new(inner.client()),
+            style: Style::of_producer(inner.client()),
             inner,
             reports,
             topics: Mutex::default(),
