@@ -46,7 +46,7 @@ PARTS = {
     "failover": Part("compare_apache_kafka.py --rounds 2 --nodes 3 --only failures", "acknowledgements"),
     "clients": Part("compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 ", "consume|produce"),
     "decoding": Part("decoding.py --confluent-records 100000"),
-    "tables": Part("tables.py --rounds 5"),
+    "tables": Part("tables.py --rounds 3"),
     "sending": Part("tables.py --rounds 5 --send"),
     "tpch": Part("tpch_json.py"),
     "spark": Part(
