@@ -61,7 +61,7 @@ OVERVIEW = {
     "load": "records/s|one at a time.*99th",
     "tables": "^flat JSON, 1 p.*(BY|Arrow)",
 }
-OVERVIEW_CAPTIONS = {"one-node": "Start and memory", "load": "Writes", "tables": "Tables"}
+OVERVIEW_CAPTIONS = {"one-node": "start, memory", "load": "writes", "tables": "tables"}
 #: The contestants that need a warm-up.
 JVMS = ("Apache Kafka", "MirrorMaker 2")
 COLORS = {"Headwater": "#00796b", "Headwater, no fsync": "#80cbc4"}
@@ -164,13 +164,14 @@ def overview() -> str:
     rows, sources = [], {}
     for name, pattern in OVERVIEW.items():
         source, found = load(name, pattern)
-        sources.setdefault(source, OVERVIEW_CAPTIONS[name])
+        sources.setdefault(source, []).append(OVERVIEW_CAPTIONS[name])
         for row in found:
             values = {
                 server: rounds for server, rounds in row.values.items() if not server.startswith(("disk", "busy", "% "))
             }
             rows.append(row._replace(values=values, workload="produce, " * (name == "load") + row.workload))
-    return plot(rows, [f"{what}: {source}" if len(sources) > 1 else source for source, what in sources.items()])
+    captions = [f"{', '.join(what).capitalize()}: " * (len(sources) > 1) + source for source, what in sources.items()]
+    return plot(rows, captions)
 
 
 def render() -> dict[Path, str]:
