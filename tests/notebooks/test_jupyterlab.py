@@ -8,6 +8,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -26,6 +27,7 @@ pytestmark = pytest.mark.external
 
 PICTURES = os.environ.get("HEADWATER_TEST_PICTURES")
 CELLS = {
+    "nothing": "pass",
     "setup": """
 import random, threading, time, headwater, pandas as pd
 broker = headwater.Broker()
@@ -102,6 +104,21 @@ def run(page: Page, name: str) -> Locator:
     return cell.locator(".jp-OutputArea-output")
 
 
+def wait_for_kernel(page: Page) -> None:
+    """Runs the first cell until that works. JupyterLab drops a run while it connects to the kernel."""
+    cell = page.locator(".jp-CodeCell").first
+
+    def has_run() -> bool:
+        cell.locator(".cm-content").click()
+        page.keyboard.press("Control+Enter")
+        with suppress(AssertionError):
+            expect(cell.locator(".jp-InputPrompt")).to_have_text(re.compile(r"\d"), timeout=5000)
+            return True
+        return False
+
+    until(has_run, "the kernel does not answer")
+
+
 def record(page: Page, frames: list[bytes], view: Locator, seconds: float) -> None:
     for _ in range(int(2 * seconds) if PICTURES else 0):
         frames.append(view.screenshot())
@@ -126,7 +143,7 @@ def test_views(tmp_path: Path, theme: str) -> None:
         page, frames = browser.new_page(viewport={"width": 1100, "height": 2700}), list[bytes]()
         page.set_default_timeout(TIMEOUT_MS)
         page.goto(address)
-        expect(page.locator(".jp-Notebook-ExecutionIndicator[data-status=idle]")).to_be_attached()
+        wait_for_kernel(page)
         run(page, "setup")
         outputs = run(page, "watch")
         expect(outputs).to_have_count(2)

@@ -7,6 +7,7 @@ import pickle
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import headwater
@@ -15,6 +16,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import MisuseError, Topic
+from support.apache_kafka import Kafka
 from support.cluster import until
 from support.distance import Relay
 from support.notebook import Notebook, Output, open_notebook
@@ -149,6 +151,22 @@ def test_a_replay_ignores_later_changes_of_its_frame(broker: Any, topic: str) ->
     frame.loc[:, "a"] = -1
     replay.wait(60)
     assert sorted(broker.topics[topic].to_arrow()["a"].to_pylist()) == [0, 1, 2, 3, 4]
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_apache_kafka(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    kafka = Kafka(tmp_path / "kafka", 1)
+    request.addfinalizer(lambda: kafka.run("stop"))
+    address = kafka.start()
+    headwater.Admin(address).create_topic("t", partitions=1)
+    assert headwater.replay("t", address, pa.table({"k": ["a", "b"], "n": [1, 2]}), key="k").wait(60) == 2
+    view, query = Topic("t", address).watch(), headwater.watch_sql("SELECT sum(n) FROM t", address)
+    with headwater.Consumer(address, "t", group="g", auto_offset_reset="earliest") as consumer:
+        consumer.poll(max_records=1, timeout=60)
+        consumer.commit()
+        until(lambda: "lag 1, member 1 (P0)\nP0 | 0:a 1:b" in picture(view), lambda: str(view))
+    assert picture(query).endswith("3")
 
 
 def test_a_failover() -> None:

@@ -150,7 +150,8 @@ def test_records_deleted_while_a_task_reads(
 
     def begin(fail: str) -> Iterator[pa.RecordBatch]:
         options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "failOnDataLoss": fail}
-        read = ReadOptions.parse(options, Use.BATCH)
+        # By default, the first request would fetch all partitions.
+        read = ReadOptions.parse(options | {"kafka.fetch.max.bytes": "1"}, Use.BATCH)
         task = Task(tuple(OffsetRange(topic, partition, 0, 10) for partition in range(3)))
         batches = read_task(task, Layout.of(fixed_schema(headers=False), read), read)
         assert next(batches).num_rows == 10

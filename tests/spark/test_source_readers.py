@@ -33,8 +33,8 @@ def produce(bootstrap: str, topic: str, count: int) -> None:
 @pytest.mark.parametrize("deleted", ["records", "topic"])
 def test_records_deleted_during_a_task(bootstrap: str, topic: str, admin: headwater.Admin, deleted: str) -> None:
     produce(bootstrap, topic, COUNT)
-    read = options(bootstrap, topic, Use.BATCH, failOnDataLoss="false")
-    # Only the next partition is fetched ahead, so the records of the last one are not in memory yet.
+    read = options(bootstrap, topic, Use.BATCH, failOnDataLoss="false", **{"kafka.fetch.max.bytes": "1"})
+    # With such small fetches, the records of the last partition are not in memory yet.
     task = Task(tuple(OffsetRange(topic, partition, 0, COUNT) for partition in range(PARTITIONS)))
     batches = read_task(task, layout(read), read)
     found = next(batches).column("offset").to_pylist()
