@@ -35,8 +35,8 @@ pub enum ClockEstimate {
     Unknown,
     /// The true time is between these two, and so was the machine's clock.
     Between(i64, i64),
-    /// The machine's clock is wrong, and this one replaces it.
-    Corrected(i64),
+    /// The machine's clock is wrong. The true time is between these two, and the second replaces that clock.
+    Corrected(i64, i64),
 }
 
 /// The estimate that the clones of an [`Env`] share. Without one, the machine's clock is trusted.
@@ -59,7 +59,7 @@ impl Env {
     /// [`Env::time_range`] to expire anything that is stored.
     pub fn wall_ms(&self) -> i64 {
         match self.clock_estimate() {
-            Some(ClockEstimate::Corrected(offset)) => self.uptime_ms().saturating_add(offset),
+            Some(ClockEstimate::Corrected(_, offset)) => self.uptime_ms().saturating_add(offset),
             _ => self.machine_wall_ms(),
         }
     }
@@ -76,7 +76,9 @@ impl Env {
             Some(ClockEstimate::Unknown) => {
                 TimeRange { earliest_ms: machine_ms.min(0), latest_ms: machine_ms }
             }
-            Some(ClockEstimate::Corrected(offset)) => bound(offset).into(),
+            Some(ClockEstimate::Corrected(earliest, latest)) => {
+                TimeRange { earliest_ms: bound(earliest), latest_ms: bound(latest) }
+            }
             Some(ClockEstimate::Between(earliest, latest)) => TimeRange {
                 earliest_ms: bound(earliest).min(machine_ms),
                 latest_ms: bound(latest).max(machine_ms),

@@ -111,6 +111,11 @@ impl SimDisk {
         self.mount.any_world().faults.clear();
     }
 
+    /// Makes names that differ only in case refer to the same file, as on macOS and Windows.
+    pub fn ignore_case(&self) {
+        self.mount.any_world().ignores_case = true;
+    }
+
     /// Limits the total size of all files. Larger writes are truncated and fail with ENOSPC.
     pub fn set_capacity(&self, limit_bytes: u64) {
         self.mount.any_world().capacity = Some(limit_bytes);

@@ -56,6 +56,8 @@ pub(super) struct State {
     hosts: BTreeMap<IpAddr, Host>,
     /// Directions (from, to) in which nothing is transferred.
     cut: BTreeSet<(IpAddr, IpAddr)>,
+    /// Pairs (client, server) whose connections transfer nothing.
+    blocked: BTreeSet<(IpAddr, IpAddr)>,
     /// The additional latency of the machines with a slow link.
     delays: BTreeMap<IpAddr, Duration>,
     connections: BTreeMap<u64, Wire>,
@@ -100,6 +102,7 @@ impl SimNetwork {
             random: SmallRng::seed_from_u64(seed),
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             delays: BTreeMap::new(),
             connections: BTreeMap::new(),
             next_connection: 0,
@@ -116,13 +119,20 @@ impl SimNetwork {
 
     /// Returns whether both machines have power, and data passes between them in both directions.
     pub fn is_linked(&self, one: IpAddr, other: IpAddr) -> bool {
-        self.state().is_linked(one, other)
+        let state = self.state();
+        state.is_linked(one, other) && state.admits(one, other) && state.admits(other, one)
     }
 
     /// Cuts the link in one direction. Data from `from` to `to` waits, as with a firewall that drops packets.
     /// New connections between the two machines time out in both directions.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.state().cut.insert((from, to));
+    }
+
+    /// Blocks the connections that `client` opens or has opened to `server`, as a firewall that tracks connections does.
+    /// Those that `server` opens still work.
+    pub fn block_connections(&self, client: IpAddr, server: IpAddr) {
+        self.state().blocked.insert((client, server));
     }
 
     /// Delays all data to and from a machine, in addition to the usual latency.
@@ -145,6 +155,7 @@ impl SimNetwork {
     /// Restores the link in both directions. Waiting data is delivered.
     pub fn heal(&self, one: IpAddr, other: IpAddr) {
         self.state().cut.retain(|link| *link != (one, other) && *link != (other, one));
+        self.state().blocked.retain(|link| *link != (one, other) && *link != (other, one));
         self.0.opened.notify_waiters();
     }
 
@@ -156,6 +167,7 @@ impl SimNetwork {
     /// Restores all links.
     pub fn heal_all(&self) {
         self.state().cut.clear();
+        self.state().blocked.clear();
         self.0.opened.notify_waiters();
     }
 
@@ -252,7 +264,7 @@ impl SimNetwork {
 
     async fn shake_hands(&self, from: IpAddr, to: SocketAddr) -> io::Result<MemoryConnection> {
         loop {
-            self.until(|state| state.is_linked(from, to.ip())).await;
+            self.until(|state| state.is_linked(from, to.ip()) && state.admits(from, to.ip())).await;
             sleep(self.latency() + self.latency()).await;
             let backlog = {
                 let state = self.state();
@@ -339,6 +351,11 @@ impl State {
     pub(super) fn passes(&self, from: IpAddr, to: IpAddr) -> bool {
         let has_power = |ip| self.hosts.get(&ip).is_some_and(|host| host.has_power);
         has_power(from) && has_power(to) && !self.cut.contains(&(from, to))
+    }
+
+    /// Returns whether the firewall admits the connections from `client` to `server`.
+    pub(super) fn admits(&self, client: IpAddr, server: IpAddr) -> bool {
+        !self.blocked.contains(&(client, server))
     }
 
     /// Returns whether data passes between the two machines in both directions.

@@ -153,7 +153,9 @@ async fn carry(
                     if state.passes(to, from) {
                         unacknowledged = 0;
                     }
-                    state.passes(from, to) && unacknowledged < UNACKNOWLEDGED_FRAMES_MAX
+                    state.passes(from, to)
+                        && state.admits(route.client, route.server)
+                        && unacknowledged < UNACKNOWLEDGED_FRAMES_MAX
                 }).await;
                 unacknowledged += 1;
                 let Some((_, Some(frame))) = in_flight.pop_front() else { return target.close() };

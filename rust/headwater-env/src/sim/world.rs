@@ -32,6 +32,7 @@ pub(super) struct World {
     /// Incremented by each crash and each end of a process. Handles of earlier generations are invalid.
     pub(super) generation: u64,
     pub(super) powered: bool,
+    pub(super) ignores_case: bool,
     pub(super) random: SmallRng,
     pub(super) nodes: BTreeMap<NodeId, Node>,
     next_node: NodeId,
@@ -113,6 +114,7 @@ impl World {
         Self {
             generation: 0,
             powered: true,
+            ignores_case: false,
             random,
             nodes: BTreeMap::from([(ROOT, Node::Dir(DirNode::default()))]),
             next_node: ROOT + 1,
@@ -217,16 +219,29 @@ impl World {
         matches!(self.nodes.get(&id), Some(Node::Dir(_)))
     }
 
+    /// Returns the names in a path. If case is ignored, those that exist are spelled as they are stored.
+    fn components(&self, path: &Path) -> Vec<String> {
+        let (mut names, mut dir) = (components(path), ROOT);
+        for name in names.iter_mut().filter(|_| self.ignores_case) {
+            let mut entries = self.dir(dir).into_iter().flat_map(|dir| &dir.names);
+            let Some((stored, node)) = entries.find(|(stored, _)| stored.eq_ignore_ascii_case(name)) else {
+                break;
+            };
+            (*name, dir) = (stored.clone(), *node);
+        }
+        names
+    }
+
     /// Returns the node of a path. Fails with `NotFound`, or with `NotADirectory` if a parent is a file.
     pub(super) fn resolve(&self, path: &Path) -> io::Result<NodeId> {
-        components(path).iter().try_fold(ROOT, |node, name| {
+        self.components(path).iter().try_fold(ROOT, |node, name| {
             self.dir(node)?.names.get(name).copied().ok_or_else(|| error_of(io::ErrorKind::NotFound))
         })
     }
 
     /// Returns the directory of a path and the name in it. Only the directory must exist.
     fn locate(&self, path: &Path) -> io::Result<Name> {
-        let mut names = components(path);
+        let mut names = self.components(path);
         let name = names.pop().ok_or_else(|| error_of(io::ErrorKind::InvalidInput))?;
         let dir = names.iter().try_fold(ROOT, |node, name| {
             self.dir(node)?.names.get(name).copied().ok_or_else(|| error_of(io::ErrorKind::NotFound))
@@ -361,7 +376,7 @@ impl World {
     }
 
     pub(super) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let names = components(path);
+        let names = self.components(path);
         let mut dir = ROOT;
         for (depth, name) in names.iter().enumerate() {
             dir = match self.dir(dir)?.names.get(name) {
@@ -382,7 +397,7 @@ impl World {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.resolve(from)?;
         let (source, target) = (self.locate(from)?, self.locate(to)?);
-        let (origin, destination) = (components(from), components(to));
+        let (origin, destination) = (self.components(from), self.components(to));
         if self.is_dir(node) && destination.len() > origin.len() && destination.starts_with(&origin) {
             return Err(error_of(io::ErrorKind::InvalidInput));
         }
