@@ -79,6 +79,9 @@ pub struct LogConfig {
     /// `delete.retention.ms`: how long tombstones and transaction markers are kept after their first compaction.
     /// Default 1 day.
     pub delete_retention_ms: i64,
+    /// `message.timestamp.after.max.ms`: a timestamp that is further ahead is from a wrong clock, and does not delay
+    /// retention. No limit by default.
+    pub timestamp_after_ms_max: i64,
     /// `message.timestamp.type`. With LogAppendTime the leader sets the timestamp of every batch. Default CreateTime.
     pub timestamp_type: TimestampType,
     /// `producer.id.expiration.ms`: state of producers whose last batch is older is removed. Default 1 day.
@@ -120,6 +123,7 @@ impl Default for LogConfig {
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             delete_retention_ms: DAY_MS,
+            timestamp_after_ms_max: i64::MAX,
             timestamp_type: TimestampType::CreateTime,
             producer_id_expiration_ms: DAY_MS,
             flush: true,

@@ -118,6 +118,14 @@ pub enum OpenError {
         /// The folder.
         folder: PathBuf,
     },
+    /// The file system ignores case, and another topic has the folder of a new log.
+    #[error("{} would be the same folder as {}, because the file system ignores case", folder.display(), other.display())]
+    NameTaken {
+        /// The folder.
+        folder: PathBuf,
+        /// The folder of the other topic.
+        other: PathBuf,
+    },
     /// A storage error, or damage below the recovery point: the partition is offline.
     #[error(transparent)]
     Storage(#[from] StorageError),

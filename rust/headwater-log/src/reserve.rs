@@ -57,10 +57,18 @@ pub struct Space {
     pub total_bytes: u64,
 }
 
+/// This much free space is not low, even if other programs have filled a large disk.
+const AMPLE_BYTES: u64 = 2 << 30;
+
 impl Space {
     /// Returns whether the records of producers are rejected.
     pub fn is_full(self) -> bool {
         self.left_bytes == 0
+    }
+
+    /// Returns whether less than a tenth of the disk is left. On a large disk, 2 GiB are enough.
+    pub fn is_low(self) -> bool {
+        self.left_bytes < AMPLE_BYTES.min(self.total_bytes / 10)
     }
 }
 

@@ -406,6 +406,16 @@ impl Segment {
         // As in Kafka, age is measured by batch timestamps if there are any, so that a replayed log rolls at the same
         // places.
         let age_ms = match indexes.first_timestamp {
+            // A clock was ahead when the segment began, so it would never get old.
+            Some(first)
+                if first
+                    > append
+                        .now_ms
+                        .max(append.max_timestamp)
+                        .saturating_add(config.timestamp_after_ms_max) =>
+            {
+                i64::MAX
+            }
             Some(first) if first >= 0 => append.max_timestamp.saturating_sub(first),
             _ => append.now_ms.saturating_sub(indexes.opened_ms),
         };

@@ -81,6 +81,7 @@ pub(crate) struct Inner {
     damage: Mutex<BTreeMap<PathBuf, Damage>>,
     /// The segments that must exist, as the folder records it. Changes under the flush lock.
     range: Mutex<Option<SegmentRange>>,
+    future_records: Mutex<Option<retain::FutureRecords>>,
     /// The log has been compacted below this offset. The next compaction reads keys from here.
     cleaned: AtomicI64,
     /// The log end when the log was opened or last truncated. It is unknown which transactions below it have an
@@ -264,6 +265,7 @@ impl Log {
             compacting: Mutex::new(()),
             damage: Mutex::default(),
             range: Mutex::new(loaded.range),
+            future_records: Mutex::default(),
             cleaned: AtomicI64::new(hints.cleaned.min(loaded.log_end)),
             reloaded_to: AtomicI64::new(loaded.log_end),
             replicated: AtomicI64::new(0),

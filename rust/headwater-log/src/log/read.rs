@@ -61,6 +61,18 @@ impl Log {
         })
     }
 
+    /// Returns the header of the batch that contains `offset`, committed or not.
+    ///
+    /// # Errors
+    /// [`StorageError`].
+    pub fn batch_at(&self, offset: i64) -> Result<Option<BatchHeader>, StorageError> {
+        match self.read_whole_batches(offset, 1, Isolation::LogEnd) {
+            Ok((_, header)) => Ok(header.filter(|header| header.base_offset <= offset)),
+            Err(ReadError::Storage(error)) => Err(error),
+            Err(ReadError::OffsetOutOfRange { .. }) => Ok(None),
+        }
+    }
+
     /// Like [`Log::read`], but the slice ends with a whole batch, whose header is returned too. Only the last headers are
     /// read, so a caller can divide a log among threads without reading it. There is no header if the slice is empty.
     ///

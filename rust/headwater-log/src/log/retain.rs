@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use headwater_env::TimeRange;
+
 use super::repair::{remove_if_there, remove_segment_files};
 use super::{Inner, Log};
 use crate::descriptors::FileKind;
@@ -24,6 +26,17 @@ pub(super) struct ExpiredSegments {
     pub(super) count: usize,
     /// If all segments of the log have expired: the log end when they were counted.
     pub(super) log_end: Option<i64>,
+}
+
+/// Records with timestamps that the broker would reject now, because a clock was ahead when they were written. They
+/// would keep all later segments, so their age counts from when they were noticed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FutureRecords {
+    /// The latest timestamp that the broker accepts.
+    limit_ms: i64,
+    /// The log end, and the uptime at which it was seen.
+    end: i64,
+    seen_at_ms: i64,
 }
 
 impl Log {
@@ -87,13 +100,24 @@ impl Log {
     ///
     /// # Errors
     /// [`StorageError`].
-    pub fn apply_retention(&self, now_ms: i64) -> Result<Retired, StorageError> {
+    pub fn apply_retention(&self, now: impl Into<TimeRange>) -> Result<Retired, StorageError> {
+        self.apply_retention_at(now.into())
+    }
+
+    /// Returns whether retention would delete more if the time were certain.
+    pub fn awaits_expiry(&self, now: TimeRange) -> bool {
+        self.expired_segments(now.latest_ms).count > self.expired_segments(now.earliest_ms).count
+    }
+
+    fn apply_retention_at(&self, now: TimeRange) -> Result<Retired, StorageError> {
+        let now_ms = now.earliest_ms;
         let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let config = self.0.config.load();
         self.0.state().producers.remove_expired(now_ms, config.producer_id_expiration_ms);
         // First delete what an earlier pass has left, because segments must be deleted from the oldest to the newest.
         self.delete_pending_segments()?;
+        self.watch_future_segments(now.latest_ms);
         let mut retired = Retired::default();
         let outcome = loop {
             let expired = self.expired_segments(now_ms);
@@ -228,6 +252,19 @@ impl Log {
         Ok(())
     }
 
+    /// Keeps [`FutureRecords`] up to date.
+    fn watch_future_segments(&self, now_ms: i64) {
+        let (segments, log_end) = (self.0.segments.load(), self.0.published().log_end);
+        let limit_ms = now_ms.saturating_add(self.0.config.load().timestamp_after_ms_max);
+        let first = segments.iter().position(|segment| segment.indexes().max_timestamp > limit_ms);
+        let first_end = first.map(|index| segments.get(index + 1).map_or(log_end, |next| next.base_offset()));
+        let mut future = self.0.future_records.lock();
+        *future = first_end.map(|first_end| match future.filter(|known| known.end >= first_end) {
+            Some(known) => FutureRecords { limit_ms, ..known },
+            None => FutureRecords { limit_ms, end: log_end, seen_at_ms: self.0.context.env.uptime_ms() },
+        });
+    }
+
     /// Returns the segments that can be deleted.
     pub(super) fn expired_segments(&self, now_ms: i64) -> ExpiredSegments {
         let config = self.0.config.load();
@@ -238,6 +275,7 @@ impl Log {
             keep @ 0.. if by_policy => self.size().saturating_sub(keep as u64),
             _ => 0,
         };
+        let (future, uptime_ms) = (*self.0.future_records.lock(), self.0.context.env.uptime_ms());
         let mut count = 0;
         for (index, segment) in segments.iter().enumerate() {
             let next_base = segments.get(index + 1).map_or(published.log_end, |next| next.base_offset());
@@ -246,9 +284,13 @@ impl Log {
                 break;
             }
             let indexes = segment.indexes();
-            let newest = indexes.newest_ms();
-            let too_old =
-                by_policy && config.retention_ms >= 0 && now_ms.saturating_sub(newest) > config.retention_ms;
+            let age_ms = match future {
+                Some(future) if indexes.max_timestamp > future.limit_ms && next_base <= future.end => {
+                    uptime_ms - future.seen_at_ms
+                }
+                _ => now_ms.saturating_sub(indexes.newest_ms()),
+            };
+            let too_old = by_policy && config.retention_ms >= 0 && age_ms > config.retention_ms;
             let too_large = excess > 0 && excess >= segment.size();
             let below_start = index + 1 < segments.len() && next_base <= published.log_start;
             excess = excess.saturating_sub(segment.size());

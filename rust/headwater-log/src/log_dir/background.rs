@@ -114,8 +114,8 @@ async fn housekeeping(mut task: Housekeeping) {
                 checkpoint_at = env.now() + task.checkpoint_interval;
             }
             WakeReason::Retention => {
-                let now_ms = env.time_range().earliest_ms;
-                env.blocking(move || shared.apply_retention(now_ms)).await;
+                let now = env.time_range();
+                env.blocking(move || shared.apply_retention(now)).await;
                 retention_at = env.now() + task.retention_interval;
             }
         }
@@ -174,13 +174,13 @@ impl Shared {
         }
     }
 
-    pub(super) fn apply_retention(&self, now_ms: i64) {
+    pub(super) fn apply_retention(&self, now: TimeRange) {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         if self.reserve.measure_space().is_full() {
             logs.iter().for_each(|log| log_failure("roll", log.roll_to_free_space()));
         }
         for log in logs {
-            match log.apply_retention(now_ms) {
+            match log.apply_retention(now) {
                 Ok(retired) if retired.segments > 0 => tracing::info!(
                     partition = %log.identity().topic_partition(), retired.segments, retired.bytes, "segments deleted"
                 ),

@@ -164,6 +164,8 @@ pub(crate) struct Shared {
     metadata: Metadata,
     cluster_id: Uuid,
     was_closed: bool,
+    /// Whether names that differ only in case are the same file here.
+    ignores_case: bool,
     is_loaded: AtomicBool,
     health: Arc<Health>,
     reserve: Arc<Reserve>,
@@ -224,7 +226,12 @@ impl LogDir {
         })?;
         let StoredOffsets { offsets: carried, clean_shutdown: was_closed, .. } =
             StoredOffsets::read_and_warn(env.disk(), directory)?;
-        let pacer = Pacer::new(context.clone(), directory);
+        let upper_case = directory.join(metadata::FILE_NAME.to_ascii_uppercase());
+        let ignores_case = env
+            .disk()
+            .exists(&upper_case)
+            .map_err(|error| crate::context::read_failed(&upper_case, error))?;
+        let pacer = Pacer::new(context.clone());
         let journal = Arc::new(Journal::new(context, directory, options.journal_file_bytes));
         Ok(LogDir(Arc::new(Shared {
             rechecks: Mutex::new(damage::Rechecks { since: env.now(), bytes: 0 }),
@@ -237,6 +244,7 @@ impl LogDir {
             metadata,
             cluster_id,
             was_closed,
+            ignores_case,
             is_loaded: AtomicBool::new(false),
             health,
             reserve,
@@ -359,8 +367,10 @@ impl LogDir {
         shared.health.check()?;
         let partition = identity.topic_partition();
         let folder = shared.directory.join(partition.to_string());
-        if shared.env.disk().exists(&folder).map_err(|error| crate::context::read_failed(&folder, error))? {
-            return Err(OpenError::Exists { folder });
+        match shared.folder_of(&partition)? {
+            Some(other) if other != folder => return Err(OpenError::NameTaken { folder, other }),
+            Some(folder) => return Err(OpenError::Exists { folder }),
+            None => {}
         }
         // The new partition must not inherit checkpointed offsets and records of a deleted one with the same name.
         shared.forget_offsets(&partition)?;
@@ -375,6 +385,11 @@ impl LogDir {
         let (log, _) = opened?;
         shared.logs().insert(partition, log.clone());
         Ok(log)
+    }
+
+    /// Returns whether topics whose names differ only in case would share their folders.
+    pub fn ignores_case(&self) -> bool {
+        self.0.ignores_case
     }
 
     /// Deletes a partition: closes its log and durably renames its folder. The files are removed in the background.
@@ -422,7 +437,7 @@ impl LogDir {
 
     /// Applies retention to every log. Blocking. Also runs periodically.
     pub fn apply_retention(&self, now_ms: i64) {
-        self.0.apply_retention(now_ms);
+        self.0.apply_retention(now_ms.into());
     }
 
     /// Changes how often to check for logs to compact. Has no effect if compaction is disabled.
@@ -535,6 +550,20 @@ impl Shared {
         if was_carried || last_write_failed { self.write_checkpoints() } else { Ok(()) }
     }
 
+    /// Returns the folder to which the name of a partition leads. It belongs to another topic if it is spelled otherwise.
+    fn folder_of(&self, partition: &TopicPartition) -> Result<Option<PathBuf>, StorageError> {
+        let (disk, name) = (self.env.disk(), partition.to_string());
+        let folder = self.directory.join(&name);
+        let failed = |error| crate::context::read_failed(&folder, error);
+        if !disk.exists(&folder).map_err(failed)? {
+            return Ok(None);
+        }
+        let entries =
+            if self.ignores_case { disk.read_dir(&self.directory).map_err(failed)? } else { Vec::new() };
+        let stored = entries.into_iter().find(|entry| entry.name.eq_ignore_ascii_case(&name));
+        Ok(Some(stored.map_or(folder, |entry| self.directory.join(entry.name))))
+    }
+
     /// Removes a log from the map, closes it, and durably renames its folder.
     fn move_folder(
         self: &Arc<Self>,
@@ -548,7 +577,7 @@ impl Shared {
         }
         let folder = self.directory.join(partition.to_string());
         let disk = self.env.disk();
-        if !disk.exists(&folder).map_err(|error| crate::context::read_failed(&folder, error))? {
+        if self.folder_of(partition)?.is_none_or(|found| found != folder) {
             return Ok(None);
         }
         self.reserve.make_room();

@@ -17,13 +17,12 @@ mod deletion;
 
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use headwater_env::DiskFile;
 use headwater_env::sync::Mutex;
-use headwater_env::{DiskFile, DiskSpace};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -47,13 +46,10 @@ const APPEND_RATE_FACTOR: f64 = 2.0;
 const APPEND_RATE_WINDOW: Duration = Duration::from_millis(100);
 /// Work is paced only if a flush has happened within this time, and no write has lacked space within it.
 const RECENT: Duration = Duration::from_secs(5);
-/// Space is low below this many free bytes, or below a tenth of the disk.
-const FREE_BYTES_MIN: u64 = 4 << 30;
 
 /// Paces the background work of one data directory.
 pub(crate) struct Pacer {
     context: Context,
-    directory: PathBuf,
     flushed_at: Mutex<Option<Instant>>,
     appends: Mutex<AppendRate>,
     is_stopped: AtomicBool,
@@ -71,11 +67,10 @@ struct AppendRate {
 }
 
 impl Pacer {
-    pub(crate) fn new(context: Context, directory: &Path) -> Pacer {
+    pub(crate) fn new(context: Context) -> Pacer {
         Pacer {
             appends: Mutex::new(AppendRate { at: context.env.now(), total_bytes: 0, bytes_per_second: 0.0 }),
             context,
-            directory: directory.to_owned(),
             flushed_at: Mutex::default(),
             is_stopped: AtomicBool::new(false),
             deleting: tokio::sync::Mutex::default(),
@@ -95,15 +90,14 @@ impl Pacer {
 
     /// Returns whether work should be paced now. Blocking.
     pub(crate) fn is_pacing(&self) -> bool {
-        let Context { env, health, .. } = &self.context;
+        let Context { env, health, reserve, .. } = &self.context;
         let is_recent = |at: Instant| env.now() < at + RECENT;
-        let is_ample = |space: DiskSpace| space.usable >= FREE_BYTES_MIN.max(space.total / 10);
         let is_flushing = self.flushed_at.lock().is_some_and(is_recent);
         let lacked_space = health.last_lack_of_space.lock().as_ref().is_some_and(|(at, _)| is_recent(*at));
         is_flushing
             && !lacked_space
             && !self.is_stopped.load(Ordering::Relaxed)
-            && env.disk().space(&self.directory).is_ok_and(is_ample)
+            && reserve.as_ref().is_some_and(|reserve| !reserve.measure_space().is_low())
     }
 
     /// Runs a step that handles `bytes`, and pauses if it succeeds. The caller must hold no lock that appends or flushes

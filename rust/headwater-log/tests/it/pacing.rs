@@ -114,13 +114,29 @@ fn the_background_check_closes_a_removed_segment() {
     }
 }
 
+/// Leaves a ninth of the disk free, of which a part is reserved.
+fn leave_little_space(env: &SimEnv) {
+    let space = env.disk().space("/".as_ref()).unwrap();
+    env.disk().set_capacity((space.total - space.usable) * 9 / 8);
+}
+
+#[test]
+fn a_small_volume_with_enough_space_is_paced() {
+    sim::run(1, |env| async move {
+        let (directory, log) = filled(&env).await;
+        env.disk().set_capacity(1024 * MIB);
+        delete(&directory, &log);
+        assert!(!truncations(&env, 100).await.is_empty());
+    });
+}
+
 #[test]
 fn nothing_is_paced_without_producers_or_on_a_nearly_full_disk() {
     for (remove, is_full) in REMOVALS.into_iter().flat_map(|remove| [(remove, false), (remove, true)]) {
         sim::run(1, |env| async move {
             let (directory, log) = filled(&env).await;
             if is_full {
-                env.disk().set_capacity(500 * MIB);
+                leave_little_space(&env);
             } else {
                 sleep(Duration::from_secs(6)).await;
             }
@@ -144,7 +160,7 @@ fn a_running_deletion_ends_at_once_if_the_disk_fills_or_the_directory_closes() {
             if closes {
                 directory.close().await.unwrap();
             } else {
-                env.disk().set_capacity(500 * MIB);
+                leave_little_space(&env);
                 assert_eq!(truncations(&env, 5).await, [0; 0]);
             }
             assert!(!has_deleted_folder(&env));
