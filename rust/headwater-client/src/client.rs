@@ -29,7 +29,9 @@ use crate::backoff::Backoff;
 use crate::config::{ClientConfig, ConfigError};
 use crate::error::ClientError;
 use crate::metadata::{ClusterMetadata, MetadataCache, Node, Scope};
-use crate::net::{Address, Bootstrap, Connection, LATE_AFTER, Lane, Pool, Reply, Target, split_address};
+use crate::net::{
+    Address, Bootstrap, Connection, ConnectionId, LATE_AFTER, Lane, Pool, Reply, Target, split_address,
+};
 
 /// Which broker a request goes to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,10 +135,15 @@ impl Client {
         newest: i16,
         wait: Duration,
         build: &(dyn Fn(i16) -> FetchRequest + Sync),
-    ) -> Result<(i16, FetchResponse), ClientError> {
+    ) -> Result<(i16, FetchResponse, ConnectionId), ClientError> {
         let timeout = self.config().request_timeout() + wait;
         let reply = self.call(&Destination::Node(node), Lane::Fetch, newest, timeout, build).await?;
-        Ok((reply.version, reply.body))
+        Ok((reply.version, reply.body, reply.connection))
+    }
+
+    /// Returns how often the client has connected to a broker again. That broker may have been restarted.
+    pub fn reconnects(&self) -> u64 {
+        self.inner.pool.reconnects.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Returns the latest metadata; empty before the first response.
@@ -219,7 +226,7 @@ impl Client {
         let version = connection.version_of::<R>(newest)?;
         let answer = connection.enqueue(&build(version), version, timeout)?;
         let frame = self.wait_for_frame(answer, timeout).await?;
-        Ok(Reply { version, body: connection.decode::<R>(frame, version)? })
+        Ok(Reply { version, body: connection.decode::<R>(frame, version)?, connection: connection.id() })
     }
 
     #[boxed]
@@ -243,7 +250,7 @@ impl Client {
             reply.fill(async move {
                 let version = connection.version_of::<R>(newest)?;
                 let answer = connection.submit(&build(version), version, timeout)?;
-                Ok(Reply { version, body: answer.await? })
+                Ok(Reply { version, body: answer.await?, connection: connection.id() })
             })
         };
         self.try_brokers(Lane::General, &attempt).await?;

@@ -57,6 +57,7 @@ pub use headwater_security::{SecuritySettings, Token, TokenCallback};
 pub use link::Link;
 pub use metadata::{ClusterMetadata, Node, PartitionMetadata, TopicMetadata};
 pub use net::Bootstrap;
+pub use net::ConnectionId;
 pub use offsets::{GroupMetadata, OffsetAndMetadata, OffsetAndTimestamp};
 pub use producer::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, ProduceRecord, Producer, RecordHeader,

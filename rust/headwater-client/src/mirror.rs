@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 pub use headwater_mirror::{
     Aborted, Change, Gap, Mirror, MirrorPartition, MirrorState, Notes, PartitionChange, PointGroup,
-    PointPartition, Promotion, RecoveryPoint, Report, Source, Start, StopKind, Stopped,
+    PointPartition, PointSummary, Promotion, RecoveryPoint, Report, Source, Start, StopKind, Stopped,
 };
-use headwater_record::Uuid;
 pub use headwater_record::control::BARRIER_PRODUCER_ID;
+use headwater_record::{BatchId, Uuid};
 use serde::Serialize;
 
 use crate::Origin;
@@ -43,6 +43,8 @@ pub struct Appended {
     pub end: i64,
     /// The offset below which all records are committed. It is `end` after an accepted append.
     pub high_watermark: i64,
+    /// The batch at the end, if the append was not accepted.
+    pub last_batch: Option<BatchId>,
 }
 
 /// The parts of a recovery point by the name of their topic, each with the topic's id.
@@ -183,7 +185,7 @@ pub struct MirrorStatus {
     pub recovery_point: Option<PointStatus>,
     /// The selected groups whose offsets are not copied.
     pub stopped_groups: Vec<String>,
-    /// Up to 10 other topics that its copier has selected, but that this cluster has refused.
+    /// Up to 10 topics of its copier that are offline in the source, or that this cluster has refused.
     pub stopped_topics: Vec<String>,
     /// Its partitions, by index.
     pub partitions: Vec<PartitionStatus>,

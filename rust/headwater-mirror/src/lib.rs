@@ -25,7 +25,7 @@ pub use origin::Origin;
 pub use partition::{
     ABORTED_MAX, Aborted, Gap, MirrorPartition, PartitionChange, Promotion, Report, StopKind, Stopped,
 };
-pub use recovery::{PointGroup, PointPartition, RecoveryPoint};
+pub use recovery::{PointGroup, PointPartition, PointSummary, RecoveryPoint};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -152,7 +152,8 @@ pub struct Notes {
     pub has_external_registry: bool,
     /// How the registry differs from that of the source.
     pub schema_problems: Vec<String>,
-    /// Some of the copier's other topics that the target has refused, for example because their names are taken.
+    /// Some of the copier's topics that its recovery points leave out: those that are offline in the source, and those
+    /// that the target has refused, for example because their names are taken.
     pub stopped_topics: Vec<String>,
     /// The topic settings that the user has chosen.
     pub overrides: BTreeMap<String, String>,

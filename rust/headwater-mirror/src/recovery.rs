@@ -18,6 +18,15 @@ pub struct RecoveryPoint {
     pub groups: Vec<PointGroup>,
 }
 
+/// What all parts of a recovery point have in common.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PointSummary {
+    /// See [`RecoveryPoint::time_ms`].
+    pub time_ms: i64,
+    /// See [`RecoveryPoint::is_exact`].
+    pub exact: bool,
+}
+
 /// A partition at a recovery point.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PointPartition {
@@ -41,6 +50,11 @@ pub struct PointGroup {
 }
 
 impl RecoveryPoint {
+    /// Returns what it has in common with the other parts.
+    pub fn summary(&self) -> PointSummary {
+        PointSummary { time_ms: self.time_ms, exact: self.is_exact }
+    }
+
     /// Returns the partition with this index. One that was added later was empty.
     pub fn partition(&self, index: usize) -> PointPartition {
         self.partitions.get(index).copied().unwrap_or_default()

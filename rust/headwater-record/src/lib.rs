@@ -17,6 +17,7 @@
 mod aborted;
 mod attributes;
 mod batch;
+mod batch_id;
 mod builder;
 pub mod compression;
 pub mod control;
@@ -38,6 +39,7 @@ pub mod varint;
 pub use aborted::{AbortedFilter, AbortedTransaction};
 pub use attributes::{Compression, TimestampType, UnknownCompression};
 pub use batch::{BatchIter, BatchView, batches};
+pub use batch_id::BatchId;
 pub use builder::{BatchBuilder, BuildError, RecordHeader};
 pub use compression::{CompressError, DECOMPRESSED_BYTES_MAX, DecompressBuffer, DecompressError};
 pub use crc::{Crc32c, crc32c};

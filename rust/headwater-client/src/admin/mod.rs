@@ -26,6 +26,7 @@ mod redrive;
 mod registry;
 mod scram;
 mod share_offsets;
+mod time;
 mod topics;
 mod transactions;
 mod types;
@@ -52,6 +53,7 @@ pub use quotas::{QuotaChanges, QuotaEntity, Quotas};
 pub(crate) use redrive::DEAD_LETTER_TOPIC;
 pub use redrive::Redriven;
 pub use scram::{ScramChanges, ScramCredentials, ScramPassword, parse_scram_mechanism};
+pub use time::CONFIRMED_TIME_SETTING;
 pub use transactions::TransactionDescription;
 pub use types::*;
 

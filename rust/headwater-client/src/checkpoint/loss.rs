@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub enum LossKind {
     /// Retention or a user has deleted records before they were read.
     Deleted,
-    /// The log has lost its end, for example because a disk was restored from a snapshot.
+    /// The log has lost its end, and may have other records there now, for example because a disk was restored from a snapshot.
     Truncated,
     /// Another topic has the name.
     Recreated,

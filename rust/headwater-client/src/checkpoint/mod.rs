@@ -10,6 +10,9 @@
 //! records of its [`Origin`]s. Scans, exports, sinks, jobs and Spark streams all call [`resume`]. They only store the
 //! checkpoint, and apply the user's [`OnDataLoss`].
 //!
+//! A log that was rolled back and has grown again has the same id and offsets. Only the last batch that the reader has
+//! read tells the difference.
+//!
 //! Deliberately absent: I/O and clocks. `headwater-arrow` looks up the [`TopicState`] in a cluster or a backup.
 
 mod loss;
@@ -21,7 +24,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_mirror::Origin;
-use headwater_record::Uuid;
+use headwater_record::{BatchId, Uuid};
 pub use loss::{Loss, LossKind, OnDataLoss};
 
 /// A missing offset of this size is more likely a time in milliseconds.
@@ -34,7 +37,12 @@ pub struct Checkpoint {
     pub topic_id: Uuid,
     /// The next offset of each partition. A partition that is absent was added later, and starts at 0.
     pub offsets: BTreeMap<i32, i64>,
+    /// The last batch that the reader has read in each partition, where that is known.
+    pub last_batches: LastBatches,
 }
+
+/// Batches by partition.
+pub type LastBatches = BTreeMap<i32, BatchId>;
 
 /// What a topic holds now.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +57,8 @@ pub struct TopicState {
     pub origins: Vec<Origin>,
     /// Whether this is a backup, which may just be older than the checkpoint.
     pub is_backup: bool,
+    /// What a read finds at the offsets of the checkpoint's last batches.
+    pub batches: LastBatches,
     /// What compaction has done after the checkpoint.
     pub compaction: Compaction,
 }
@@ -81,6 +91,8 @@ impl Compaction {
 pub struct Resumed {
     /// Where the reader continues in each partition of the topic, if it accepts the losses.
     pub offsets: BTreeMap<i32, i64>,
+    /// The last batches of the checkpoint that still apply.
+    pub last_batches: LastBatches,
     /// What it has lost.
     pub losses: Vec<Loss>,
 }
@@ -155,6 +167,7 @@ pub fn resume(checkpoint: &Checkpoint, topic: &TopicState) -> Result<Resumed, No
             .map(|(partition, start)| Loss::deleted(&topic.name, partition, 0..start));
         return Ok(Resumed {
             offsets: offsets.collect(),
+            last_batches: LastBatches::new(),
             losses: std::iter::once(loss).chain(deleted).collect(),
         });
     }
@@ -168,6 +181,10 @@ pub fn resume(checkpoint: &Checkpoint, topic: &TopicState) -> Result<Resumed, No
             Some(held) => {
                 cursor.check_compaction();
                 cursor.enter_log(held)?;
+                let last = checkpoint.last_batches.get(&partition);
+                let kept =
+                    last.filter(|last| cursor.offset >= offset && cursor.check_history(**last, offset));
+                resumed.last_batches.extend(kept.map(|last| (partition, *last)));
                 resumed.offsets.insert(partition, cursor.offset);
             }
             None if cursor.offset == 0 => {}
@@ -240,6 +257,19 @@ impl Cursor<'_> {
             self.offset = held.end;
         }
         Ok(())
+    }
+
+    /// Returns whether `last` is still a batch before `offset`, as far as the topic can tell.
+    fn check_history(&mut self, last: BatchId, offset: i64) -> bool {
+        let found = self.topic.batches.get(&self.partition).filter(|_| last.base_offset < offset);
+        match found.filter(|found| last.is_replaced_by(**found)) {
+            Some(found) => {
+                let fate = "replaced when the log was rolled back, and possibly earlier ones too";
+                self.lose(LossKind::Truncated, &(found.base_offset..offset), fate);
+                false
+            }
+            None => last.base_offset < offset,
+        }
     }
 
     fn check_compaction(&mut self) {

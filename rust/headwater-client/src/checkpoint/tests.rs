@@ -26,9 +26,12 @@ fn topic() -> TopicState {
 }
 
 fn outcome(topic: &TopicState, id: &str, offsets: &[i64]) -> Result<([i64; 2], Vec<LossKind>), Behind> {
-    let checkpoint =
-        Checkpoint { topic_id: id.parse().unwrap(), offsets: (0..).zip(offsets.to_vec()).collect() };
-    let Resumed { offsets, losses } = resume(&checkpoint, topic).map_err(|error| error.place)?;
+    let checkpoint = Checkpoint {
+        topic_id: id.parse().unwrap(),
+        offsets: (0..).zip(offsets.to_vec()).collect(),
+        ..Checkpoint::default()
+    };
+    let Resumed { offsets, losses, .. } = resume(&checkpoint, topic).map_err(|error| error.place)?;
     assert!(offsets.keys().eq(topic.partitions.keys()));
     Ok(([offsets[&0], offsets[&1]], losses.iter().map(|loss| loss.kind).collect()))
 }
@@ -96,4 +99,23 @@ fn the_option_names_the_accepted_kinds() {
     for invalid in ["", "ignore", "deleted,", "fail,deleted"] {
         assert!(invalid.parse::<OnDataLoss>().is_err(), "{invalid}");
     }
+}
+
+#[test]
+fn a_log_with_another_last_batch_was_rolled_back() {
+    let batches = |texts: [&str; 2]| (0..).zip(texts.map(|text| text.parse().unwrap())).collect();
+    let (topic_id, offsets) = (OWN.parse().unwrap(), [(0, 15), (1, 7)].into());
+    let checkpoint = Checkpoint { topic_id, offsets, last_batches: batches(["12-a", "5-b"]) };
+    let found = |texts| {
+        let resumed = resume(&checkpoint, &TopicState { batches: batches(texts), ..topic() }).unwrap();
+        assert_eq!(resumed.offsets, checkpoint.offsets);
+        (
+            Vec::from_iter(resumed.losses.iter().map(|loss| loss.kind)),
+            Vec::from_iter(resumed.last_batches.into_keys()),
+        )
+    };
+    assert_eq!(found(["12-a", "5-b"]), (vec![], vec![0, 1]));
+    assert_eq!(found(["14-c", "6-c"]), (vec![], vec![0, 1]), "compaction has removed them");
+    assert_eq!(found(["12-c", "5-b"]), (vec![Truncated], vec![1]));
+    assert_eq!(found(["11-a", "4-b"]), (vec![Truncated, Truncated], vec![]));
 }

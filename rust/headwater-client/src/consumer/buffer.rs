@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_record::{
-    AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchView, TopicPartition, batches,
+    AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchId, BatchView, TopicPartition, batches,
 };
 
 use super::PollLimits;
@@ -99,8 +99,14 @@ impl FetchBuffer {
         budget: PollBudget,
         checksums: Checksums,
     ) -> Result<Taken, ClientError> {
-        let mut taken =
-            Taken { fetched: None, next_offset: offset, leader_epoch: None, records: 0, finished: false };
+        let mut taken = Taken {
+            fetched: None,
+            next_offset: offset,
+            leader_epoch: None,
+            last_batch: None,
+            records: 0,
+            finished: false,
+        };
         let mut start = None;
         let mut end = self.position;
         let mut aborted = Vec::new();
@@ -125,7 +131,7 @@ impl FetchBuffer {
                     return Err(corrupt(partition, &header, &error));
                 }
             };
-            taken.leader_epoch = header.leader_epoch();
+            (taken.leader_epoch, taken.last_batch) = (header.leader_epoch(), BatchId::of(&header));
             if visible > 0 && start.is_none() {
                 start = Some(self.position);
                 aborted = before.seen_from(header.base_offset);
@@ -211,6 +217,7 @@ pub(super) struct Taken {
     pub(super) next_offset: i64,
     /// Leader epoch of the last batch that was returned or skipped, even in part.
     pub(super) leader_epoch: Option<i32>,
+    pub(super) last_batch: Option<BatchId>,
     pub(super) records: usize,
     /// All data is consumed.
     pub(super) finished: bool,

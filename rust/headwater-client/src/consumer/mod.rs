@@ -41,6 +41,7 @@ use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_protocol::ErrorCode;
+use headwater_record::BatchId;
 use headwater_record::TopicPartition;
 use partition::Position;
 pub use polled::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
@@ -415,6 +416,12 @@ impl Consumer {
     /// included until a poll has reported the loss; the coordinator rejects their commits.
     pub fn positions(&self) -> BTreeMap<TopicPartition, OffsetAndMetadata> {
         self.shared().view().positions
+    }
+
+    /// Returns the last batch that polls have returned or skipped in each partition, for a checkpoint.
+    pub fn last_batches(&self) -> BTreeMap<TopicPartition, BatchId> {
+        let state = self.shared().state();
+        state.partitions.iter().filter_map(|(name, one)| Some((name.clone(), one.last_batch?))).collect()
     }
 
     fn on(

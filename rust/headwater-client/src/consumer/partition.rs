@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use headwater_record::{TopicPartition, Uuid};
+use headwater_record::{BatchId, TopicPartition, Uuid};
 use tokio::time::Instant;
 
 use super::buffer::{Checksums, FetchBuffer, PollBudget};
@@ -48,6 +48,8 @@ pub(super) struct PartitionState {
     /// Leader epoch of the last batch before the position. Never a guess: a wrong epoch makes a broker report
     /// truncation.
     leader_epoch: Option<i32>,
+    /// The last batch that a poll has returned or skipped, even in part.
+    pub(super) last_batch: Option<BatchId>,
     pub(super) committable: Option<OffsetAndEpoch>,
     pub(super) fetch_offset: i64,
     /// Leader epoch of the last batch before `fetch_offset`. With it, the broker detects that the log was truncated.
@@ -84,6 +86,7 @@ impl PartitionState {
         Self {
             position,
             leader_epoch: None,
+            last_batch: None,
             committable: None,
             fetch_offset,
             fetch_epoch: None,
@@ -108,7 +111,7 @@ impl PartitionState {
     /// Moves to another position, and drops data that was fetched for the old one.
     pub(super) fn go_to(&mut self, position: Position) {
         self.position = position;
-        self.leader_epoch = None;
+        (self.leader_epoch, self.last_batch) = (None, None);
         self.committable = None;
         if let Position::At(offset) = position {
             self.fetch_offset = offset;
@@ -238,7 +241,7 @@ impl PartitionState {
             };
             self.position = Position::At(part.next_offset);
             if part.next_offset > offset {
-                self.leader_epoch = part.leader_epoch;
+                (self.leader_epoch, self.last_batch) = (part.leader_epoch, part.last_batch);
             }
             if part.finished {
                 self.queued_bytes -= answer.size();

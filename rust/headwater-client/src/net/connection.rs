@@ -8,7 +8,7 @@ use std::future::Future;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -77,10 +77,27 @@ struct Pending {
 /// The frame of a response.
 type Answer = Result<Bytes, ClientError>;
 
+/// Identifies a connection. Two responses with the same id are from the same run of a broker.
+#[derive(Clone, Debug)]
+pub struct ConnectionId(Weak<Shared>);
+
+impl PartialEq for ConnectionId {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
+impl Connection {
+    pub(crate) fn id(&self) -> ConnectionId {
+        ConnectionId(Arc::downgrade(&self.shared))
+    }
+}
+
 /// A decoded response and its version.
 pub(crate) struct Reply<T> {
     pub(crate) version: i16,
     pub(crate) body: T,
+    pub(crate) connection: ConnectionId,
 }
 
 /// A request of any type. The code that sends it is compiled once, not for each type.

@@ -20,6 +20,7 @@ mod pool;
 mod throttle;
 mod transport;
 
+pub use connection::ConnectionId;
 pub(crate) use connection::{Connection, LATE_AFTER, Reply, api_versions_request};
 pub(crate) use connector::Connector;
 use headwater_env::net::MemoryNetwork;

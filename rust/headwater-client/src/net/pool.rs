@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use headwater_env::Env;
@@ -73,6 +74,8 @@ impl std::fmt::Display for Address {
 pub(crate) struct Pool {
     connector: Connector,
     slots: Mutex<BTreeMap<(Target, Lane), Arc<Slot>>>,
+    /// How many connections have replaced an earlier one.
+    pub(crate) reconnects: AtomicU64,
 }
 
 struct Slot {
@@ -111,7 +114,7 @@ impl Pool {
         let (security, recycler) =
             (ClientSecurity::load(&env, &config.security)?, Recycler::new(FREE_BYTES_MAX));
         let connector = Connector { env, config, security, memory, recycler, closed };
-        Ok(Self { connector, slots: Mutex::default() })
+        Ok(Self { connector, slots: Mutex::default(), reconnects: AtomicU64::new(0) })
     }
 
     /// Returns a sentence for each security setting that has no effect.
@@ -190,7 +193,8 @@ impl Pool {
                 // Also limits reconnects to a broker that accepts connections and closes them immediately.
                 attempts.not_before = Some(env.now() + Duration::from_millis(config.reconnect_backoff_ms));
                 let connection = Arc::new(connection);
-                *slot.current() = Some((address.clone(), Arc::clone(&connection)));
+                let earlier = slot.current().replace((address.clone(), Arc::clone(&connection)));
+                self.reconnects.fetch_add(earlier.is_some().into(), Ordering::Relaxed);
                 Ok(connection)
             }
             Err(error) => {

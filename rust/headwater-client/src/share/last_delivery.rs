@@ -1,5 +1,6 @@
-//! Makes sure that a consumer holds no other record while it processes one on its last delivery. Otherwise another
-//! record could crash the process, and this one would be archived although nothing is wrong with it.
+//! Makes sure that a consumer holds no other record while it processes one whose last delivery follows a crash.
+//! Otherwise another record could crash the process again, and this one would be archived although nothing is wrong
+//! with it.
 //!
 //! The consumer fetches nothing while it holds such a record, and Headwater gives none to a consumer that is busy. A
 //! consumer that is always busy would never get the record. So the broker reports that one is waiting, and the consumer

@@ -172,7 +172,7 @@ impl ShareConsumer {
     /// Acquires up to `records_max` records. Returns none if there are none within `timeout`, which is extended to ask
     /// each broker once. If the call is cancelled, the next poll gets its records.
     ///
-    /// A record on its last delivery is alone: no poll returns another one until it is acknowledged.
+    /// A record whose last delivery follows a crash is alone: no poll returns another one until it is acknowledged.
     #[boxed]
     pub async fn poll(&self, records_max: usize, timeout: Duration) -> Result<Vec<ShareRecord>, ClientError> {
         let shared = &self.shared;

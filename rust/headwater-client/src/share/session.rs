@@ -271,6 +271,7 @@ impl Session {
     fn receive(&mut self, partitions: &Partitions, response: &ShareFetchResponse) -> Found {
         let (shared, acquired_at) = (Arc::clone(&self.shared), self.now());
         let place = if response.retries.is_some() { Place::Movable } else { Place::Fixed };
+        let is_alone = response.retries.as_ref().is_some_and(|retries| retries.is_alone);
         let mut reader = Reader::new(&shared.config);
         let (mut records, mut has_acquired, mut has_failed) = (Vec::new(), false, false);
         for topic in &response.responses {
@@ -287,7 +288,7 @@ impl Session {
                 for (offset, last_offset, content) in reader.read(source, data) {
                     has_acquired = true;
                     let count = if let Content::Record(.., count) = content { Some(count) } else { None };
-                    let lock = self.hold((id, offset), last_offset, count, place, acquired_at);
+                    let lock = self.hold((id, offset), last_offset, count, is_alone, place, acquired_at);
                     if let Content::Record(header, encoded, delivery_count) = content {
                         let (source, lock) = (source.clone(), RecordLock(lock));
                         records.push(ShareRecord {
@@ -323,13 +324,14 @@ impl Session {
         key: Key,
         last_offset: i64,
         delivery_count: Option<i16>,
+        is_alone: bool,
         place: Place,
         now: Instant,
     ) -> Arc<LockState> {
         let lock = Arc::new(LockState::new(now + self.lock_duration, Arc::clone(&self.decided)));
         let renew_at = now + self.lock_duration / RENEWALS_PER_LOCK;
         let state = self.shared.state.lock();
-        let task = delivery_count.map(|count| self.shared.tasks.start(state.setup.is_alone(count)));
+        let task = delivery_count.map(|_| self.shared.tasks.start(is_alone));
         let release = delivery_count
             .and_then(|count| state.setup.release_delay(count))
             .map_or(Release::AtOnce, Release::After);

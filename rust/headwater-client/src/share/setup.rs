@@ -77,11 +77,6 @@ impl Setup {
         self.delivery_limit.unwrap_or(DELIVERY_LIMIT_DEFAULT)
     }
 
-    /// Returns whether a delivery must be alone in its consumer. A first retry never has to.
-    pub(super) fn is_alone(&self, delivery_count: i16) -> bool {
-        delivery_count >= self.limit().max(3)
-    }
-
     /// Returns how long to keep a record locked after the application has released it.
     pub(super) fn release_delay(&self, delivery_count: i16) -> Option<Duration> {
         (self.lacks_backoff && (1..self.limit()).contains(&delivery_count)).then(|| {

@@ -26,6 +26,10 @@ pub struct ApiVersionsRequest {
     ///
     /// Versions 3-5.
     pub is_monitor: bool,
+    /// Headwater only: asks for `time`.
+    ///
+    /// Versions 3-5.
+    pub asks_time: bool,
 }
 
 impl Default for ApiVersionsRequest {
@@ -36,6 +40,7 @@ impl Default for ApiVersionsRequest {
             cluster_id: None,
             node_id: -1,
             is_monitor: false,
+            asks_time: false,
         }
     }
 }
@@ -54,12 +59,14 @@ impl Message for ApiVersionsRequest {
             cluster_id: if version >= 5 { reader.nullable_string(flexible)? } else { None },
             node_id: if version >= 5 { reader.int32()? } else { -1 },
             is_monitor: false,
+            asks_time: false,
         };
         if flexible {
             for _ in 0..reader.tags()? {
                 let tag = reader.begin_tag()?;
                 match tag.number {
                     9092 => value.is_monitor = reader.bool()?,
+                    9093 => value.asks_time = reader.bool()?,
                     _ => reader.skip_tag(),
                 }
                 reader.end_tag(&tag)?;
@@ -84,11 +91,16 @@ impl Message for ApiVersionsRequest {
             writer.put_int32(self.node_id);
         }
         if flexible {
-            writer.put_unsigned_varint(u32::from(self.is_monitor));
+            writer.put_unsigned_varint(u32::from(self.is_monitor) + u32::from(self.asks_time));
             if self.is_monitor {
                 let mut content = Writer::new();
                 content.put_bool(self.is_monitor);
                 writer.put_tag(9092, content)?;
+            }
+            if self.asks_time {
+                let mut content = Writer::new();
+                content.put_bool(self.asks_time);
+                writer.put_tag(9093, content)?;
             }
         }
         Ok(())
@@ -127,6 +139,10 @@ pub struct ApiVersionsResponse {
     ///
     /// Versions 3-5, default null.
     pub node_status: Option<NodeStatus>,
+    /// Headwater only: the bounds of the true time, in ms since 1970.
+    ///
+    /// Versions 3-5, default null.
+    pub time: Option<NodeTime>,
 }
 
 impl Default for ApiVersionsResponse {
@@ -141,6 +157,7 @@ impl Default for ApiVersionsResponse {
             zk_migration_ready: false,
             local_name: None,
             node_status: None,
+            time: None,
         }
     }
 }
@@ -163,6 +180,7 @@ impl Message for ApiVersionsResponse {
             zk_migration_ready: false,
             local_name: None,
             node_status: None,
+            time: None,
         };
         if flexible {
             for _ in 0..reader.tags()? {
@@ -174,6 +192,7 @@ impl Message for ApiVersionsResponse {
                     3 => value.zk_migration_ready = reader.bool()?,
                     9092 => value.local_name = reader.nullable_string(true)?,
                     9093 => value.node_status = reader.tagged_nullable_struct(version)?,
+                    9094 => value.time = reader.tagged_nullable_struct(version)?,
                     _ => reader.skip_tag(),
                 }
                 reader.end_tag(&tag)?;
@@ -197,7 +216,8 @@ impl Message for ApiVersionsResponse {
                     + u32::from(!self.finalized_features.is_empty())
                     + u32::from(self.zk_migration_ready)
                     + u32::from(self.local_name.is_some())
-                    + u32::from(self.node_status.is_some()),
+                    + u32::from(self.node_status.is_some())
+                    + u32::from(self.time.is_some()),
             );
             if !self.supported_features.is_empty() {
                 let mut content = Writer::new();
@@ -228,6 +248,11 @@ impl Message for ApiVersionsResponse {
                 let mut content = Writer::new();
                 content.put_tagged_nullable_struct(version, self.node_status.as_ref())?;
                 writer.put_tag(9093, content)?;
+            }
+            if self.time.is_some() {
+                let mut content = Writer::new();
+                content.put_tagged_nullable_struct(version, self.time.as_ref())?;
+                writer.put_tag(9094, content)?;
             }
         }
         Ok(())
@@ -457,6 +482,31 @@ impl Part for NodeTraffic {
         writer.put_int64(self.produce_micros);
         writer.put_int64(self.flushes);
         writer.put_int64(self.flush_micros);
+        writer.put_unsigned_varint(0);
+        Ok(())
+    }
+}
+
+/// Part of `ApiVersionsResponse`, versions 3-5.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeTime {
+    /// Nothing may expire by a later time.
+    pub earliest_ms: i64,
+    pub latest_ms: i64,
+}
+
+impl Part for NodeTime {
+    const MIN_SIZE: usize = 17;
+
+    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
+        let value = Self { earliest_ms: reader.int64()?, latest_ms: reader.int64()? };
+        reader.skip_tags()?;
+        Ok(value)
+    }
+
+    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+        writer.put_int64(self.earliest_ms);
+        writer.put_int64(self.latest_ms);
         writer.put_unsigned_varint(0);
         Ok(())
     }

@@ -28,7 +28,7 @@ pub struct ShareFetchRequest {
     pub is_renew_ack: bool,
     pub topics: Vec<FetchTopic>,
     pub forgotten_topics_data: Vec<ForgottenTopic>,
-    /// Headwater only: the consumer holds records, so it takes no last delivery.
+    /// Headwater only: the consumer holds records, so it takes none that must be alone.
     ///
     /// Version 2.
     pub is_busy: bool,
@@ -454,12 +454,14 @@ pub struct Retries {
     pub delivery_count_limit: i16,
     pub has_backoff: bool,
     pub has_dead_letters: bool,
-    /// A last delivery waits for a consumer that is not busy.
+    /// A record that must be alone waits for a consumer that is not busy.
     pub needs_idle_consumer: bool,
+    /// The response has such a record: its last delivery follows a crash.
+    pub is_alone: bool,
 }
 
 impl Part for Retries {
-    const MIN_SIZE: usize = 6;
+    const MIN_SIZE: usize = 7;
 
     fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
         let value = Self {
@@ -467,6 +469,7 @@ impl Part for Retries {
             has_backoff: reader.bool()?,
             has_dead_letters: reader.bool()?,
             needs_idle_consumer: reader.bool()?,
+            is_alone: reader.bool()?,
         };
         reader.skip_tags()?;
         Ok(value)
@@ -477,6 +480,7 @@ impl Part for Retries {
         writer.put_bool(self.has_backoff);
         writer.put_bool(self.has_dead_letters);
         writer.put_bool(self.needs_idle_consumer);
+        writer.put_bool(self.is_alone);
         writer.put_unsigned_varint(0);
         Ok(())
     }
