@@ -8,6 +8,8 @@
 //! * **Its session expires:** it is silent (paused, cut off, without power), or it no longer applies new metadata, for
 //!   example because its disk is full.
 //!
+//! The leader also demotes brokers, and gives up its own role if it is slow or cut off; see [`demotions`].
+//!
 //! In a cluster of one there is nothing to monitor, so the task sleeps.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +27,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::command::{Command, Reply, Submission};
+use crate::decide::demotions::{self, Reports};
 use crate::decide::reassign::{Reassignment, ReplicaTarget};
 use crate::decide::recovery::Generation;
 use crate::decide::topics::COORDINATOR_TOPICS;
@@ -33,7 +36,7 @@ use crate::error::ProposeError;
 use crate::image::{BrokerImage, MetadataImage};
 use crate::peer::{PROBE_MESSAGE, REGISTERED};
 use crate::quorum::{MemberStatus, Quorum, QuorumLeader};
-use crate::records::BrokerState;
+use crate::records::{BrokerState, Demotion};
 use crate::transport::{Lane, Peer, Transport, TransportError, probe_until_certain};
 
 /// How long a process may take to answer a probe.
@@ -48,6 +51,10 @@ const LAG_MAX: u64 = 100;
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a voter must be fenced before a learner replaces it.
 const REPLACE_AFTER: Duration = Duration::from_secs(5 * 60);
+/// How long a broker stays demoted after its links work again, so that it does not come and go.
+const LINK_RECOVERY: Duration = Duration::from_secs(10);
+/// The pause between two attempts of an unfit leader to hand over.
+const HAND_OVER_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval at which leadership moves back to preferred leaders.
 const BALANCE_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of replicas that the topics of the coordinators get when the cluster grows.
@@ -71,6 +78,8 @@ struct Observations {
     sessions: BTreeMap<i32, Session>,
     /// Brokers that had failed, or were only starting, when they were last probed.
     silent: BTreeSet<i32>,
+    /// What the nodes have last told this one.
+    reports: Reports,
 }
 
 /// What the leader knows about the session of a broker.
@@ -170,6 +179,26 @@ impl BrokerLiveness {
         }
     }
 
+    pub(crate) fn set_reports(&self, reports: Reports) {
+        self.state().reports = reports;
+        self.changed.notify_one();
+    }
+
+    /// Returns whether this node lacks working connections with a majority of the voters; see [`demotions::is_cut_off`].
+    pub(crate) fn is_cut_off(&self, quorum: &Quorum) -> bool {
+        let voters = quorum.members().into_values().filter(|member| member.is_voter);
+        let voters = voters.map(|member| member.node_id).collect();
+        demotions::is_cut_off(self.own_id, &self.state().reports, &voters)
+    }
+
+    /// Returns whether this node can connect to a broker, as far as it knows. The other brokers may have the same
+    /// problem, and the broker gets no metadata.
+    pub(crate) fn reaches(&self, node_id: i32, quorum: &Quorum) -> bool {
+        let is_unreached =
+            self.state().reports.get(&self.own_id).is_some_and(|own| own.unreached.contains(&node_id));
+        !is_unreached || quorum.members().values().any(|member| member.node_id == node_id && member.answers)
+    }
+
     /// Returns the brokers that had failed when they were last probed.
     pub(crate) fn silent(&self) -> BTreeSet<i32> {
         self.state().silent.clone()
@@ -207,6 +236,9 @@ struct MonitorState {
     balance_at: Instant,
     /// When each fenced voter was fenced.
     fenced_since: BTreeMap<i32, Instant>,
+    hand_over_at: Instant,
+    /// When the demotion of each broker was last confirmed.
+    demoted_at: BTreeMap<i32, Instant>,
 }
 
 impl ClusterMonitor {
@@ -242,12 +274,19 @@ impl ClusterMonitor {
             began: now,
             balance_at: now + BALANCE_INTERVAL / 6,
             fenced_since: BTreeMap::new(),
+            hand_over_at: now,
+            demoted_at: BTreeMap::new(),
         };
         let mut images = self.quorum.published().subscribe();
         loop {
             let image = images.borrow_and_update().clone();
             self.fence_dead_processes(&image).await;
-            let next_session = self.fence_silent_brokers(&image, &watch).await;
+            // Without heartbeats, it would fence the healthy brokers.
+            let next_session = match self.hand_over_if_unfit(&image, &mut watch).await {
+                true => Some(watch.hand_over_at),
+                false => self.fence_silent_brokers(&image, &watch).await,
+            };
+            self.demote(&image, &mut watch).await;
             let is_growing = self.adjust_quorum(&image, &mut watch).await;
             let has_others = image.brokers.len() > 1;
             if has_others && self.env.now() >= watch.balance_at {
@@ -295,6 +334,50 @@ impl ClusterMonitor {
                 }
             }
             Err(error) => log_failure(Err(error)),
+        }
+    }
+
+    /// Hands over the leadership of the quorum if this node is cut off or has a slow disk. Returns whether it is cut off.
+    async fn hand_over_if_unfit(&self, image: &MetadataImage, watch: &mut MonitorState) -> bool {
+        let (own_id, is_cut_off) = (self.liveness.own_id, self.liveness.is_cut_off(&self.quorum));
+        let reports = self.liveness.state().reports.clone();
+        let is_slow = |id: i32| reports.get(&id).map(|report| report.has_slow_disk);
+        let is_faster = |member: &MemberStatus| member.is_voter && is_slow(member.node_id) == Some(false);
+        let is_unfit =
+            is_cut_off || (is_slow(own_id) == Some(true) && self.quorum.members().values().any(is_faster));
+        if is_unfit && self.env.now() >= watch.hand_over_at {
+            // Its successor could only wait for the session to expire.
+            if let Some(own) = image.brokers.get(own_id).filter(|own| is_cut_off && !own.is_fenced()) {
+                self.fence(own_id, own.epoch, "the other nodes cannot connect to it").await;
+            }
+            tracing::info!(is_cut_off, "handing over the leadership of the metadata quorum");
+            self.quorum.hand_over_leadership().await;
+            watch.hand_over_at = self.env.now() + HAND_OVER_INTERVAL;
+        }
+        is_cut_off
+    }
+
+    /// Brings the list of demoted brokers up to date.
+    async fn demote(&self, image: &MetadataImage, watch: &mut MonitorState) {
+        let (mut reports, earlier, now) =
+            (self.liveness.state().reports.clone(), image.brokers.demoted(), self.env.now());
+        reports.retain(|id, _| image.brokers.is_unfenced(*id));
+        let mut demoted = demotions::choose(self.liveness.own_id, &reports, earlier);
+        watch.demoted_at.extend(demoted.iter().map(|(id, _)| (*id, now)));
+        let stays = |(id, reason): &&(i32, Demotion)| {
+            let confirmed_at = *watch.demoted_at.get(id).unwrap_or(&watch.began);
+            let is_recovering = *reason == Demotion::BrokenLink && now < confirmed_at + LINK_RECOVERY;
+            // A late answer does not end a demotion.
+            image.brokers.is_unfenced(*id) && (is_recovering || !reports.contains_key(id))
+        };
+        let staying = Vec::from_iter(
+            earlier.iter().filter(stays).filter(|(id, _)| demoted.iter().all(|(other, _)| other != id)),
+        );
+        demoted.extend(staying);
+        demoted.sort_unstable_by_key(|(id, _)| *id);
+        if demoted != earlier {
+            tracing::info!(?demoted, "changing the demoted brokers");
+            log_failure(self.submit(Command::Demote(demoted)).await.map(drop));
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use crate::decide::access;
 use crate::decide::brokers::{self, BrokerEpoch, BrokerRegistration};
 use crate::decide::configs::{self, ConfigChange};
+use crate::decide::demotions;
 use crate::decide::election::{self, Election};
 use crate::decide::features;
 use crate::decide::isr::{self, AlterPartition, LostReplica};
@@ -31,6 +32,7 @@ use crate::error::{
     AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, PartitionError,
     ProducerIdError, ProposeError, TopicError,
 };
+use crate::records::Demotion;
 use crate::records::{BrokerState, MetadataRecord};
 
 /// The version of the encoding.
@@ -63,6 +65,7 @@ pub(crate) enum Command {
     AlterAccess { requests: Vec<AccessRequest>, validate_only: bool },
     AlterMirror(AlterMirror),
     CompleteMirrorSteps(Vec<MirrorStep>),
+    Demote(Vec<(i32, Demotion)>),
 }
 
 /// The reply to a command.
@@ -182,6 +185,10 @@ impl Command {
             }
             Command::AlterMirror(request) => Reply::Topics(vec![alter_mirror(draft, request)]),
             Command::CompleteMirrorSteps(steps) => complete_mirror_steps(draft, steps),
+            Command::Demote(demoted) => {
+                draft.take(demotions::apply(draft.image(), draft.policy(), demoted));
+                Reply::Broker(Ok(()))
+            }
             Command::PreferLeaders => {
                 let records = election::prefer(draft.image(), draft.policy(), PREFERRED_AT_ONCE_MAX);
                 let count = records.len();

@@ -10,6 +10,7 @@ mod recovery;
 mod restore;
 mod submit;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::cluster_monitor::{BrokerLiveness, ClusterMonitor};
 use crate::command::{self, Command, Reply, Submission};
 use crate::decide::brokers::BrokerRegistration;
 use crate::decide::configs::{AcceptAnyConfig, ConfigChange, ConfigPolicy};
+use crate::decide::demotions::NodeReport;
 use crate::decide::election::Election;
 use crate::decide::isr::{AlterPartition, LostReplica};
 use crate::decide::members::{JoiningNode, Membership};
@@ -351,6 +353,12 @@ impl Controller {
         }
     }
 
+    /// Passes on what the nodes that answer this one report, and its own report, by node id. Call it every second or
+    /// so: while this node leads, it demotes brokers by these reports.
+    pub fn set_reports(&self, reports: BTreeMap<i32, NodeReport>) {
+        self.inner.liveness.set_reports(reports);
+    }
+
     /// Sends a broker's heartbeat to the leader. Must be called several times per session timeout, unless this node
     /// leads.
     ///
@@ -385,7 +393,8 @@ impl Controller {
         if !matches!(self.inner.quorum.leader(), QuorumLeader::Here { .. }) {
             return SessionReply::NotLeader;
         }
-        let image = self.image();
+        let (image, Inner { quorum, liveness, .. }) = (self.image(), &*self.inner);
+        let own_id = quorum.identity().node_id;
         let reply = match image.brokers.get(session.node_id) {
             // The node has not noticed yet that its quorum was recovered.
             Some(broker) if Generation::of(broker.raft_id) != Generation::current(&image) => {
@@ -396,6 +405,9 @@ impl Controller {
             // Do not stop a removed node yet: it must run until another node has taken over its vote.
             None if self.is_voter(session.node_id) => SessionReply::NotLeader,
             None if image.index >= session.epoch.cast_unsigned() => SessionReply::Replaced,
+            // It must stay fenced until another node leads.
+            _ if session.node_id == own_id && liveness.is_cut_off(quorum) => SessionReply::NotLeader,
+            _ if !liveness.reaches(session.node_id, quorum) => SessionReply::Outdated,
             _ => {
                 // Extend the session even without a majority. Otherwise all sessions would have expired by the time the
                 // majority is back.

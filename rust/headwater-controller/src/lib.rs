@@ -44,6 +44,7 @@ pub use decide::brokers::BrokerRegistration;
 pub use decide::configs::{
     AcceptAnyConfig, ConfigChange, ConfigOperation, ConfigOperationKind, ConfigPolicy,
 };
+pub use decide::demotions::NodeReport;
 pub use decide::election::Election;
 pub use decide::isr::{AlterPartition, IsrMember, LostReplica};
 pub use decide::members::{JoiningNode, Membership};
@@ -67,5 +68,5 @@ pub use image::{
 };
 pub use peer::{MemberProgress, PeerError, QuorumView};
 pub use quorum::{Standing, Status, Survivor, metadata_before_recovery};
-pub use records::{BrokerState, ConfigResource, ConfigResourceKind, Endpoint};
+pub use records::{BrokerState, ConfigResource, ConfigResourceKind, Demotion, Endpoint};
 pub use transport::{Answer, Lane, NoTransport, Peer, Transport, TransportError, probe_until_certain};

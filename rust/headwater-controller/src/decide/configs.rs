@@ -19,6 +19,11 @@ const MIN_INSYNC_REPLICAS_OF_MANY: i32 = 2;
 
 /// Validates configurations. Implementations are pure: the same arguments always have the same result.
 pub trait ConfigPolicy: Send + Sync + 'static {
+    /// Returns whether topics whose names differ only in case would share their folders.
+    fn ignores_case(&self) -> bool {
+        false
+    }
+
     /// Checks all values that `resource` would have after a change of the keys in `changed`.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use crate::decide::configs::{ConfigPolicy, is_enabled};
 use crate::decide::reassign;
 use crate::error::ElectionError;
 use crate::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
-use crate::records::{MetadataRecord, PartitionChangeRecord};
+use crate::records::{Demotion, MetadataRecord, PartitionChangeRecord};
 
 /// The topic configuration that allows a replica to lead that may lack committed records.
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
@@ -41,6 +41,8 @@ pub(crate) struct Event<'a> {
     pub(crate) lost: Option<(i32, Loss)>,
     /// Whether a broker can lead.
     pub(crate) can_lead: &'a dyn Fn(i32) -> bool,
+    /// Brokers that only become the leader if no other replica with all committed records can.
+    pub(crate) demoted: &'a [(i32, Demotion)],
     /// Whether a broker still responds, although it should no longer lead.
     pub(crate) can_stay: &'a dyn Fn(i32) -> bool,
     /// Whether a replica without all committed records can lead if no other can.
@@ -131,7 +133,8 @@ fn elect(partition: &PartitionImage, isr: &[i32], eligible: &[i32], event: &Even
         return Leader::Is(current);
     }
     let first = |accept: &dyn Fn(i32) -> bool| {
-        partition.replicas.iter().copied().find(|id| can_lead(*id) && accept(*id))
+        let candidates = partition.replicas.iter().copied().filter(|id| can_lead(*id) && accept(*id));
+        candidates.min_by_key(|id| event.demoted.iter().any(|(demoted, _)| demoted == id))
     };
     if let Some(id) = first(&|id| isr.contains(&id)).or_else(|| first(&|id| eligible.contains(&id))) {
         return Leader::Is(id);
@@ -173,6 +176,7 @@ pub(crate) fn on_departure(
             isr: partition.isr.iter().copied().filter(|id| !leaving.contains(id)).collect(),
             lost: Some((node_id, loss(topic, partition))),
             can_lead: &can_lead,
+            demoted: image.brokers.demoted(),
             can_stay: &stays,
             unclean: allows_unclean(image, policy, &topic.name),
         };
@@ -206,7 +210,14 @@ fn elect_if_leaderless(
     can_lead: &dyn Fn(i32) -> bool,
     unclean: bool,
 ) -> Option<PartitionChangeRecord> {
-    let event = Event { isr: partition.isr.clone(), lost: None, can_lead, can_stay: &|_| false, unclean };
+    let event = Event {
+        isr: partition.isr.clone(),
+        lost: None,
+        can_lead,
+        demoted: &[],
+        can_stay: &|_| false,
+        unclean,
+    };
     decide_change(topic, index, partition, event)
 }
 
@@ -276,7 +287,8 @@ pub(crate) fn prefer_one(
     let is_due = partition.leader != preferred
         && partition.leader != NO_LEADER
         && partition.isr.contains(&preferred)
-        && image.brokers.is_active(preferred);
+        && image.brokers.is_active(preferred)
+        && !image.brokers.is_demoted(preferred);
     is_due.then(|| PartitionChangeRecord {
         leader: Some(preferred),
         ..PartitionChangeRecord::of(topic.id, index)

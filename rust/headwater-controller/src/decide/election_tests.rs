@@ -61,6 +61,7 @@ fn leave(
         isr: partition.isr.iter().copied().filter(|id| *id != node).collect(),
         lost: Some((node, loss)),
         can_lead: &|id| id != node && active.contains(&id),
+        demoted: &[],
         can_stay: &|_| false,
         unclean: false,
     };
@@ -72,6 +73,7 @@ fn arrive(topic: &TopicImage, partition: &PartitionImage, active: &[i32]) -> Par
         isr: partition.isr.clone(),
         lost: None,
         can_lead: &|id| active.contains(&id),
+        demoted: &[],
         can_stay: &|_| false,
         unclean: false,
     };
@@ -113,6 +115,7 @@ fn a_stopping_leader_keeps_what_no_other_can_lead() {
         isr: vec![],
         lost: Some((1, Loss::Nothing)),
         can_lead: &|id| id == 2,
+        demoted: &[],
         can_stay: &|id| id == 1,
         unclean: false,
     };
@@ -127,6 +130,7 @@ fn an_unclean_election_happens_only_where_it_is_allowed() {
             isr: vec![],
             lost: Some((1, Loss::Nothing)),
             can_lead: &|id| id != 1,
+            demoted: &[],
             can_stay: &|_| false,
             unclean,
         };
@@ -164,6 +168,7 @@ fn an_unclean_election_prefers_replicas_that_are_not_new() {
         isr: vec![],
         lost: Some((2, Loss::Nothing)),
         can_lead: &|id| id != 2,
+        demoted: &[],
         can_stay: &|_| false,
         unclean: true,
     };
@@ -175,8 +180,14 @@ fn new_replicas_only_count_while_they_are_in_sync() {
     let mut partition = partition(1, &[1], &[]);
     partition.adding = vec![2, 3];
     assert_eq!(partition.needed_in_sync(2), 1);
-    let event =
-        Event { isr: vec![1, 3], lost: None, can_lead: &|_| true, can_stay: &|_| false, unclean: false };
+    let event = Event {
+        isr: vec![1, 3],
+        lost: None,
+        can_lead: &|_| true,
+        demoted: &[],
+        can_stay: &|_| false,
+        unclean: false,
+    };
     let grown = after(&partition, decide_change(&topic(2), 0, &partition, event));
     assert_eq!((&grown.adding[..], grown.needed_in_sync(2)), (&[2, 3][..], 2));
     let wiped = leave(&topic(2), &partition, 2, Loss::All, &[1, 3]);
@@ -217,7 +228,7 @@ proptest! {
                     logs[node as usize] = logs[partition.leader as usize];
                     let mut isr = partition.isr.clone();
                     isr.push(node);
-                    let event = Event { isr, lost: None, can_lead: &|id| active.contains(&id), can_stay: &|_| false, unclean: false };
+                    let event = Event { isr, lost: None, can_lead: &|id| active.contains(&id), demoted: &[], can_stay: &|_| false, unclean: false };
                     partition = after(&partition, decide_change(&topic, 0, &partition, event));
                 }
                 3 => {

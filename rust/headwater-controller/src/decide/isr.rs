@@ -65,6 +65,7 @@ pub(crate) fn alter(
         lost: None,
         // The request comes from the leader, which stays unless it leaves the ISR or its replica is being removed.
         can_lead: &|id| id == request.node_id || image.brokers.is_active(id),
+        demoted: image.brokers.demoted(),
         can_stay: &|_| false,
         unclean: false,
     };
@@ -96,6 +97,7 @@ pub(crate) fn report_lost(
         isr: partition.isr.iter().copied().filter(|id| *id != node_id).collect(),
         lost: Some((node_id, Loss::All)),
         can_lead: &|id| id != node_id && image.brokers.is_active(id),
+        demoted: image.brokers.demoted(),
         can_stay: &|_| false,
         unclean: election::allows_unclean(image, policy, &topic.name),
     };

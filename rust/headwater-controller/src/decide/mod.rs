@@ -6,6 +6,7 @@
 pub(crate) mod access;
 pub(crate) mod brokers;
 pub(crate) mod configs;
+pub(crate) mod demotions;
 pub(crate) mod election;
 pub(crate) mod features;
 pub(crate) mod isr;

@@ -43,6 +43,18 @@ pub(crate) fn check_reserved(name: &str) -> Result<(), TopicError> {
     Ok(())
 }
 
+/// Checks that no existing topic has a name that differs only in case.
+pub(crate) fn check_case(topics: &TopicsImage, name: &str) -> Result<(), TopicError> {
+    match topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name)) {
+        Some(other) => Err(TopicError::InvalidName(format!(
+            "topic name `{name}` collides with topic `{}`: the file system of the broker ignores case, so both would \
+             have the same folder",
+            other.name
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Checks that no existing topic has a name with the same metric name.
 pub(crate) fn check_collision(topics: &TopicsImage, name: &str) -> Result<(), TopicError> {
     match topics.colliding(name) {

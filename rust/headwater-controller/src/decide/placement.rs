@@ -28,7 +28,7 @@ pub(crate) fn place(
     count: usize,
     replication_factor: usize,
 ) -> Result<Vec<Vec<i32>>, TopicError> {
-    let (ring, brokers) = (ring(image), image.undrained_brokers().count());
+    let (ring, brokers) = (ring(image, replication_factor), image.undrained_brokers().count());
     if ring.is_empty() || replication_factor > brokers {
         let drained = match image.brokers.len() - brokers {
             0 => String::new(),
@@ -61,10 +61,14 @@ struct Candidate<'a> {
     rack: Option<&'a str>,
 }
 
-/// Returns the active brokers in round-robin order: one of each rack, then the next of each.
-fn ring(image: &MetadataImage) -> Vec<Candidate<'_>> {
+/// Returns the active brokers in round-robin order: one of each rack, then the next of each. Leaves out the demoted
+/// ones, if enough others remain.
+fn ring(image: &MetadataImage, replication_factor: usize) -> Vec<Candidate<'_>> {
+    let active = || image.undrained_brokers().filter(|broker| broker.state == BrokerState::Active);
+    let is_fit = |node_id| !image.brokers.is_demoted(node_id);
+    let needs_all = active().filter(|broker| is_fit(broker.node_id)).count() < replication_factor;
     let mut racks: BTreeMap<Option<&str>, Vec<i32>> = BTreeMap::new();
-    for broker in image.undrained_brokers().filter(|broker| broker.state == BrokerState::Active) {
+    for broker in active().filter(|broker| needs_all || is_fit(broker.node_id)) {
         racks.entry(broker.rack.as_deref()).or_default().push(broker.node_id);
     }
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);

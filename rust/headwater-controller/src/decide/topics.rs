@@ -121,6 +121,9 @@ pub(crate) fn create(
         return Err(TopicError::AlreadyExists(request.name.clone()));
     }
     names::check_collision(&image.topics, &request.name)?;
+    if policy.ignores_case() {
+        names::check_case(&image.topics, &request.name)?;
+    }
     let assignments = match request.assignment.is_empty() {
         true => place_replicas(image, request, id)?,
         false => check_assignments(image, request)?,
@@ -256,7 +259,11 @@ fn new_partition(brokers: &BrokersImage, topic_id: Uuid, index: i32, replicas: V
         topic_id,
         partition: index,
         directories: replicas.iter().map(directory).collect(),
-        leader: isr.first().copied().unwrap_or(crate::image::NO_LEADER),
+        leader: isr
+            .iter()
+            .copied()
+            .min_by_key(|id| brokers.is_demoted(*id))
+            .unwrap_or(crate::image::NO_LEADER),
         isr,
         replicas,
         elr: Vec::new(),

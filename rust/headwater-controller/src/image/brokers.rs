@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use headwater_record::Uuid;
 
-use crate::records::{BrokerRecord, BrokerState, BrokerStateRecord, Endpoint, MetadataRecord, RecordError};
+use crate::records::{
+    BrokerRecord, BrokerState, BrokerStateRecord, Demotion, Endpoint, MetadataRecord, RecordError,
+};
 
 /// One registered broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +48,7 @@ impl BrokerImage {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokersImage {
     by_id: BTreeMap<i32, Arc<BrokerImage>>,
+    demoted: Vec<(i32, Demotion)>,
 }
 
 impl BrokersImage {
@@ -72,6 +75,16 @@ impl BrokersImage {
     /// Returns whether the broker can lead partitions and join ISRs.
     pub fn is_active(&self, node_id: i32) -> bool {
         self.get(node_id).is_some_and(|broker| broker.state == BrokerState::Active)
+    }
+
+    /// Returns the demoted brokers, sorted by id.
+    pub fn demoted(&self) -> &[(i32, Demotion)] {
+        &self.demoted
+    }
+
+    /// Returns whether other brokers should take over the work of this one.
+    pub fn is_demoted(&self, node_id: i32) -> bool {
+        self.demoted.iter().any(|(id, _)| *id == node_id)
     }
 
     /// Returns the number of registered brokers.
@@ -113,6 +126,10 @@ impl BrokersImage {
         }
     }
 
+    pub(super) fn replay_demotions(&mut self, demoted: &[(i32, Demotion)]) {
+        self.demoted = demoted.to_vec();
+    }
+
     pub(super) fn replay_removal(&mut self, node_id: i32) -> Result<(), RecordError> {
         match self.by_id.remove(&node_id) {
             Some(_) => Ok(()),
@@ -134,5 +151,6 @@ impl BrokersImage {
                 metadata_level_max: broker.metadata_level_max,
             })
         }));
+        records.extend((!self.demoted.is_empty()).then(|| MetadataRecord::Demotions(self.demoted.clone())));
     }
 }

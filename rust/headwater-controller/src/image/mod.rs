@@ -173,6 +173,10 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.configs).replay(record);
                 Ok(())
             }
+            MetadataRecord::Demotions(demoted) => {
+                Arc::make_mut(&mut self.brokers).replay_demotions(demoted);
+                Ok(())
+            }
             MetadataRecord::ProducerIds(record) => self.replay_producer_ids(record),
             MetadataRecord::MinInsync(record) => Arc::make_mut(&mut self.topics).replay_min_insync(record),
             MetadataRecord::Completed(record) => {

@@ -119,12 +119,16 @@ impl Quorum {
         Ok(())
     }
 
-    /// Transfers leadership to the running voter with the longest log, and waits until it has taken over.
+    /// Transfers leadership to a running voter, and waits until it has taken over. Prefers one that is not demoted, and
+    /// then the one with the longest log.
     pub(crate) async fn hand_over_leadership(&self) {
         let leader = self.leader();
         let members = self.members();
         let others = members.iter().filter(|(id, member)| member.is_voter && **id != self.identity.raft_id);
-        let successor = others.min_by_key(|(_, member)| (!member.answers, member.lag.unwrap_or(u64::MAX)));
+        let image = self.published.load();
+        let successor = others.min_by_key(|(_, member)| {
+            (!member.answers, image.brokers.is_demoted(member.node_id), member.lag.unwrap_or(u64::MAX))
+        });
         if let (QuorumLeader::Here { .. }, Some((raft_id, _))) = (&leader, successor)
             && self.raft.trigger().transfer_leader(*raft_id).await.is_ok()
         {

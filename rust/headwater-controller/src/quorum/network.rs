@@ -19,7 +19,7 @@ use super::message::{
 };
 use super::snapshot::SnapshotBytes;
 use super::state_machine::Published;
-use super::timeouts::{ElectionPause, WRITE_TIMEOUT};
+use super::timeouts::{ANSWER_TIMEOUT, ElectionPause, WRITE_TIMEOUT};
 use super::types::{CommittedLeaderId, RaftVote, TypeConfig, Voter};
 use crate::records::RecordError;
 use crate::transport::{Lane, Peer, Transport, TransportError};
@@ -95,10 +95,9 @@ impl RaftNetworkV2<TypeConfig> for Member {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft's timeout is the heartbeat interval, which an fsync on a busy disk can exceed.
-        let timeout = if request.entries.is_empty() { option.hard_ttl() } else { WRITE_TIMEOUT };
+        let timeout = if request.entries.is_empty() { ANSWER_TIMEOUT } else { WRITE_TIMEOUT };
         let answer = self.call(&Request::Append(request), timeout).await?;
         Ok(decode_append_response(&answer).map_err(|error| Self::malformed(&error))?)
     }
@@ -115,12 +114,12 @@ impl RaftNetworkV2<TypeConfig> for Member {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         if !self.network.election_pause.is_over() {
             return Err(Unreachable::from_string("the last election may still succeed").into());
         }
-        let answer = self.call(&Request::PreVote(request), option.hard_ttl()).await?;
+        let answer = self.call(&Request::PreVote(request), ANSWER_TIMEOUT).await?;
         Ok(decode_vote_response(&answer).map_err(|error| Self::malformed(&error))?)
     }
 
@@ -161,9 +160,9 @@ impl RaftNetworkV2<TypeConfig> for Member {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(&Request::TransferLeader(request), option.hard_ttl()).await?;
+        self.call(&Request::TransferLeader(request), ANSWER_TIMEOUT).await?;
         Ok(Ok(()))
     }
 }

@@ -12,7 +12,7 @@ use openraft_rt_tokio::TokioRuntime;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use super::timeouts::{ELECTION_MIN_MS, WRITE_TIMEOUT};
+use super::timeouts::{ANSWER_TIMEOUT, ELECTION_MIN_MS, HEARTBEAT_MS, WRITE_TIMEOUT};
 
 /// The tokio runtime, with tasks and random numbers that a simulation can control.
 #[derive(Debug)]
@@ -51,10 +51,15 @@ impl AsyncRuntime for QuorumRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        // openraft waits for a vote as long as the shortest election timeout, and has no setting for this. A member must
-        // sync its vote before it answers, so one with a slow disk could never vote.
-        let is_for_vote = duration == Duration::from_millis(ELECTION_MIN_MS);
-        TokioRuntime::timeout(if is_for_vote { WRITE_TIMEOUT } else { duration }, future)
+        // openraft has no settings for these timeouts. It waits for a vote as long as the shortest election timeout, but
+        // a member must sync its vote first. It waits for a heartbeat as long as their interval, but the link may be
+        // slower.
+        let duration = match u64::try_from(duration.as_millis()) {
+            Ok(ELECTION_MIN_MS) => WRITE_TIMEOUT,
+            Ok(HEARTBEAT_MS) => ANSWER_TIMEOUT,
+            _ => duration,
+        };
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

@@ -14,6 +14,9 @@ pub(super) const HEARTBEAT_MS: u64 = 250;
 pub(super) const ELECTION_MIN_MS: u64 = 500;
 pub(super) const ELECTION_MAX_MS: u64 = 1000;
 
+/// How long a member may take to answer a message for which it writes nothing. On a link that is slower than the
+/// interval of heartbeats, each one follows the answer to the last.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(ELECTION_MAX_MS);
 /// How long a member may take to write a vote, entries or a snapshot chunk to its disk.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -3,8 +3,8 @@
 use super::codec::{Decoder, Encoder};
 use super::{
     BrokerRecord, BrokerState, BrokerStateRecord, CompletedRecord, ConfigRecord, ConfigResource,
-    ConfigResourceKind, Endpoint, MetadataRecord, MinInsyncRecord, PartitionChangeRecord, PartitionRecord,
-    ProducerIdsRecord, RaftIdRecord, RecordError, TopicRecord, access,
+    ConfigResourceKind, Demotion, Endpoint, MetadataRecord, MinInsyncRecord, PartitionChangeRecord,
+    PartitionRecord, ProducerIdsRecord, RaftIdRecord, RecordError, TopicRecord, access,
 };
 
 /// The size of type, version and length.
@@ -33,6 +33,7 @@ const CHECKSUM: u16 = 14;
 const DELETED_TOPIC: u16 = 15;
 // The types 16 to 19 are in `access.rs`.
 const MIRROR: u16 = 20;
+const DEMOTIONS: u16 = 21;
 
 /// The encoded epoch of a broker record that uses the index of its entry.
 const EPOCH_OF_ENTRY: i64 = -1;
@@ -58,6 +59,7 @@ impl MetadataRecord {
             MetadataRecord::Checksum { .. } => CHECKSUM,
             MetadataRecord::Access(change) => access::record_type(change),
             MetadataRecord::Mirror(_) => MIRROR,
+            MetadataRecord::Demotions(_) => DEMOTIONS,
         }
     }
 
@@ -117,6 +119,10 @@ impl MetadataRecord {
                 encoder.string(&record.key);
                 encoder.option(record.value.as_deref(), Encoder::string);
             }
+            MetadataRecord::Demotions(demoted) => encoder.list(demoted, |encoder, (node_id, reason)| {
+                encoder.i32(*node_id);
+                encoder.bool(*reason == Demotion::BrokenLink);
+            }),
             MetadataRecord::ProducerIds(record) => {
                 encoder.i32(record.node_id);
                 encoder.i64(record.broker_epoch);
@@ -177,6 +183,9 @@ impl MetadataRecord {
             REMOVE_TOPIC => MetadataRecord::RemoveTopic { id: body.uuid()? },
             DELETED_TOPIC => MetadataRecord::DeletedTopic { id: body.uuid()? },
             CONFIG => MetadataRecord::Config(decode_config(&mut body, record_type)?),
+            DEMOTIONS => MetadataRecord::Demotions(body.list(5, |body| {
+                Ok((body.i32()?, if body.bool()? { Demotion::BrokenLink } else { Demotion::SlowDisk }))
+            })?),
             PRODUCER_IDS => MetadataRecord::ProducerIds(ProducerIdsRecord {
                 node_id: body.i32()?,
                 broker_epoch: body.i64()?,

@@ -22,7 +22,7 @@ use headwater_access::Change;
 use headwater_mirror::{Mirror, MirrorPartition, RecoveryPoint};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
-pub use values::{BrokerState, ConfigResource, ConfigResourceKind, Endpoint};
+pub use values::{BrokerState, ConfigResource, ConfigResourceKind, Demotion, Endpoint};
 
 /// The version of the batch frame.
 const BATCH_VERSION: u8 = 1;
@@ -244,6 +244,8 @@ pub(crate) enum MetadataRecord {
     },
     Config(ConfigRecord),
     ProducerIds(ProducerIdsRecord),
+    /// Replaces the list of demoted brokers.
+    Demotions(Vec<(i32, Demotion)>),
     Completed(CompletedRecord),
     /// The checksum of the image before this record; see `MetadataImage::checksum`.
     Checksum {

@@ -13,6 +13,15 @@ pub struct Endpoint {
     pub port: u16,
 }
 
+/// Why a broker only leads partitions, and stays in their ISRs, if they need it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Demotion {
+    /// Its disk is much slower than those of the others.
+    SlowDisk,
+    /// It cannot connect to another broker, or that broker cannot connect to it.
+    BrokenLink,
+}
+
 /// The state of a registered broker.
 ///
 /// ```text

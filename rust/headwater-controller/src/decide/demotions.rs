@@ -1,0 +1,130 @@
+//! Decides from the reports of the nodes which of them are demoted, and whether the quorum's leader is cut off.
+//!
+//! Replication needs connections in both directions between all replicas of a partition. A node that lacks them with
+//! the leader of the quorum loses its session. If two other nodes lack them, one of the two is demoted, so that it
+//! leaves their common ISRs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::configs::ConfigPolicy;
+use super::election::{Event, decide_change};
+use crate::image::MetadataImage;
+use crate::records::{Demotion, MetadataRecord};
+
+/// The topic setting that says whether writes wait for the disk.
+const FLUSH_SETTING: &str = "headwater.flush";
+
+/// What a node has found out about itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeReport {
+    /// Whether its disk has been much slower than those of the others.
+    pub has_slow_disk: bool,
+    /// The nodes that have not answered it for a few seconds.
+    pub unreached: Vec<i32>,
+}
+
+/// The reports of the nodes that answer the leader of the quorum, and its own, by node id.
+pub(crate) type Reports = BTreeMap<i32, NodeReport>;
+
+/// Returns the nodes to demote, sorted by id. `earlier` are those that are demoted now.
+pub(crate) fn choose(leader: i32, reports: &Reports, earlier: &[(i32, Demotion)]) -> Vec<(i32, Demotion)> {
+    let mut demoted = BTreeMap::new();
+    let mut broken = BTreeSet::new();
+    for (id, report) in reports {
+        demoted.extend(report.has_slow_disk.then_some((*id, Demotion::SlowDisk)));
+        let others = report.unreached.iter().filter(|other| reports.contains_key(other));
+        broken.extend(
+            others.map(|other| [*id.min(other), *id.max(other)]).filter(|link| !link.contains(&leader)),
+        );
+    }
+    // The node with the most broken links goes first, so that few are needed.
+    let rank = |id: &i32, broken: &BTreeSet<[i32; 2]>| {
+        let links = broken.iter().filter(|link| link.contains(id)).count();
+        (links, reports[id].has_slow_disk, earlier.iter().any(|(other, _)| other == id), *id)
+    };
+    while let Some(worst) = broken.iter().flatten().copied().max_by_key(|id| rank(id, &broken)) {
+        demoted.insert(worst, Demotion::BrokenLink);
+        broken.retain(|link| !link.contains(&worst));
+    }
+    demoted.into_iter().collect()
+}
+
+/// Returns the records that store the demotions, and take those nodes out of the ISRs that do not need them.
+///
+/// The leaders of the partitions keep them out from then on. They cannot do this first step, because a demoted leader
+/// may take long to learn of its demotion.
+pub(crate) fn apply(
+    image: &MetadataImage,
+    policy: &dyn ConfigPolicy,
+    demoted: &[(i32, Demotion)],
+) -> Vec<MetadataRecord> {
+    let mut records = vec![MetadataRecord::Demotions(demoted.to_vec())];
+    let can_lead = |id| image.brokers.is_active(id);
+    for topic in image.topics.iter().filter(|_| !demoted.is_empty()) {
+        let waits_for_disk =
+            policy.configured(image, &topic.name, FLUSH_SETTING).is_none_or(|flush| flush != "none");
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            let mut isr = partition.isr.clone();
+            for (id, _) in
+                demoted.iter().filter(|(_, reason)| waits_for_disk || *reason != Demotion::SlowDisk)
+            {
+                let others = isr.iter().filter(|other| *other != id && can_lead(**other)).count();
+                if others >= partition.needed_in_sync(topic.min_insync_replicas) {
+                    isr.retain(|other| other != id);
+                }
+            }
+            if isr != partition.isr {
+                let event = Event {
+                    isr,
+                    lost: None,
+                    can_lead: &can_lead,
+                    demoted,
+                    can_stay: &|_| true,
+                    unclean: false,
+                };
+                records.extend(
+                    decide_change(topic, index, partition, event).map(MetadataRecord::PartitionChange),
+                );
+            }
+        }
+    }
+    records
+}
+
+/// Returns whether the leader lacks connections in both directions with a majority of the voters, and one of them says
+/// so. It still leads if only the connections to it are blocked, but gets no heartbeats from brokers.
+pub(crate) fn is_cut_off(leader: i32, reports: &Reports, voters: &BTreeSet<i32>) -> bool {
+    let others = voters.iter().filter(|id| **id != leader).filter_map(|id| reports.get(id));
+    let (blocked, linked): (Vec<_>, Vec<_>) = others.partition(|report| report.unreached.contains(&leader));
+    !blocked.is_empty() && linked.len() < voters.len() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the reports of the nodes from 1 on, given the nodes that each does not reach.
+    fn reports(unreached: &[&[i32]]) -> Reports {
+        (1..)
+            .zip(unreached.iter().map(|ids| NodeReport { has_slow_disk: false, unreached: ids.to_vec() }))
+            .collect()
+    }
+
+    #[test]
+    fn one_end_of_each_broken_link_is_demoted() {
+        let demoted = |unreached, earlier: &[_]| {
+            Vec::from_iter(choose(1, &reports(unreached), earlier).into_iter().map(|(id, _)| id))
+        };
+        assert_eq!(demoted(&[&[], &[3], &[]], &[]), [3]);
+        assert_eq!(demoted(&[&[], &[3], &[]], &[(2, Demotion::BrokenLink)]), [2]);
+        assert_eq!(demoted(&[&[], &[], &[2], &[2], &[2]], &[]), [2]);
+        assert_eq!(demoted(&[&[], &[1], &[9]], &[]), [0; 0], "the sessions decide");
+    }
+
+    #[test]
+    fn the_leader_needs_links_with_a_majority() {
+        let is_cut_off = |unreached| is_cut_off(1, &reports(unreached), &[1, 2, 3].into());
+        assert!(is_cut_off(&[&[], &[1], &[1]]) && is_cut_off(&[&[3], &[1]]));
+        assert!(!is_cut_off(&[&[], &[1], &[]]) && !is_cut_off(&[&[2, 3]]));
+    }
+}
