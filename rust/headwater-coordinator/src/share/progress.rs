@@ -64,6 +64,8 @@ pub struct Unfinished {
     pub offsets: Range<i64>,
     /// How many deliveries of each have failed.
     pub failures: i16,
+    /// Whether the last one has ended with a lost session or an expired lock.
+    pub has_crashed: bool,
     /// What they wait for.
     pub pending: Pending,
 }

@@ -12,7 +12,8 @@ pub struct Rules {
     pub lock_ms: i64,
     /// `share.delivery.count.limit`.
     pub deliveries_max: i16,
-    /// `share.partition.max.record.locks`: with this many unfinished records, no new ones are acquired.
+    /// `share.partition.max.record.locks`: with this many unfinished records, no new ones are acquired. Those that wait
+    /// for a retry do not count.
     pub unfinished_max: i64,
     /// Whether the group has a dead-letter topic.
     pub has_dead_letters: bool,
@@ -27,12 +28,6 @@ impl Rules {
     pub(super) fn backoff_after(&self, failures: i16) -> i64 {
         let factor = BACKOFF_FACTOR.saturating_pow((failures - 1).max(0) as u32);
         self.backoff_ms.saturating_mul(factor).min(self.backoff_ms_max.max(self.backoff_ms))
-    }
-
-    /// Returns how many failed deliveries a record may have and still go to a consumer that holds other records. This
-    /// is at least 1, so a first retry never needs an idle consumer.
-    pub fn shared_failures_max(&self) -> i16 {
-        (self.deliveries_max - 2).max(1)
     }
 
     /// Returns whether a member is failing, if it has released this many records since it last accepted one.

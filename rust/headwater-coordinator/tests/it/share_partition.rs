@@ -35,6 +35,8 @@ fn exactly(holder: Holder, records: i64) -> Demand {
         bytes: u64::MAX,
         is_record_limit: true,
         failures_max: i16::MAX,
+        is_busy: false,
+        is_alone: false,
         has_records: false,
     }
 }
@@ -168,7 +170,7 @@ fn a_record_that_crashes_its_consumer_does_not_take_its_neighbours_along() {
 
 /// The sizes are those of Apache Kafka 4.4.
 #[test]
-fn records_that_keep_failing_go_out_in_equal_halves_whatever_their_batches() {
+fn records_that_keep_crashing_go_out_in_equal_halves_whatever_their_batches() {
     let cases: [(&[i64], i16, &[i64]); 3] = [
         (&[10], 5, &[10, 10, 10, 5, 1, 1, 1, 1, 1, 5, 1]),
         (&[1; 6], 5, &[6, 6, 6, 3, 1, 1, 1, 3, 1]),
@@ -180,9 +182,23 @@ fn records_that_keep_failing_go_out_in_equal_halves_whatever_their_batches() {
         for size in sizes {
             let (offsets, _) = leader.fetch(about(A, 500)).remove(0);
             assert_eq!(offsets.end - offsets.start, *size, "{offsets:?} of {batches:?}");
-            leader.acknowledge(A, offsets, Release).unwrap();
+            leader.records.release_all(leader.now, A);
         }
     }
+}
+
+#[test]
+fn released_records_stay_together_and_do_not_hold_up_fresh_ones() {
+    let mut leader = Leader::new(&[1_000_000]);
+    for delivery in 1..=4 {
+        assert_eq!(leader.fetch(exactly(A, 100)), [(0..100, delivery)]);
+        leader.records.rules.backoff_ms = if delivery == 4 { 1 } else { 0 };
+        leader.records.rules.backoff_ms_max = 1;
+        leader.acknowledge(A, 0..100, Release).unwrap();
+    }
+    assert_eq!(leader.fetch(exactly(B, 500)), [(100..200, 1)]);
+    leader.records.expire(leader.now + 1);
+    assert_eq!(leader.fetch(Demand { is_busy: true, ..exactly(A, 500) }), [(0..100, 5)]);
 }
 
 #[test]

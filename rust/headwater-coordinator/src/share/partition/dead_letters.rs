@@ -81,6 +81,7 @@ impl SharePartition {
                         start,
                         end: start + 1,
                         failures: 0,
+                        has_crashed: false,
                         full_count: 0,
                         state: State::Available,
                     });

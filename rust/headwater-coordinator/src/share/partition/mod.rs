@@ -57,8 +57,12 @@ pub struct Demand {
     pub is_record_limit: bool,
     /// Records with more failed deliveries are left to other fetches.
     pub failures_max: i16,
+    /// Whether the consumer holds other records, so that it takes none that must be alone.
+    pub is_busy: bool,
     /// Whether the fetch has acquired anything.
     pub has_records: bool,
+    /// Whether that is one record which must be alone in its consumer.
+    pub is_alone: bool,
 }
 
 /// Consecutive records that a fetch has acquired.
@@ -77,7 +81,7 @@ pub struct Acquisition {
     pub acquired: Vec<Acquired>,
     /// The end of the last batch that was offered.
     position: i64,
-    /// The end of a range of records that have failed often. The fetch takes nothing else.
+    /// The end of a range of records whose consumers have crashed. The fetch takes nothing else.
     isolated_end: Option<i64>,
     is_over: bool,
 }
@@ -124,6 +128,8 @@ struct Run {
     end: i64,
     /// Failed deliveries. A delivery in progress is not included.
     failures: i16,
+    /// Whether the last one has ended with a lost session or an expired lock.
+    has_crashed: bool,
     /// The number of records that the run had before it was first halved; 0 until then. It is not stored.
     full_count: i32,
     state: State,
@@ -132,6 +138,10 @@ struct Run {
 impl Run {
     fn count(&self) -> i64 {
         self.end - self.start
+    }
+
+    fn count_backing_off(&self) -> i64 {
+        if matches!(self.state, State::BackingOff { .. }) { self.count() } else { 0 }
     }
 
     fn is_held_by(&self, session: Holder) -> bool {
@@ -169,6 +179,8 @@ pub struct SharePartition {
     runs: BTreeMap<i64, Run>,
     /// The number of records in `runs`.
     unfinished: i64,
+    /// The number of those that wait for the end of a back-off.
+    backing_off: i64,
     given_up: GivenUp,
     redriven: Vec<(Partition, i64)>,
     version: u64,
@@ -183,11 +195,12 @@ impl SharePartition {
             next_offset: progress.next_offset,
             runs: BTreeMap::new(),
             unfinished: 0,
+            backing_off: 0,
             given_up: progress.given_up,
             redriven: progress.redriven.clone(),
             version: 0,
         };
-        for Unfinished { offsets, failures, pending } in &progress.unfinished {
+        for Unfinished { offsets, failures, has_crashed, pending } in &progress.unfinished {
             let state = match *pending {
                 // The clock of the earlier leader may have been ahead.
                 Pending::Backoff(until_ms) if until_ms > now_ms => {
@@ -201,6 +214,7 @@ impl SharePartition {
                 start: offsets.start,
                 end: offsets.end,
                 failures: *failures,
+                has_crashed: *has_crashed,
                 full_count: 0,
                 state,
             });
@@ -226,7 +240,7 @@ impl SharePartition {
     /// Returns what to store, except for [`Progress::last_epoch`].
     pub fn progress(&self) -> Progress {
         let mut unfinished: Vec<Unfinished> = Vec::new();
-        for &Run { start, end, failures, state, .. } in self.runs.values() {
+        for &Run { start, end, failures, has_crashed, state, .. } in self.runs.values() {
             let pending = match state {
                 State::Available => Pending::Delivery,
                 State::Acquired { holder, .. } => holder.member.map_or(Pending::Delivery, Pending::Member),
@@ -236,11 +250,12 @@ impl SharePartition {
             };
             match unfinished.last_mut() {
                 Some(last)
-                    if (last.offsets.end, last.failures, last.pending) == (start, failures, pending) =>
+                    if (last.offsets.end, last.failures, last.has_crashed, last.pending)
+                        == (start, failures, has_crashed, pending) =>
                 {
                     last.offsets.end = end;
                 }
-                _ => unfinished.push(Unfinished { offsets: start..end, failures, pending }),
+                _ => unfinished.push(Unfinished { offsets: start..end, failures, has_crashed, pending }),
             }
         }
         Progress {
@@ -253,14 +268,14 @@ impl SharePartition {
 
     /// Returns the lowest offset that can be acquired once the log has it.
     pub fn first_available(&self) -> Option<i64> {
-        self.available_from(0, i16::MAX).map(|run| run.start)
+        self.available_from(0, None).map(|run| run.start)
     }
 
     /// Returns the offset whose batch to [`offer`](Self::offer) next; `None` if the acquisition is complete.
     pub fn wanted(&self, demand: &Demand, acquisition: &Acquisition) -> Option<i64> {
         let is_open = (demand.records > 0 || acquisition.isolated_end.is_some()) && !acquisition.is_over;
         is_open
-            .then(|| self.available_from(acquisition.position, demand.failures_max))
+            .then(|| self.available_from(acquisition.position, Some(demand)))
             .flatten()
             .map(|run| run.start)
     }
@@ -276,8 +291,7 @@ impl SharePartition {
         acquisition: &mut Acquisition,
     ) -> bool {
         let Range { start, end } = batch.offsets;
-        let failures_max = demand.failures_max;
-        if let Some(wanted) = self.available_from(acquisition.position, failures_max) {
+        if let Some(wanted) = self.available_from(acquisition.position, Some(demand)) {
             self.remove(now_ms, wanted.start..start);
         }
         acquisition.position = end;
@@ -289,7 +303,7 @@ impl SharePartition {
         let fits = !demand.has_records || batch.bytes <= demand.bytes;
         let mut position = start;
         while !acquisition.is_over
-            && let Some(mut run) = self.available_from(position, failures_max).filter(|run| run.start < end)
+            && let Some(mut run) = self.available_from(position, Some(demand)).filter(|run| run.start < end)
         {
             if !demand.has_records
                 && let Some(count) = self.halve(&mut run)
@@ -308,7 +322,7 @@ impl SharePartition {
         }
         // Later batches must not overtake what is left of this one.
         acquisition.is_over |= self.next_offset < end
-            || self.available_from(position, failures_max).is_some_and(|run| run.start < end);
+            || self.available_from(position, Some(demand)).is_some_and(|run| run.start < end);
         let is_needed = position > start;
         demand.bytes = demand.bytes.saturating_sub(if is_needed { batch.bytes } else { 0 });
         is_needed
@@ -319,17 +333,22 @@ impl SharePartition {
         let allowed = match self.halvings(run) {
             Some(_) => 0,
             None if run.start < self.next_offset => run.count(),
-            None if demand.is_record_limit => self.unfinished_max() - self.unfinished,
+            None if demand.is_record_limit => self.room(),
             None => UNFINISHED_MAX - self.unfinished,
         };
         if demand.is_record_limit { allowed.min(demand.records) } else { allowed }
     }
 
-    /// From half the delivery limit on, records go out in ever smaller ranges and without others, so that a record that
-    /// crashes its consumer does not use up the deliveries of its neighbours. Returns how often to halve such a run.
+    /// A record that crashes its consumer must not use up the deliveries of its neighbours. So after a crash, and from
+    /// half the delivery limit on, records go out in ever smaller ranges. Returns how often to halve such a run.
     fn halvings(&self, run: &Run) -> Option<i16> {
         let threshold = (self.rules.deliveries_max - self.rules.deliveries_max / 2).max(2);
-        (run.failures >= threshold).then(|| (run.failures - threshold + 1).min(32))
+        (run.has_crashed && run.failures >= threshold).then(|| (run.failures - threshold + 1).min(32))
+    }
+
+    /// Returns whether the next delivery of a run is the last one after a crash. A first retry never counts.
+    fn must_be_alone(&self, run: &Run) -> bool {
+        run.has_crashed && run.failures >= (self.rules.deliveries_max - 1).max(2)
     }
 
     /// Returns how many records of an available run go out together, if they have failed often enough to be limited.
@@ -339,8 +358,11 @@ impl SharePartition {
             run.full_count = run.count() as i32;
             self.runs.get_mut(&run.end)?.full_count = run.full_count;
         }
-        let is_last = run.failures >= self.rules.deliveries_max - 1;
-        Some(if is_last { 1 } else { (i64::from(run.full_count) >> halvings).clamp(1, run.count()) })
+        Some(if self.must_be_alone(run) {
+            1
+        } else {
+            (i64::from(run.full_count) >> halvings).clamp(1, run.count())
+        })
     }
 
     fn lock(&mut self, now_ms: i64, run: Run, demand: &mut Demand, acquisition: &mut Acquisition) {
@@ -351,6 +373,7 @@ impl SharePartition {
         self.next_offset = self.next_offset.max(run.end);
         self.version += 1;
         acquisition.is_over = acquisition.isolated_end == Some(run.end);
+        demand.is_alone = self.must_be_alone(&run);
         demand.records = if acquisition.isolated_end.is_some() { 0 } else { demand.records - run.count() };
         demand.has_records = true;
         let delivery_count = run.failures.saturating_add(1);
@@ -404,7 +427,7 @@ impl SharePartition {
                     AcknowledgeType::Accept => self.counts.accepted += count,
                     AcknowledgeType::Release => {
                         self.counts.released += count;
-                        self.fail(now_ms, run);
+                        self.fail(now_ms, Run { has_crashed: false, ..run });
                     }
                     AcknowledgeType::Reject => {
                         self.counts.rejected += count;
@@ -422,7 +445,7 @@ impl SharePartition {
     pub fn release_all(&mut self, now_ms: i64, holder: Holder) {
         for run in self.take(0..i64::MAX, &|run| run.is_held_by(holder)) {
             self.counts.released += run.count() as u64;
-            self.fail(now_ms, run);
+            self.fail(now_ms, Run { has_crashed: true, ..run });
         }
     }
 
@@ -438,9 +461,7 @@ impl SharePartition {
 
     /// Returns whether a record is available that must be alone in its consumer.
     pub fn has_last_delivery(&self) -> bool {
-        self.runs
-            .values()
-            .any(|run| run.state == State::Available && run.failures > self.rules.shared_failures_max())
+        self.runs.values().any(|run| run.state == State::Available && self.must_be_alone(run))
     }
 
     /// Ends the locks and back-offs whose time is over.
@@ -448,7 +469,7 @@ impl SharePartition {
         for run in self.take(0..i64::MAX, &|run| run.deadline().is_some_and(|until_ms| until_ms <= now_ms)) {
             if let State::Acquired { .. } = run.state {
                 self.counts.expired += run.count() as u64;
-                self.fail(now_ms, run);
+                self.fail(now_ms, Run { has_crashed: true, ..run });
             } else {
                 // An inherited lock costs no delivery: the earlier leader may never have sent the record.
                 self.put(Run { state: State::Available, ..run });
@@ -515,22 +536,29 @@ impl SharePartition {
         State::Acquired { holder, until_ms: now_ms.saturating_add(self.rules.lock_ms) }
     }
 
-    fn unfinished_max(&self) -> i64 {
-        self.rules.unfinished_max.min(UNFINISHED_MAX)
+    /// Returns how many new records can be acquired.
+    fn room(&self) -> i64 {
+        (self.rules.unfinished_max + self.backing_off).min(UNFINISHED_MAX) - self.unfinished
     }
 
-    /// Returns the first available records from `offset` on. Those that were never acquired form an endless run.
-    fn available_from(&self, offset: i64, failures_max: i16) -> Option<Run> {
-        let known =
-            self.runs_from(offset).find(|run| run.state == State::Available && run.failures <= failures_max);
+    /// Returns the first records from `offset` on that are available to a fetch. Those that were never acquired form an
+    /// endless run.
+    fn available_from(&self, offset: i64, demand: Option<&Demand>) -> Option<Run> {
+        let is_wanted = |run: &Run| {
+            demand.is_none_or(|demand| {
+                run.failures <= demand.failures_max && !(demand.is_busy && self.must_be_alone(run))
+            })
+        };
+        let known = self.runs_from(offset).find(|run| run.state == State::Available && is_wanted(run));
         let new = Run {
             start: self.next_offset,
             end: i64::MAX,
             failures: 0,
+            has_crashed: false,
             full_count: 0,
             state: State::Available,
         };
-        let new = (self.unfinished < self.unfinished_max()).then_some(new);
+        let new = (self.room() > 0).then_some(new);
         known.map(|run| Run { start: run.start.max(offset), ..*run }).or(new)
     }
 
@@ -559,6 +587,7 @@ impl SharePartition {
             }
             (run.start, run.end) = (run.start.max(offsets.start), run.end.min(offsets.end));
             self.unfinished -= run.count();
+            self.backing_off -= run.count_backing_off();
         }
         taken
     }
@@ -566,8 +595,10 @@ impl SharePartition {
     /// Adds a run that overlaps no other, and joins it with an equal one before it.
     fn put(&mut self, mut run: Run) {
         self.unfinished += run.count();
+        self.backing_off += run.count_backing_off();
         if let Some(&before) = self.runs.get(&run.start)
-            && (before.failures, before.state) == (run.failures, run.state)
+            && (before.failures, before.has_crashed, before.state)
+                == (run.failures, run.has_crashed, run.state)
         {
             self.runs.remove(&before.end);
             (run.start, run.full_count) = (before.start, run.full_count.max(before.full_count));
@@ -583,6 +614,9 @@ impl SharePartition {
         let progress = self.progress();
         if !progress.is_valid() || self.runs.iter().any(|(end, run)| *end != run.end) {
             return Err(format!("the runs are out of order: {:?}", self.runs));
+        }
+        if self.runs.values().map(Run::count_backing_off).sum::<i64>() != self.backing_off {
+            return Err(format!("the count of waiting records is {}: {:?}", self.backing_off, self.runs));
         }
         match progress.unfinished_count() {
             count if count == self.unfinished => Ok(()),

@@ -196,7 +196,12 @@ fn offsets_change_only_in_an_empty_group_and_end_the_claim() {
     let driver = &mut joined();
     state(driver, 0, 1, claim(3, Some(0)));
     let progress = Progress {
-        unfinished: vec![Unfinished { offsets: 4..6, failures: 1, pending: Pending::Delivery }],
+        unfinished: vec![Unfinished {
+            offsets: 4..6,
+            failures: 1,
+            has_crashed: false,
+            pending: Pending::Delivery,
+        }],
         ..Progress::at(90)
     };
     state(driver, 0, 1, StateChange::Write { sequence: 1, progress });
