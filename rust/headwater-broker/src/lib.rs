@@ -14,6 +14,7 @@
 //!   health/          whether the disk, the clock and the memory of this node are fit
 //!   partition/       logs, high watermark, waiting requests    independent of requests
 //!   cluster/         the identity and session of this broker, the metadata, failures of other nodes
+//!   stored.rs        small files that a node keeps for its next start
 //!   peers/           connections to the other nodes
 //!   security/        TLS and SASL of the listeners, identities, certificates
 //!   metrics/         counters and gauges
@@ -52,6 +53,7 @@ mod server;
 mod share;
 mod start_error;
 mod startup;
+mod stored;
 mod tasks;
 
 pub use config::{BrokerConfig, ConfigError, Listener};

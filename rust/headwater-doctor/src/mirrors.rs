@@ -96,8 +96,8 @@ fn recovery(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
         return Some(Error.finding(
             "mirror_stopped",
             format!("the copier of {topic} cannot copy {}", named(stopped_topics.into_iter())),
-            "if a topic of that name was created in this cluster by mistake, delete it. The copier's output names \
-             other causes",
+            "if the topic is offline in the source, repair it there. If one of that name was created in this cluster by \
+             mistake, delete it. The copier's output names other causes",
         ));
     }
     let age_ms = recovery_point.map(|point| now_ms.saturating_sub(point.time_ms));

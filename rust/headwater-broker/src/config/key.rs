@@ -163,6 +163,8 @@ pub struct Key {
     pub effect: Effect,
     /// Which of the valid values are supported; `None` if all are.
     pub restriction: Option<Restriction>,
+    /// Whether no value can change a result. A broker that cannot use the value starts with the default, and warns.
+    pub is_tuning: bool,
     /// The description, in one or two sentences.
     pub doc: &'static str,
 }
@@ -178,6 +180,7 @@ impl Key {
             update: Update::ReadOnly,
             effect: Effect::Honoured,
             restriction: None,
+            is_tuning: false,
             doc,
         }
     }
@@ -251,10 +254,16 @@ impl Key {
         self
     }
 
+    /// Sets [`Key::is_tuning`].
+    pub(super) const fn tuning(mut self) -> Key {
+        self.is_tuning = true;
+        self
+    }
+
     /// Marks the key as accepted but without effect.
     pub(super) const fn ignored(mut self) -> Key {
         self.effect = Effect::Ignored;
-        self
+        self.tuning()
     }
 
     /// Rejects all values but the default.

@@ -22,6 +22,7 @@ mod reference;
 mod security;
 mod topic;
 mod topic_config;
+mod unknown;
 
 pub(crate) use effective::warn_of_rejected_settings;
 pub(crate) use group_config::ShareSettings;

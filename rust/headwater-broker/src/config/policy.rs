@@ -15,12 +15,14 @@ use crate::config::{
 /// The config policy of a broker. Defaults come from the broker's own configuration.
 pub(crate) struct TablePolicy {
     config: BrokerConfig,
+    /// Whether the file system of the data directory ignores case.
+    pub(crate) ignores_case: bool,
 }
 
 impl TablePolicy {
     /// Creates a policy whose defaults come from `config`.
     pub(crate) fn new(config: BrokerConfig) -> TablePolicy {
-        TablePolicy { config }
+        TablePolicy { config, ignores_case: false }
     }
 }
 
@@ -83,6 +85,10 @@ fn check_scope(resource: &ConfigResource, values: &BTreeMap<String, String>) -> 
 }
 
 impl ConfigPolicy for TablePolicy {
+    fn ignores_case(&self) -> bool {
+        self.ignores_case
+    }
+
     fn validate(
         &self,
         resource: &ConfigResource,

@@ -1,18 +1,20 @@
 //! The configuration that a broker starts with: `server.properties` keys, checked against the table.
 //!
-//! Unknown keys are returned to the caller, which logs a warning, unless they configure [security](super::security).
+//! Unknown keys are returned to the caller, which logs a warning, unless it is [unsafe](super::unknown) to ignore them.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use headwater_env::Env;
+use headwater_error::Explain;
 use headwater_security::memory::Memory;
 
 use super::broker_key;
 use super::key::{ConfigError, elements};
 use super::layers::{Layers, Values};
 use super::listener::{Listener, is_loopback};
-use super::security::{configures_security, security_key, unknown_key};
+use super::security::{configures_security, security_key};
+use super::unknown::unknown_key;
 
 /// The configuration of a broker.
 #[derive(Clone, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub struct BrokerConfig {
     advertised: Vec<Listener>,
     /// Listeners for controllers, which are not opened: nodes connect to the listeners for brokers.
     controllers: Vec<Listener>,
+    /// Why the values of tuning keys were replaced by their defaults.
+    pub(crate) replaced: Vec<String>,
     /// The result of [`memory_in`](Self::memory_in), once the broker starts.
     pub(crate) memory: Memory,
 }
@@ -58,6 +62,7 @@ impl BrokerConfig {
             listeners: vec![Listener::plaintext("127.0.0.1", 0)],
             advertised: Vec::new(),
             controllers: Vec::new(),
+            replaced: Vec::new(),
             memory: Memory::FULL,
         }
     }
@@ -78,6 +83,9 @@ impl BrokerConfig {
             }
             match config.put(key.as_ref(), value.as_ref()) {
                 Err(ConfigError::Unknown(key)) => unknown.push(key),
+                Err(error) if broker_key(key.as_ref()).is_some_and(|key| key.is_tuning) => {
+                    config.replaced.push(error.explain().message().to_owned());
+                }
                 other => other?,
             }
         }
@@ -206,7 +214,10 @@ impl BrokerConfig {
             }
             return Ok(());
         }
-        let key = broker_key(name).ok_or_else(|| unknown_key(name))?;
+        let key = broker_key(name).ok_or_else(|| match value.trim() {
+            "" => ConfigError::Unknown(name.to_owned()),
+            _ => unknown_key(name),
+        })?;
         if name == headwater_controller::DRAINED_SETTING && !value.trim().is_empty() {
             let reason =
                 "it can only be set at run time, for example with `headwater cluster rebalance --drain`";

@@ -21,9 +21,6 @@ const OTHER_KEYS: [&str; 7] = [
     "security.",
     "super.users",
 ];
-/// An unknown key that starts like this is probably a misspelled security setting.
-const SIMILAR_KEYS: [&str; 8] =
-    ["allow", "authori", "headwater.initial", "headwater.login", "listener", "sasl", "ssl", "super"];
 const MECHANISM_PREFIXES: [&str; 4] = ["plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer."];
 
 fn starts_with_any(name: &str, prefixes: &[&str]) -> bool {
@@ -47,22 +44,13 @@ pub(super) fn security_key(name: &str) -> Result<&'static Key, ConfigError> {
         Some((_, key)) => broker_key(key).filter(|key| starts_with_any(key.name, &LISTENER_KEYS)),
         None => broker_key(name),
     };
-    key.ok_or_else(|| unknown_key(name))
+    key.ok_or_else(|| unsafe_to_ignore(name))
 }
 
-/// Returns the error for a key that does not exist: [`ConfigError::Unknown`] if it is safe to ignore.
-pub(super) fn unknown_key(name: &str) -> ConfigError {
-    let reason = match name.to_ascii_lowercase() {
-        // A placeholder in place of a password would become the password.
-        name if name.starts_with("config.providers") => "placeholders are not resolved".with_hint(
-            "replace each `${…}` with its value, or use `--from-env` with a variable `KAFKA_…_FILE`",
-        ),
-        name if configures_security(&name) || starts_with_any(&name, &SIMILAR_KEYS) => {
-            "it is unknown here, and ignoring a security setting is not safe"
-                .with_hint("check its spelling, or remove it")
-        }
-        _ => return ConfigError::Unknown(name.to_owned()),
-    };
+/// Returns the error for an unknown key that may configure security.
+pub(super) fn unsafe_to_ignore(name: &str) -> ConfigError {
+    let reason = "it is unknown here, and ignoring a security setting is not safe"
+        .with_hint("check its spelling, or remove it");
     ConfigError::Unsupported { key: name.to_owned(), reason }
 }
 

@@ -101,6 +101,7 @@ impl TopicSettings {
             min_compaction_lag_ms: values.number("min.compaction.lag.ms"),
             max_compaction_lag_ms,
             delete_retention_ms: values.number("delete.retention.ms"),
+            timestamp_after_ms_max: values.number("message.timestamp.after.max.ms"),
             timestamp_type,
             producer_id_expiration_ms: layers.broker_number("producer.id.expiration.ms"),
             // With these limits, Kafka flushes every record before it acknowledges it.
@@ -216,7 +217,7 @@ mod tests {
     #[test]
     fn the_defaults_match_kafka() {
         let settings = resolve(&[], &[]);
-        assert_eq!(settings.log, LogConfig::default());
+        assert_eq!(settings.log, LogConfig { timestamp_after_ms_max: 3_600_000, ..LogConfig::default() });
         assert_eq!(settings.rules.batch_size_max, ProduceRules::default().batch_size_max);
         assert_eq!(settings.rules.timestamp_after_ms_max, ProduceRules::default().timestamp_after_ms_max);
         assert_eq!(settings.compression, None);

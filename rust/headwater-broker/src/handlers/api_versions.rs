@@ -8,8 +8,9 @@ use bytes::Bytes;
 use headwater_controller::{
     METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, MetadataImage,
 };
+use headwater_env::TimeRange;
 use headwater_protocol::messages::api_versions::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, NodeTime, SupportedFeatureKey,
 };
 use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Str};
 
@@ -68,6 +69,10 @@ pub(crate) async fn handle(call: Call, request: ApiVersionsRequest, parts: &Part
         response.node_status =
             Some(node_status::describe(health, cluster, partitions, startup, metrics).await);
     }
+    response.time = request.asks_time.then(|| {
+        let TimeRange { earliest_ms, latest_ms } = health.time();
+        NodeTime { earliest_ms, latest_ms }
+    });
     call.reply(&response)
 }
 

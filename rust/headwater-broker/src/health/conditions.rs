@@ -9,10 +9,9 @@ use headwater_log::Space;
 use super::clock::ClockFault;
 use super::disk_speed::DiskSpeed;
 
-/// This much free space is enough for a node that stores little, even if other programs have filled a large disk.
-const AMPLE_BYTES: u64 = 2 << 30;
 /// One user can fill 75 % of a budget, so the warning must come before that.
 const STATE_PERCENT_MAX: usize = 60;
+const CONFIRM: &str = "correct the clock, or run `headwater cluster confirm-time` if it is right";
 
 /// A kind of problem. `docs/guides/health.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,19 +22,21 @@ pub(crate) enum Condition {
     DiskSlow,
     ClockWrong,
     MemoryAlmostFull,
+    LinkBroken,
     CatchingUp,
     Other,
 }
 
 impl Condition {
     /// All conditions, with their names in the metrics.
-    pub(crate) const ALL: [(Condition, &str); 8] = [
+    pub(crate) const ALL: [(Condition, &str); 9] = [
         (Condition::DiskFailed, "disk_failed"),
         (Condition::DiskFull, "disk_full"),
         (Condition::DiskAlmostFull, "disk_almost_full"),
         (Condition::DiskSlow, "disk_slow"),
         (Condition::ClockWrong, "clock_wrong"),
         (Condition::MemoryAlmostFull, "memory_almost_full"),
+        (Condition::LinkBroken, "link_broken"),
         (Condition::CatchingUp, "catching_up"),
         (Condition::Other, "other"),
     ];
@@ -57,7 +58,7 @@ pub(crate) struct Problem {
 pub(super) fn disk_space(path: &Path, space: Space, stored: u64) -> Option<Problem> {
     let (condition, state, room) = if space.is_full() {
         (Condition::DiskFull, "full", "no room".to_owned())
-    } else if space.left_bytes < (stored / 10).max(AMPLE_BYTES.min(space.total_bytes / 10)) {
+    } else if space.is_low() || space.left_bytes < stored / 10 {
         (Condition::DiskAlmostFull, "almost full", format!("{} MB", space.left_bytes.div_ceil(1_000_000)))
     } else {
         return None;
@@ -92,10 +93,14 @@ pub(super) fn clock(fault: ClockFault) -> Problem {
             if ms > 0 { "ahead of" } else { "behind" }
         ),
         ClockFault::Jumped(ms) => format!(
-            "the clock has jumped {} {}, so retention uses the earlier of the two times; correct the clock, or restart \
-             the node if it is right",
+            "the clock has jumped {} {}, so retention uses the earlier of the two times; {CONFIRM}",
             rounded(ms),
             if ms > 0 { "forward" } else { "back" }
+        ),
+        ClockFault::Unconfirmed(ms) => format!(
+            "the clock has jumped {} forward, or the node was off for that long, so what would only expire because \
+             of this waits for a day; {CONFIRM}",
+            rounded(ms)
         ),
         ClockFault::Disputed(ms) => format!(
             "the clocks of the nodes differ by {}, so retention uses the earliest; synchronize them with NTP",
@@ -112,6 +117,15 @@ pub(super) fn memory(used: usize, capacity: usize) -> Option<Problem> {
              from 75 % on; delete unused groups and topics, or raise `headwater.memory.bytes`"
         ))
     })
+}
+
+pub(super) fn links(unreached: &[i32], unheard: &[i32]) -> Option<Problem> {
+    let problem = match (unreached.first(), unheard.first()) {
+        (Some(other), _) => format!("this node cannot connect to node {other}"),
+        (None, Some(other)) => format!("node {other} cannot connect to this node"),
+        (None, None) => return None,
+    };
+    Some(Condition::LinkBroken.because(format!("{problem}; check the firewall and the network between them")))
 }
 
 pub(super) fn catching_up(replicas: usize) -> Option<Problem> {

@@ -1,19 +1,21 @@
 //! The health of this node: one state, on which the cluster acts and which every monitor shows.
 //!
 //! ```text
-//!   flush times of all nodes ──▶ disk_speed ──▶ demoted nodes ──▶ leaders and ISRs (`partition/replica.rs`)
+//!   flush times of all nodes ──▶ disk_speed ──┬▶ controller ──▶ demoted nodes ──▶ placement, elections and ISRs
+//!   nodes that do not answer ─────────────────┘
 //!   clocks of all nodes ───────▶ clock ───────▶ `Env::time_range` ──▶ what may expire
-//!   both, space, budgets, replicas ──▶ conditions ──▶ status, doctor, console, metrics, readiness, the log
+//!   all, space, budgets, replicas ──▶ conditions ──▶ status, doctor, console, metrics, readiness, the log
 //! ```
 //!
-//! Nodes ask each other directly, and store nothing. So this also works without a metadata quorum, and on a node whose
-//! disk hangs. Nodes may briefly disagree about who is demoted. That is safe, because it only changes which ISRs the
-//! leaders propose to the controller.
+//! Nodes ask each other directly. So the measurements also work without a metadata quorum, and on a node whose disk
+//! hangs.
 
 mod clock;
 mod conditions;
 mod disk_speed;
 mod monitor;
+mod seen_time;
+mod timekeeper;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +24,8 @@ use clock::ClockFault;
 pub(crate) use conditions::{Condition, Problem};
 use disk_speed::DiskSpeed;
 use headwater_controller::NO_LEADER;
-use headwater_env::Env;
 use headwater_env::sync::Mutex;
-use tokio::sync::watch;
+use headwater_env::{Env, TimeRange};
 
 use crate::budgets::Budget;
 use crate::cluster::Cluster;
@@ -43,13 +44,18 @@ pub(crate) struct Health {
     partitions: Arc<LocalPartitions>,
     state_budget: Budget,
     measured: Mutex<Measured>,
-    demoted: watch::Sender<Vec<i32>>,
 }
 
 #[derive(Default)]
 struct Measured {
     speed: DiskSpeed,
     clock: Option<ClockFault>,
+    /// The offset of the time that this node has seen to pass.
+    seen: Option<i64>,
+    /// The nodes that have not answered for a few seconds.
+    unreached: Vec<i32>,
+    /// The nodes that answer, but say that this one does not answer them.
+    unheard: Vec<i32>,
     /// Whether all replicas have been in sync since the node was last started, fenced or demoted.
     has_caught_up: bool,
 }
@@ -61,30 +67,24 @@ impl Health {
         partitions: Arc<LocalPartitions>,
         state_budget: Budget,
     ) -> Self {
-        Self {
-            env,
-            cluster,
-            partitions,
-            state_budget,
-            measured: Mutex::default(),
-            demoted: watch::Sender::default(),
-        }
+        Self { env, cluster, partitions, state_budget, measured: Mutex::default() }
     }
 
     /// Returns what the other nodes compare themselves with.
     pub(crate) fn vitals(&self) -> Vitals {
-        let speed = &self.measured.lock().speed;
+        let Measured { speed, seen, unreached, .. } = &*self.measured.lock();
         Vitals {
+            seen_ms: seen.map(|offset| offset.saturating_add(self.env.uptime_ms())),
             wall_ms: self.env.machine_wall_ms(),
             flush_time: speed.worst(),
-            is_demoted: speed.is_demoted,
+            has_slow_disk: speed.is_demoted,
+            unreached: unreached.clone(),
         }
     }
 
-    /// Returns a channel with the nodes that are demoted for their slow disks. While there are any, the list is sent
-    /// again every second, so that it also reaches partitions that this node has begun to lead since.
-    pub(crate) fn watch_demoted(&self) -> watch::Receiver<Vec<i32>> {
-        self.demoted.subscribe()
+    /// Returns the bounds of the true time.
+    pub(crate) fn time(&self) -> TimeRange {
+        self.env.time_range()
     }
 
     /// Updates the free space, unless the disk does not answer promptly.
@@ -114,7 +114,8 @@ impl Health {
         let (image, node_id) = (self.cluster.controller.image(), self.cluster.node_id);
         let is_active = image.brokers.is_active(node_id);
         let mut measured = self.measured.lock();
-        measured.has_caught_up &= is_active && !measured.speed.is_demoted;
+        measured.has_caught_up &=
+            is_active && !measured.speed.is_demoted && !image.brokers.is_demoted(node_id);
         if measured.has_caught_up || !is_active {
             return None;
         }
@@ -142,13 +143,20 @@ impl Health {
         offline.collect()
     }
 
-    /// Returns the problems of the disk, the clock and the memory.
+    /// Returns the problems of the disk, the clock, the memory and the network.
     fn resource_problems(&self) -> Vec<Problem> {
         let storage = self.storage_problem();
         let memory = conditions::memory(self.state_budget.used(), self.state_budget.capacity());
         let measured = self.measured.lock();
         let (speed, clock) = (conditions::disk_speed(&measured.speed), measured.clock.map(conditions::clock));
-        [storage, speed, clock, memory].into_iter().flatten().collect()
+        let image = self.cluster.controller.image();
+        // Otherwise, the other node is more likely down, which the status shows anyway.
+        let unreached =
+            Vec::from_iter(measured.unreached.iter().copied().filter(|id| {
+                image.brokers.is_demoted(*id) || image.brokers.is_demoted(self.cluster.node_id)
+            }));
+        let links = conditions::links(&unreached, &measured.unheard);
+        [storage, speed, clock, memory, links].into_iter().flatten().collect()
     }
 
     fn storage_problem(&self) -> Option<Problem> {

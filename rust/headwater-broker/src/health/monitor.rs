@@ -1,6 +1,6 @@
 //! The task that measures this node, and compares it with the others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
+use headwater_controller::NodeReport;
 use headwater_env::{Disk, OpenMode};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::clock::{ClockCheck, Readings};
+use super::timekeeper::{Timekeeper, is_ordinary};
 use super::{Condition, Health};
 use crate::peers::{Kind, Purpose, Vitals, decode};
 
@@ -21,6 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const SINGLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Older answers are discarded. This process was paused while it waited for them, so their clocks are outdated.
 const ANSWER_AGE_MS_MAX: i64 = 5_000;
+/// After this many questions in a row without an answer, a node counts as unreached.
+const MISSES_MIN: u32 = 3;
 /// The file in the data directory that is flushed to time the disk.
 const PROBE_FILE: &str = ".headwater-probe";
 
@@ -31,20 +34,38 @@ struct Probe {
     ended: BoxFuture<'static, Instant>,
 }
 
+/// By node, how many rounds in a row have found a problem.
+#[derive(Default)]
+struct Misses {
+    /// It has not answered.
+    own: BTreeMap<i32, u32>,
+    /// It has said that this node does not answer.
+    of_others: BTreeMap<i32, u32>,
+}
+
+/// Counts one more round for the nodes in `found`, and forgets the others. Returns those with enough rounds.
+fn count_in_a_row(counts: &mut BTreeMap<i32, u32>, found: impl Iterator<Item = i32>) -> Vec<i32> {
+    *counts = found.map(|id| (id, counts.get(&id).map_or(1, |count| count.saturating_add(1)))).collect();
+    counts.iter().filter(|(_, count)| **count >= MISSES_MIN).map(|(id, _)| *id).collect()
+}
+
 impl Health {
     /// Keeps the state up to date, until the future is dropped.
     pub(crate) async fn monitor(self: Arc<Self>) {
-        let (mut clock, mut logged) = (ClockCheck::default(), BTreeSet::new());
+        let (mut clock, mut logged) = (Timekeeper::start(&self).await, BTreeSet::new());
         let (mut probe, mut images) = (None, self.cluster.controller.watch());
         let flush_rounds = || self.partitions.log_dir.flush_counters().rounds;
-        let mut rounds = flush_rounds();
+        let (mut rounds, mut misses) = (flush_rounds(), Misses::default());
         loop {
-            let others = self.ask_others().await;
-            self.compare_clocks(&mut clock, &others);
+            let started = self.env.now();
+            let mut others = self.ask_others(&mut misses).await;
+            let answers = others.clone();
+            others.retain(|(node_id, _)| images.borrow().brokers.is_unfenced(*node_id));
+            clock.compare(&self, &others);
             self.compare_disks(&others);
+            self.report(answers);
             self.catching_up();
             self.log_changes(&mut logged);
-            let started = self.env.now();
             let is_watchful = images.borrow().brokers.len() > 1 || self.measured.lock().speed.is_suspect();
             // A single node leaves an idle disk alone.
             let has_flushed = std::mem::replace(&mut rounds, flush_rounds()) != rounds;
@@ -61,50 +82,47 @@ impl Health {
     }
 
     /// Returns the vitals of the nodes that answer promptly.
-    async fn ask_others(&self) -> Vec<(i32, Vitals)> {
+    async fn ask_others(&self, misses: &mut Misses) -> Vec<(i32, Vitals)> {
         let (cluster, asked_ms) = (&self.cluster, self.env.uptime_ms());
         let ask = |node_id: i32| async move {
             let (peer, message) = (cluster.peer(node_id)?, (Kind::Vitals, Bytes::new()));
             let answer =
                 timeout(INTERVAL, cluster.peers.send_to_peer(&peer, Purpose::Health, message, INTERVAL));
-            Some((node_id, decode(&answer.await.ok()?.ok()?)?))
+            Some((node_id, decode::<Vitals>(&answer.await.ok()?.ok()?)?))
         };
-        let mut others: Vec<i32> =
-            cluster.controller.image().brokers.unfenced().map(|one| one.node_id).collect();
-        others.retain(|node_id| *node_id != cluster.node_id);
-        let answers = join_all(others.into_iter().map(ask)).await;
-        let is_recent = self.env.uptime_ms() - asked_ms <= ANSWER_AGE_MS_MAX;
-        answers.into_iter().flatten().filter(|_| is_recent).collect()
-    }
-
-    fn compare_clocks(&self, clock: &mut ClockCheck, others: &[(i32, Vitals)]) {
-        let uptime_ms = self.env.uptime_ms();
-        let others: Vec<i64> = others.iter().map(|(_, one)| one.wall_ms.saturating_sub(uptime_ms)).collect();
-        let (estimate, fault) = clock.compare(&Readings {
-            uptime_ms,
-            own: self.env.machine_wall_ms().saturating_sub(uptime_ms),
-            others: &others,
-            is_only_voter: self.cluster.voters() == [self.cluster.node_id],
-        });
-        self.env.set_clock_estimate(estimate);
-        self.measured.lock().clock = fault;
+        // The leader of the quorum must know whether it reaches a fenced node, and whether it is reached itself.
+        let (image, leader) = (cluster.controller.image(), cluster.controller.leader());
+        let is_asked =
+            |id: &i32| image.brokers.is_unfenced(*id) || [*id, cluster.node_id].map(Some).contains(&leader);
+        let others = image.brokers.iter().map(|one| one.node_id).filter(|id| *id != cluster.node_id);
+        let others = Vec::from_iter(others.filter(is_asked));
+        let answers = Vec::from_iter(join_all(others.iter().copied().map(ask)).await.into_iter().flatten());
+        if self.env.uptime_ms() - asked_ms > ANSWER_AGE_MS_MAX {
+            return Vec::new();
+        }
+        let missed = others.into_iter().filter(|id| answers.iter().all(|(other, _)| other != id));
+        let unheard =
+            answers.iter().filter(|(_, one)| one.unreached.contains(&cluster.node_id)).map(|(id, _)| *id);
+        let mut measured = self.measured.lock();
+        measured.unreached = count_in_a_row(&mut misses.own, missed);
+        // A node that has just started was unreached a moment ago.
+        measured.unheard = count_in_a_row(&mut misses.of_others, unheard);
+        answers
     }
 
     fn compare_disks(&self, others: &[(i32, Vitals)]) {
         let times: Vec<Duration> = others.iter().filter_map(|(_, one)| one.flush_time).collect();
-        self.measured.lock().speed.compare(&times, self.env.now());
-        let own = self.vitals();
-        self.partitions.set_demoted(own.is_demoted);
-        let answers = [others, &[(self.cluster.node_id, own)]].concat();
-        let image = self.cluster.controller.image();
-        self.demoted.send_if_modified(|demoted| {
-            let had_any = !demoted.is_empty();
-            // A late answer does not end a demotion.
-            demoted
-                .retain(|id| image.brokers.is_unfenced(*id) && answers.iter().all(|(other, _)| other != id));
-            demoted.extend(answers.iter().filter(|(_, one)| one.is_demoted).map(|(id, _)| id));
-            had_any || !demoted.is_empty()
-        });
+        let speed = &mut self.measured.lock().speed;
+        speed.compare(&times, self.env.now());
+        self.partitions.set_demoted(speed.is_demoted);
+    }
+
+    fn report(&self, mut answers: Vec<(i32, Vitals)>) {
+        answers.push((self.cluster.node_id, self.vitals()));
+        let report = |(node_id, Vitals { has_slow_disk, unreached, .. })| {
+            (node_id, NodeReport { has_slow_disk, unreached })
+        };
+        self.cluster.controller.set_reports(answers.into_iter().map(report).collect());
     }
 
     fn start_probe(&self) -> Probe {
@@ -128,7 +146,10 @@ impl Health {
 
     /// Logs the problems that have begun or ended. `logged` has the conditions that were logged as begun.
     fn log_changes(&self, logged: &mut BTreeSet<Condition>) {
-        let problems = self.resource_problems();
+        let mut problems = self.resource_problems();
+        if self.measured.lock().clock.is_some_and(is_ordinary) {
+            problems.retain(|problem| problem.condition != Condition::ClockWrong);
+        }
         for (condition, name) in Condition::ALL {
             match problems.iter().find(|problem| problem.condition == condition) {
                 Some(problem) if logged.insert(condition) => {

@@ -112,6 +112,10 @@ impl Broker {
         memory: Option<MemoryNetwork>,
     ) -> Result<BrokerHandle, StartError> {
         config.memory = config.memory_in(&env);
+        config
+            .replaced
+            .iter()
+            .for_each(|problem| tracing::warn!("using the default of a tuning setting: {problem}"));
         let idle = without_effect(broker_keys(), config.values().keys().map(String::as_str));
         if !idle.is_empty() {
             tracing::info!(

@@ -92,9 +92,11 @@ impl Node {
         let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
         let peers = Peers::new(env.clone(), sender, gate.security.between_nodes.clone(), tasks.stop.clone());
         let session_timeout = config.duration("broker.session.timeout.ms");
+        let mut policy = TablePolicy::new(config.clone());
+        policy.ignores_case = log_dir.ignores_case();
         let options = ControllerOptions {
             cluster_id: Some(log_dir.cluster_id()),
-            config_policy: Arc::new(TablePolicy::new(config.clone())),
+            config_policy: Arc::new(policy),
             transport: Arc::new(peers.clone()),
             session_timeout,
             prefers_leaders: config.flag("auto.leader.rebalance.enable"),
@@ -220,7 +222,6 @@ impl Node {
             cluster: self.cluster.clone(),
             partitions: self.partitions.clone(),
             failed_brokers: self.failed_brokers.clone(),
-            health: self.health.clone(),
             throttle: self.throttle("follower.replication.throttled.rate"),
         }
     }

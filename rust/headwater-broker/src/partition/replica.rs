@@ -19,13 +19,13 @@
 //! * A follower leaves the ISR if it has lagged for longer than `replica.lag.time.max.ms`, or cannot write.
 //! * A leader leaves the ISR, too, if its disk is full or has flushed nothing for `replica.lag.time.max.ms`, and if
 //!   enough followers remain. One of them then leads.
-//! * A replica on a node that is demoted for its slow disk is only in the ISR while `min.insync.replicas` needs it. This
-//!   does not apply to topics that do not wait for the disk.
+//! * A replica on a demoted node is only in the ISR while `min.insync.replicas` needs it. A slow disk does not matter to
+//!   topics that do not wait for the disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headwater_controller::IsrMember;
+use headwater_controller::{Demotion, IsrMember};
 use tokio::time::Instant;
 
 /// When a record counts as durable on a replica.
@@ -94,7 +94,7 @@ pub(crate) enum Event {
     /// A follower fetches from this position.
     Fetched(FollowerReport, FollowerPosition),
     /// These nodes are demoted, and no others.
-    Demoted(Vec<i32>),
+    Demoted(Vec<(i32, Demotion)>),
     /// The metadata has changed.
     MembersChanged(Members),
     /// The topic's durability was changed.
@@ -136,7 +136,7 @@ pub(crate) struct ReplicaState {
     epoch_start: i64,
     members: Members,
     /// The nodes whose disks are much slower than those of the others.
-    demoted: Vec<i32>,
+    demoted: Vec<(i32, Demotion)>,
     /// The proposed ISR that the controller has not answered yet.
     pending_isr: Option<IsrProposal>,
     followers: BTreeMap<i32, Follower>,
@@ -332,7 +332,8 @@ impl ReplicaState {
     }
 
     fn is_demoted(&self, id: i32) -> bool {
-        self.durability == Durability::Fsync && self.demoted.contains(&id)
+        self.demoted.contains(&(id, Demotion::BrokenLink))
+            || (self.durability == Durability::Fsync && self.demoted.contains(&(id, Demotion::SlowDisk)))
     }
 
     /// Returns whether a follower is wanted in the ISR, and the controller would accept it.

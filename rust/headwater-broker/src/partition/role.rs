@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use headwater_controller::Demotion;
 use headwater_controller::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use headwater_env::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use headwater_log::{EpochEnd, Log};
@@ -334,7 +335,7 @@ impl Partition {
     }
 
     /// Returns the ISR to propose to the controller, with the leader epoch. Returns `None` if it should not change.
-    pub(crate) fn propose_isr(&self, demoted: &[i32]) -> Option<(i32, IsrProposal)> {
+    pub(crate) fn propose_isr(&self, demoted: &[(i32, Demotion)]) -> Option<(i32, IsrProposal)> {
         self.apply(|_| Event::Demoted(demoted.to_vec()));
         // The high watermark no longer waits for followers outside the ISR that have stopped fetching.
         self.advance();

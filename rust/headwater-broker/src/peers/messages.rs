@@ -96,14 +96,18 @@ pub(crate) struct Hello {
 }
 
 /// What a node has measured about itself, so that the others can compare themselves with it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Vitals {
     /// The clock of its machine, in milliseconds since the Unix epoch.
     pub(crate) wall_ms: i64,
+    /// The time that it has seen to pass; `None` until it knows the time.
+    pub(crate) seen_ms: Option<i64>,
     /// Its longest recent flush; `None` right after its start.
     pub(crate) flush_time: Option<Duration>,
     /// Whether it should leave its partitions to others, because its disk is slow.
-    pub(crate) is_demoted: bool,
+    pub(crate) has_slow_disk: bool,
+    /// The nodes that have not answered it for a few seconds.
+    pub(crate) unreached: Vec<i32>,
 }
 
 /// Sent by the leader of partitions to a transaction coordinator, to check that a producer may write to them.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_controller::{AlterPartition, IsrMember, PartitionError};
+use headwater_env::time::sleep_until_some;
 
 use super::ReplicationContext;
 use crate::cluster::Cluster;
@@ -12,8 +13,7 @@ use crate::partition::{IsrProposal, Partition, PendingPartitions};
 
 /// The pause before a proposal is retried, or a new one is made after a rejection.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long [`hand_over_unopened`] waits for the controller.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+const DEMOTED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A proposed ISR of one partition.
 struct Proposal {
@@ -26,23 +26,31 @@ struct Proposal {
 pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: Arc<PendingPartitions>) {
     let lag_max = context.config.replica_lag_max();
     let mut applied = context.partitions.watch_applied();
-    let mut demotions = context.health.watch_demoted();
+    let mut images = context.cluster.controller.watch();
+    let (mut demoted, mut check_demoted_at) = (Vec::new(), context.env.now());
     let all = || context.partitions.table().topics().flat_map(|topic| topic.online()).cloned().collect();
     // Keep the deadline across iterations, or frequent events would postpone the check forever.
     let mut check_lag_at = context.env.now() + lag_max / 2;
     loop {
         applied.borrow_and_update();
         let has_others = context.cluster.controller.image().brokers.len() > 1;
+        // While a node is demoted, the check repeats, so that it reaches the partitions that this node leads since then.
+        let demotion_check = async {
+            let changed = async { images.wait_for(|image| image.brokers.demoted() != demoted).await.is_ok() };
+            tokio::select! { biased;
+                true = changed => {}
+                () = sleep_until_some((!demoted.is_empty()).then_some(check_demoted_at)) => {}
+            }
+        };
         let candidates: Vec<Arc<Partition>> = tokio::select! { biased;
             () = context.tasks.stop.cancelled() => return,
             () = tokio::time::sleep_until(check_lag_at), if has_others => {
                 check_lag_at = context.env.now() + lag_max / 2;
                 all()
             }
-            Ok(()) = demotions.changed() => {
-                if demotions.borrow().contains(&context.cluster.node_id) {
-                    context.tasks.spawn_until_stop("hand-over-unopened", hand_over_unopened(context.clone()));
-                }
+            () = demotion_check => {
+                let image = context.cluster.controller.image();
+                (demoted, check_demoted_at) = (image.brokers.demoted().to_vec(), context.env.now() + DEMOTED_INTERVAL);
                 all()
             }
             marked = caught_up.take() => {
@@ -51,7 +59,6 @@ pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: A
             }
             changed = applied.changed() => if changed.is_err() { return } else { continue },
         };
-        let demoted = demotions.borrow().clone();
         let propose = |partition: Arc<Partition>| {
             let (epoch, change) = partition.propose_isr(&demoted)?;
             Some(Proposal { partition, epoch, change })
@@ -62,37 +69,6 @@ pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: A
                 .tasks
                 .spawn_until_stop("propose-in-sync-replicas", send_proposals(context.clone(), proposals));
         }
-    }
-}
-
-/// Gives up the leadership of partitions whose logs this node has not created yet, which can take minutes on a slow
-/// disk. The other members of their ISRs have all committed records.
-async fn hand_over_unopened(context: Arc<ReplicationContext>) {
-    let (cluster, table) = (&context.cluster, context.partitions.table_owned());
-    let (image, node_id) = (cluster.controller.image(), cluster.node_id);
-    let member = |id: &i32| Some(IsrMember { node_id: *id, broker_epoch: image.brokers.get(*id)?.epoch });
-    let mut requests = Vec::new();
-    for topic in image.topics.iter() {
-        for (index, partition) in (0..).zip(&topic.partitions) {
-            if partition.leader == node_id
-                && table.replica(topic.id, index).is_none()
-                && partition.isr.len() > partition.needed_in_sync(topic.min_insync_replicas)
-            {
-                requests.push(AlterPartition {
-                    node_id,
-                    broker_epoch: cluster.broker_epoch(),
-                    topic_id: topic.id,
-                    partition: index,
-                    leader_epoch: partition.leader_epoch,
-                    partition_epoch: partition.partition_epoch,
-                    isr: partition.isr.iter().filter(|id| **id != node_id).filter_map(member).collect(),
-                });
-            }
-        }
-    }
-    if !requests.is_empty() {
-        // Whatever fails is requested again a second later.
-        let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, cluster.controller.alter_partitions(requests)).await;
     }
 }
 

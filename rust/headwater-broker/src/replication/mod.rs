@@ -38,7 +38,6 @@ use tokio::sync::{Notify, watch};
 use crate::cluster::Cluster;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::config::BrokerConfig;
-use crate::health::Health;
 use crate::partition::{LocalPartitions, Partition, PendingPartitions};
 use crate::tasks::Tasks;
 
@@ -117,7 +116,6 @@ pub(crate) struct ReplicationContext {
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) cluster: Arc<Cluster>,
-    pub(crate) health: Arc<Health>,
     pub(crate) partitions: Arc<LocalPartitions>,
     pub(crate) failed_brokers: Arc<FailedBrokers>,
     /// Limits what the throttled replicas of this broker receive.

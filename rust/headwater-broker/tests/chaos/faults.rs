@@ -69,6 +69,10 @@ faults! {
     SlowLink,
     /// The clock of one node is wrong by more than the retention time.
     WrongClock,
+    /// The connections that the other nodes open to this one are blocked.
+    BlockedInbound,
+    /// Those between it and one other node are blocked, in one direction.
+    BlockedLink,
 }
 
 use Fault::*;
@@ -175,6 +179,7 @@ impl Faults {
             nodes.all.iter().map(|node| node.env.ip()).filter(|peer| *peer != ip).collect();
         match fault {
             Isolation => {}
+            BlockedLink if !peers.is_empty() => peers = vec![pick(env, &peers)],
             CutOneWay | CutBothWays | BrokenConnections => {
                 peers.push(self.clients);
                 peers = vec![pick(env, &peers)];
@@ -197,6 +202,9 @@ impl Faults {
             PowerCutWhileWriting => node.env.disk().crash_at_op(1 + env.random_below(200)),
             CutOneWay => env.network().cut(ip, peers[0]),
             CutBothWays | Isolation => peers.iter().for_each(|peer| env.network().cut_both(ip, *peer)),
+            BlockedInbound | BlockedLink => {
+                peers.iter().for_each(|peer| env.network().block_connections(*peer, ip))
+            }
             BrokenConnections => env.network().break_connections(ip, peers[0]),
             ClockJump => node.env.set_wall_skew_ms(env.random_below(1_200_000).cast_signed() - 600_000),
             SlowDisk => node.env.set_blocking_delay_max(pick(env, &[100, 1500])),

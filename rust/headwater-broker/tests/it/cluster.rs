@@ -1,11 +1,13 @@
 //! Three brokers on simulated machines.
 
 mod administration;
+mod broken_links;
 mod clients;
 mod copied_directories;
 mod damage;
 mod deleted_topics;
 mod failing_disks;
+mod folder_names;
 mod full_disks;
 mod health;
 mod isolated_brokers;

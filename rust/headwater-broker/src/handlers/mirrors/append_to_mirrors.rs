@@ -19,7 +19,7 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::append_to_mirrors::{
     AppendToMirrorsRequest, AppendToMirrorsResponse, MirrorAppend, MirrorAppendResult,
 };
-use headwater_record::BatchHeader;
+use headwater_record::{BatchHeader, BatchId};
 use tokio::time::Instant;
 
 use super::{Rejection, authorize_copier, rejection};
@@ -252,7 +252,12 @@ fn result(outcome: Result<Target, Rejection>) -> MirrorAppendResult {
     match outcome {
         Ok(Target { partition, is_accepted, end, .. }) => {
             let Progress { log_start, high_watermark, .. } = partition.log().progress();
+            let last_batch = match (!is_accepted).then(|| partition.log().batch_at(end - 1)).transpose() {
+                Ok(header) => header.flatten().as_ref().and_then(BatchId::of),
+                Err(error) => return result(Err((ErrorCode::KafkaStorageError, error.to_string()))),
+            };
             MirrorAppendResult {
+                last_batch: last_batch.map(|batch| batch.to_string().into()),
                 is_accepted,
                 log_start,
                 log_end: end,

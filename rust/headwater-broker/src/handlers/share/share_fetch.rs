@@ -51,10 +51,10 @@ struct Fetch {
     /// The partitions that the request names, and those with records or an error.
     answers: BTreeMap<PartitionId, Answer>,
     notify: Arc<Notify>,
-    /// Whether the consumer has said that it holds other records.
-    is_busy: bool,
-    /// Whether a record on its last delivery was withheld from the consumer because it is busy.
+    /// Whether a record that must be alone was withheld from the consumer because it is busy.
     needs_idle_consumer: bool,
+    /// Whether the response has such a record.
+    is_alone: bool,
 }
 
 /// Handles a ShareFetch request.
@@ -82,7 +82,9 @@ pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &P
         bytes: number(request.max_bytes.min(parts.config.int("fetch.max.bytes"))).min(allowance),
         is_record_limit: request.share_acquire_mode == RECORD_LIMIT,
         failures_max: i16::MAX,
+        is_busy: request.is_busy,
         has_records: false,
+        is_alone: false,
     };
     let bytes_min = number(request.min_bytes).min(demand.bytes);
     let deadline = parts.env.now() + Duration::from_millis(number(request.max_wait_ms)).min(WAIT_MAX);
@@ -147,8 +149,8 @@ impl Fetch {
             partitions,
             answers: named.into_iter().map(|id| (id, Answer::default())).collect(),
             notify,
-            is_busy: request.is_busy,
             needs_idle_consumer: false,
+            is_alone: false,
         })
     }
 
@@ -161,20 +163,20 @@ impl Fetch {
         bytes_min: u64,
         deadline: Instant,
     ) {
-        let Fetch { exchange, partitions, answers, notify, is_busy, needs_idle_consumer } = self;
+        let Fetch { exchange, partitions, answers, notify, needs_idle_consumer, is_alone } = self;
         let (session, settings) = (&exchange.session, &exchange.settings);
         let (start_deadline, mut may_wait) = (deadline.max(parts.env.now() + START_WAIT), false);
         let (mut takes_one_partition, rules) = (false, settings.rules());
         let failures_max = |id| parts.shares.sessions.failures_max(session, id, &rules, parts.env.now());
         loop {
             let mut queues = find_queues(call, parts, session, partitions, answers);
-            // A last delivery comes first, because any other record would make the consumer busy.
+            // A record that must be alone comes first, because any other would make the consumer busy.
             if session.is_headwater()
                 && let Some(index) = queues
                     .iter()
                     .position(|(id, queue)| queue.has_last_delivery() && failures_max(*id) == i16::MAX)
             {
-                if *is_busy { *needs_idle_consumer = true } else { queues.swap(0, index) }
+                if demand.is_busy { *needs_idle_consumer = true } else { queues.swap(0, index) }
             }
             // Before looking for records, so that no change in between is missed.
             let waiters: Vec<_> =
@@ -193,8 +195,7 @@ impl Fetch {
                 if has_enough || (bytes_min > 1 && !is_last) {
                     break;
                 }
-                demand.failures_max =
-                    failures_max(*id).min(if *is_busy { rules.shared_failures_max() } else { i16::MAX });
+                demand.failures_max = failures_max(*id);
                 match queue.acquire(session, settings, &mut demand, notify) {
                     Ok(None) => {}
                     Ok(delivery) => answers.entry(*id).or_default().delivery = delivery,
@@ -205,6 +206,7 @@ impl Fetch {
                 }
             }
             if is_last || demand.has_records {
+                *is_alone = demand.is_alone;
                 // These do not end the wait, because they may pass, and clients would retry at once.
                 for (id, problem) in queues.iter().filter_map(|(id, queue)| Some((*id, queue.problem()?))) {
                     answers.entry(id).or_default().error = Some(problem);
@@ -235,6 +237,7 @@ impl Fetch {
             has_backoff: settings.backoff_ms > 0,
             has_dead_letters: settings.dead_letter_topic.is_some(),
             needs_idle_consumer: self.needs_idle_consumer,
+            is_alone: self.is_alone,
         });
         let (mut hints, mut records, mut bytes) = (LeaderHints::new(call, parts.cluster), Vec::new(), 0);
         for ((topic_id, partition_index), answer) in self.answers {

@@ -10,7 +10,7 @@ fn address(cluster: &Cluster, index: usize) -> String {
     format!("{}:{PORT}", cluster.machines[index].env.ip())
 }
 
-fn admin(env: &SimEnv, bootstrap: &str) -> Admin {
+pub(super) fn admin(env: &SimEnv, bootstrap: &str) -> Admin {
     let bootstrap = Bootstrap::parse(bootstrap).unwrap();
     Admin::new(env.new_machine().into(), bootstrap, AdminConfig::default()).unwrap()
 }

@@ -117,6 +117,31 @@ fn a_database_that_is_down_for_three_seconds_costs_no_task() {
 }
 
 #[test]
+fn last_deliveries_after_an_outage_run_in_all_loops() {
+    run(|it| {
+        Box::pin(async move {
+            it.add(0..200).await;
+            let (env, worker, accepted) = (&it.clients.env, it.worker(), Mutex::new(Vec::new()));
+            let ends_at = env.now() + 35 * SECOND;
+            let one_loop = async |_| loop {
+                let record = take(&worker).await;
+                if env.now() < ends_at {
+                    finish(&record, Release).await;
+                } else {
+                    sleep(SECOND).await;
+                    finish(&record, Accept).await;
+                    accepted.lock().push(env.now());
+                }
+            };
+            assert_eq!(it.finish_with(join_all((0..8).map(one_loop))).await, [0; 3]);
+            // All are on their last delivery, and eight loops need 25 seconds for them.
+            let accepted = accepted.lock();
+            assert!(accepted[199] - accepted[0] < 35 * SECOND, "{:?}", accepted[199] - accepted[0]);
+        })
+    });
+}
+
+#[test]
 fn broken_workers_leave_retries_to_the_good_ones() {
     run(|it| {
         Box::pin(async move {
@@ -170,10 +195,12 @@ fn a_consumer_that_is_always_busy_makes_room_for_a_last_delivery() {
     run(|it| {
         Box::pin(async move {
             it.add(0..1).await;
-            let worker = it.worker();
             for _ in 0..4 {
-                finish(&take(&worker).await, Release).await;
+                let crashing = it.worker();
+                let _held = take(&crashing).await;
+                crashing.client().close();
             }
+            let worker = it.worker();
             it.add(1..200).await;
             let order = Mutex::new(Vec::new());
             let decide = |record: &ShareRecord| {

@@ -1,6 +1,6 @@
 //! Nodes that run, but have a slow disk, a slow link or a wrong clock, or are still catching up.
 
-use super::health::health;
+use super::health::{admin, health};
 use super::*;
 use crate::coordinators::{commit, committed};
 
@@ -9,12 +9,12 @@ const SLOW: Duration = Duration::from_secs(2);
 const FREQUENT_EXPIRY: &[(&str, &str)] =
     &[("log.retention.check.interval.ms", "100"), ("offsets.retention.check.interval.ms", "500")];
 
-async fn seconds(count: u64) {
+pub(super) async fn seconds(count: u64) {
     sleep(Duration::from_secs(count)).await;
 }
 
 /// Returns a cluster in which each node leads one partition with one record.
-async fn loaded(env: &SimEnv, settings: &'static [(&str, &str)]) -> (Cluster, Arc<Producer>) {
+pub(super) async fn loaded(env: &SimEnv, settings: &'static [(&str, &str)]) -> (Cluster, Arc<Producer>) {
     let cluster = Cluster::with(env, 3, settings).await;
     cluster.create_topic_with(3).await;
     let producer = Arc::new(cluster.producer(&env.new_machine()));
@@ -24,7 +24,7 @@ async fn loaded(env: &SimEnv, settings: &'static [(&str, &str)]) -> (Cluster, Ar
 }
 
 /// Writes a record to each partition, and returns how long that has taken.
-async fn write_all(env: &SimEnv, producer: &Producer) -> Duration {
+pub(super) async fn write_all(env: &SimEnv, producer: &Producer) -> Duration {
     let (started, topic) = (env.now(), producer.topic(TOPIC).unwrap());
     let writes = (0..3).map(async |partition| {
         let record = ProduceRecord { value: Some(b"a"), partition: Some(partition), ..Default::default() };
@@ -34,7 +34,7 @@ async fn write_all(env: &SimEnv, producer: &Producer) -> Duration {
     env.now() - started
 }
 
-async fn write_for(env: &SimEnv, producer: &Producer, seconds: u64) {
+pub(super) async fn write_for(env: &SimEnv, producer: &Producer, seconds: u64) {
     let end = env.now() + Duration::from_secs(seconds);
     while env.now() < end {
         write_all(env, producer).await;
@@ -43,7 +43,7 @@ async fn write_for(env: &SimEnv, producer: &Producer, seconds: u64) {
 }
 
 /// Returns a number that grows with each change of a leader or an ISR.
-fn changes(broker: &BrokerHandle) -> i32 {
+pub(super) fn changes(broker: &BrokerHandle) -> i32 {
     broker.metadata().topics.by_name(TOPIC).unwrap().partitions.iter().map(|one| one.partition_epoch).sum()
 }
 
@@ -88,7 +88,7 @@ fn a_new_topic_does_not_wait_for_a_demoted_node() {
             cluster.machines[hung].env.set_disk_hangs(true);
             seconds(10).await;
             let work = async {
-                cluster.create_topic_with(3).await;
+                create_topic(&mut cluster.client((hung + 1) % 3).await, TOPIC, 3, &[]).await;
                 cluster.client(hung).await.call(&all_topics(), 12).await;
                 write_all(&env, &cluster.producer(&env.new_machine())).await;
             };
@@ -187,10 +187,24 @@ fn one_wrong_clock_expires_nothing() {
             assert!((0..3).all(|index| log_starts(cluster.broker(index)) == 0));
             assert!(!reports(cluster.broker(1), "clock_wrong"));
 
-            // The same time on all nodes is believed.
+            // The same jump on all nodes waits for an operator, also after a restart.
             cluster.machines.iter().for_each(|machine| machine.env.set_wall_skew_ms(MONTH_MS));
             seconds(3).await;
-            assert_eq!((log_starts(cluster.broker(1)), committed(&mut client, &group).await), (6, Ok(-1)));
+            assert_eq!(committed(&mut client, &group).await, Ok(2));
+            cluster.cut_all_power().await;
+            seconds(40).await;
+            assert!((0..3).all(|index| log_starts(cluster.broker(index)) == 0));
+            assert!((0..3).all(|index| reports(cluster.broker(index), "clock_wrong")));
+            let admin = admin(&env, &cluster.addresses);
+            admin.confirm_time(env.wall_ms()).await.unwrap();
+            seconds(3).await;
+            assert_eq!(log_starts(cluster.broker(1)), 0, "that is another time");
+            admin.confirm_time(env.wall_ms() + MONTH_MS).await.unwrap();
+            seconds(40).await;
+            assert!(!reports(cluster.broker(1), "clock_wrong"));
+            let mut client = cluster.client(1).await;
+            assert_eq!(log_starts(cluster.broker(1)), 6);
+            assert_ne!(committed(&mut client, &group).await, Ok(2));
         });
     }
 }
@@ -212,7 +226,71 @@ fn a_single_node_notices_a_jump_of_its_clock() {
         cluster.kill(0).await;
         cluster.start(&[0]).await;
         seconds(1).await;
-        assert_eq!(log_starts(cluster.broker(0)), 1, "a restart accepts the new time");
+        assert_eq!(log_starts(cluster.broker(0)), 0);
+        assert!(cluster.broker(0).problems()[0].contains("confirm-time"));
+        cluster.machines[0].env.set_wall_skew_ms(0);
+        seconds(6).await;
+        assert_eq!((log_starts(cluster.broker(0)), cluster.broker(0).problems()), (0, vec![]));
+    });
+}
+
+#[test]
+fn a_node_that_runs_once_a_week_expires_its_records() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::with(&env, 1, FREQUENT_EXPIRY).await;
+        create_topic(&mut cluster.client(0).await, TOPIC, 1, &[("retention.ms", "86400000")]).await;
+        produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+        for (week, log_start) in [(1, 0), (2, 1)] {
+            cluster.kill(0).await;
+            cluster.machines[0].env.set_wall_skew_ms(week * 7 * MONTH_MS / 30);
+            cluster.start(&[0]).await;
+            seconds(2).await;
+            assert_eq!(log_starts(cluster.broker(0)), log_start);
+        }
+        assert_eq!(cluster.broker(0).problems(), [""; 0]);
+    });
+}
+
+#[test]
+fn records_from_a_clock_that_was_ahead_do_not_stop_retention() {
+    sim::run(1, |env| async move {
+        let cluster = Cluster::with(&env, 1, FREQUENT_EXPIRY).await;
+        let settings = [("message.timestamp.type", "LogAppendTime"), ("retention.ms", "60000")];
+        create_topic(&mut cluster.client(0).await, TOPIC, 1, &settings).await;
+        let producer = cluster.producer(&env.new_machine());
+        for skew_ms in [MONTH_MS, 0] {
+            cluster.machines[0].env.set_wall_skew_ms(skew_ms);
+            seconds(6).await;
+            produce_soon(&producer, 0).await;
+        }
+        seconds(40).await;
+        assert_eq!(log_starts(cluster.broker(0)), 0);
+        seconds(30).await;
+        assert_eq!(log_starts(cluster.broker(0)), 2);
+    });
+}
+
+pub(super) async fn quorum_leader(env: &SimEnv, cluster: &Cluster) -> usize {
+    let leader = health(env, &cluster.addresses).await.controller.unwrap();
+    (0..3).find(|index| cluster.broker(*index).node_id() == leader).unwrap()
+}
+
+#[test]
+fn a_slow_leader_of_the_quorum_hands_over_and_gets_no_new_partitions() {
+    sim::run(1, |env| async move {
+        let (cluster, producer) = loaded(&env, &[]).await;
+        let slow = quorum_leader(&env, &cluster).await;
+        cluster.machines[slow].env.set_disk_delay(Duration::from_millis(400));
+        write_for(&env, &producer, 30).await;
+        assert_ne!(quorum_leader(&env, &cluster).await, slow);
+        let (mut request, mut client) = (topic_request("new", 6, &[]), cluster.client((slow + 1) % 3).await);
+        request.topics[0].replication_factor = 2;
+        assert_eq!(client.call(&request, 7).await.topics[0].error_code, 0);
+        let metadata = client.call(&all_topics(), 12).await;
+        let new = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some("new")).unwrap();
+        assert!(
+            new.partitions.iter().all(|one| !one.replica_nodes.contains(&cluster.broker(slow).node_id()))
+        );
     });
 }
 

@@ -1,0 +1,121 @@
+//! Decides whether a broker may start although it does not know a setting.
+//!
+//! A setting about identity, membership or security is honoured or refused: a broker that ignored it would be open,
+//! or form another cluster, and still look healthy. Many such settings come from the images of other vendors.
+
+use headwater_error::Explain;
+
+use super::security::{configures_security, unsafe_to_ignore};
+use super::{ConfigError, broker_key};
+
+/// What the images of Bitnami put before Kafka's own settings.
+const BITNAMI_PREFIX: &str = "cfg.";
+/// An unknown key that starts like this is probably a misspelled security setting.
+const SIMILAR_KEYS: [&str; 8] =
+    ["allow", "authori", "headwater.initial", "headwater.login", "listener", "sasl", "ssl", "super"];
+/// An unknown key with one of these words between its dots configures security.
+const SECURITY_WORDS: [&str; 16] = [
+    "acl",
+    "acls",
+    "auth",
+    "authentication",
+    "authorization",
+    "authorizer",
+    "certificate",
+    "credentials",
+    "jaas",
+    "keystore",
+    "password",
+    "passwords",
+    "sasl",
+    "ssl",
+    "tls",
+    "truststore",
+];
+/// The beginnings of keys of other brokers and images, with the setting to use here.
+const REPLACEMENTS: [(&str, &str); 12] = [
+    ("advertised.host", "advertised.listeners"),
+    ("advertised.port", "advertised.listeners"),
+    ("broker.id.command", "node.id"),
+    ("client.listener.name", "listeners"),
+    ("client.passwords", "headwater.initial.users"),
+    ("client.users", "headwater.initial.users"),
+    ("controller.password", "headwater.initial.users"),
+    ("controller.user", "headwater.initial.users"),
+    ("initial.controllers", "controller.quorum.bootstrap.servers"),
+    ("inter.broker.password", "headwater.initial.users"),
+    ("inter.broker.user", "headwater.initial.users"),
+    ("tls.", "ssl.keystore.location"),
+];
+
+/// Returns the error for a key that does not exist: [`ConfigError::Unknown`] if it is safe to ignore.
+pub(super) fn unknown_key(name: &str) -> ConfigError {
+    let lower_case = name.to_ascii_lowercase();
+    let own = lower_case.strip_prefix(BITNAMI_PREFIX).unwrap_or(&lower_case);
+    let instead = |key: &str| {
+        let variable = key.to_ascii_uppercase().replace('.', "_");
+        format!("use `{key}`, or in a container the variable `KAFKA_{variable}`")
+    };
+    let reason = if own == "zookeeper.connect" {
+        let hint = instead("controller.quorum.bootstrap.servers");
+        "there is no ZooKeeper, so each node would form a cluster of its own"
+            .with_hint(&format!("remove it for a single node; for a cluster, {hint}"))
+    } else if own.starts_with("config.providers") {
+        // A placeholder in place of a password would become the password.
+        "placeholders are not resolved".with_hint(
+            "replace each `${…}` with its value, or use `--from-env` with a variable `KAFKA_…_FILE`",
+        )
+    } else if let Some((_, ours)) = REPLACEMENTS.iter().find(|(other, _)| own.starts_with(other)) {
+        "it is a setting of another broker or image".with_hint(&instead(ours))
+    } else if own != lower_case && broker_key(own).map_or(configures_security(own), |key| !key.is_tuning) {
+        "the variables `KAFKA_CFG_…` of Bitnami's image are not read".with_hint(&instead(own))
+    } else if SIMILAR_KEYS.iter().any(|similar| own.starts_with(similar))
+        || own.split('.').any(|word| SECURITY_WORDS.contains(&word))
+    {
+        return unsafe_to_ignore(name);
+    } else {
+        return ConfigError::Unknown(name.to_owned());
+    };
+    ConfigError::Unsupported { key: name.to_owned(), reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::BrokerConfig;
+
+    fn start_with(key: &str, value: &str) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+        BrokerConfig::from_properties(Some("/data".into()), [(key, value)])
+    }
+
+    #[test]
+    fn settings_about_identity_membership_or_security_stop_the_start_and_name_ours() {
+        for (key, ours) in [
+            ("cfg.sasl.enabled.mechanisms", "KAFKA_SASL_ENABLED_MECHANISMS"),
+            ("cfg.authorizer.class.name", "KAFKA_AUTHORIZER_CLASS_NAME"),
+            ("cfg.node.id", "KAFKA_NODE_ID"),
+            ("cfg.log.retention.hours", "KAFKA_LOG_RETENTION_HOURS"),
+            ("zookeeper.connect", "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS"),
+            ("cfg.zookeeper.connect", "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS"),
+            ("client.users", "KAFKA_HEADWATER_INITIAL_USERS"),
+            ("advertised.host.name", "KAFKA_ADVERTISED_LISTENERS"),
+            ("confluent.authorizer.access.rule.providers", "not safe"),
+        ] {
+            let error = start_with(key, "1").unwrap_err().explain().to_string();
+            assert!(error.contains(ours), "{key}: {error}");
+        }
+        assert!(REPLACEMENTS.iter().all(|(_, ours)| broker_key(ours).is_some()));
+    }
+
+    #[test]
+    fn other_settings_only_warn() {
+        for (key, value) in
+            [("cfg.num.io.threads", "8"), ("zookeeper.connect", ""), ("service.host", "10.0.0.1")]
+        {
+            assert_eq!(start_with(key, value).unwrap().1, [key]);
+        }
+        let key = "metadata.log.max.record.bytes.between.snapshots";
+        let (config, _) = start_with(key, "2800").unwrap();
+        assert_eq!((config.long(key), config.replaced.len()), (8 << 20, 1));
+    }
+}
