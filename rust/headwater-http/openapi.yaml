@@ -1085,7 +1085,7 @@ components:
             exact: {type: boolean, description: Whether it splits no transaction.}
             beyond: {type: [integer, "null"], description: The number of copied offsets after it.}
         stopped_groups: {type: array, items: {type: string}, description: The selected groups whose offsets are not copied.}
-        stopped_topics: {type: array, items: {type: string}, description: Up to 10 other topics of its copier that this cluster has refused.}
+        stopped_topics: {type: array, items: {type: string}, description: Up to 10 topics of its copier that are offline in the source or that this cluster has refused.}
         partitions:
           type: array
           items:

@@ -120,7 +120,7 @@ impl Backup {
             let index = newest.index.clone();
             let state = match at {
                 At::Manifest(number) if number != newest.number => self.numbered(number).await?,
-                At::Time(time_ms) if time_ms < newest.time_ms => self.last_until(time_ms).await?,
+                At::Time(time_ms) if time_ms < newest.time_ms => self.last_until(time_ms, &newest).await?,
                 _ => newest,
             };
             self.with_catalog(State { index, ..state }).await
@@ -178,13 +178,15 @@ impl Backup {
         state
     }
 
-    pub(crate) async fn last_until(&self, time_ms: i64) -> Result<State> {
+    pub(crate) async fn last_until(&self, time_ms: i64, newest: &State) -> Result<State> {
         let (mut numbers, mut found) = (self.manifests().await?, None);
         let (mut low, mut high) = (0, numbers.len());
         while low < high {
             let middle = low + (high - low) / 2;
             match self.manifest(numbers[middle]).await {
-                Ok(state) if state.time_ms <= time_ms => (low, found) = (middle + 1, Some(state)),
+                Ok(state) if state.time_ms.min(newest.time_limit_of(state.number)) <= time_ms => {
+                    (low, found) = (middle + 1, Some(state))
+                }
                 Ok(_) => high = middle,
                 Err(error) if error.is_damage() => {
                     numbers.remove(middle);

@@ -14,9 +14,12 @@ pub enum Error {
     /// The store did not answer, so a write may still take effect: try again.
     #[error("{0}")]
     Unavailable(Explanation),
-    /// The store has refused, or is full or unsuitable.
+    /// The store has refused, or is unsuitable.
     #[error("{0}")]
     Failed(Explanation),
+    /// The store is full.
+    #[error("{0}")]
+    Full(Explanation),
     /// The location, the requested state or the given batches are wrong.
     #[error("{0}")]
     Invalid(Explanation),
@@ -69,7 +72,9 @@ pub enum Error {
 impl Explain for Error {
     fn explain(&self) -> Explanation {
         match self {
-            Self::Unavailable(reason) | Self::Failed(reason) | Self::Invalid(reason) => reason.clone(),
+            Self::Unavailable(reason) | Self::Failed(reason) | Self::Full(reason) | Self::Invalid(reason) => {
+                reason.clone()
+            }
             Self::Superseded { location } => {
                 format!("another process has taken over the backup in `{location}`")
                     .with_hint("run only one backup for each location")

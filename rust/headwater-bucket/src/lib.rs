@@ -37,5 +37,5 @@ pub use index::{Aborted, LogId};
 pub use merge::READER_DELAY;
 pub use object::{OBJECT_BYTES, Object, ObjectBuilder};
 pub use reader::{Batches, LogReader};
-pub use state::{Gap, Group, Partition, Point, Replaced, Round, State, StoredLog, Topic, TopicPoint};
+pub use state::{Gap, Partition, Replaced, Round, State, StoredLog, Topic, TopicPoint};
 pub use writer::Writer;

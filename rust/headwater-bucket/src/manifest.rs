@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use crate::index::{self, Index, are_ordered};
 use crate::{Error, Result, State};
 
-pub(crate) const FORMAT_VERSION: u32 = 2;
+pub(crate) const FORMAT_VERSION: u32 = 3;
 pub(crate) const NEWEST: &str = "manifests";
 pub(crate) const HISTORY: &str = "history";
 /// How many manifests keep their index and its objects. Each can stand in for a damaged later one.

@@ -17,6 +17,7 @@ use crate::backup::REQUESTS_MAX;
 use crate::index::{
     self, Extent, Extents, Folder, Index, IndexBuilder, ObjectId, Period, Place, Segment, Sizes,
 };
+use crate::manifest::NEWEST_COUNT;
 use crate::{Answer, Damage, LogId, OBJECT_BYTES, ObjectBuilder, Result, State, Writer};
 
 /// How many commits or segments are merged at once.
@@ -104,6 +105,23 @@ impl Writer {
         })
     }
 
+    /// Like [`Writer::merge`], for a store that is full. It moves no batches, and deletes the expired ones without
+    /// waiting for running readers.
+    pub fn free_space<'a>(&'a mut self, retention: Duration, damage: &'a mut Vec<Damage>) -> Answer<'a, ()> {
+        Box::pin(async move {
+            self.lacks_space = true;
+            let merged = self.merge(Some(retention), damage).await;
+            self.lacks_space = false;
+            merged?;
+            // The newest manifests keep their objects.
+            while self.state.index.unused.values().any(|since| *since + NEWEST_COUNT > self.state.number + 1)
+            {
+                self.publish(self.state.clone(), Index::clone(&self.state.index), &[]).await?;
+            }
+            Ok(())
+        })
+    }
+
     pub(crate) fn nodes_of(&self, segment: &Segment) -> &[(LogId, Extent)] {
         self.nodes.get(&segment.index.object).map_or(&[], Vec::as_slice)
     }
@@ -117,8 +135,9 @@ impl Writer {
         let between = |first: i64, last: i64| Duration::from_millis(last.saturating_sub(first).max(0) as u64);
         let is_readable = |segment: &Segment| !self.unreadable.contains(&segment.index.object);
         // Removing comes first, because a full store can take no merged objects.
+        let delay = if self.lacks_space { Duration::ZERO } else { READER_DELAY.min(retention) };
         let expired = segments.iter().position(|segment| {
-            segment.expired_ms.is_some_and(|time_ms| between(time_ms, now_ms) >= READER_DELAY.min(retention))
+            segment.expired_ms.is_some_and(|time_ms| between(time_ms, now_ms) >= delay)
                 && (is_readable(segment) || !self.is_needed(segment))
         });
         if let Some(at) = expired {
@@ -181,7 +200,9 @@ impl Merge<'_> {
 
     /// Uploads the new segment and the directories, and returns the nodes of the segment.
     async fn write(&mut self, step: &Step) -> Result<Vec<(LogId, Extent)>> {
-        self.move_batches().await?;
+        if !self.writer.lacks_space {
+            self.move_batches().await?;
+        }
         let used = self.usage();
         self.unused.extend(self.sizes.extract_if(.., |id, _| !used.contains_key(id)).map(|(id, _)| id));
         let (mut builder, mut nodes, mut segment) = (self.index_builder(), Vec::new(), None);

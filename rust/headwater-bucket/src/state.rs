@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_mirror::{Origin, Stopped};
-use headwater_record::{TopicPartition, Uuid};
-pub use point::{Group, Point, TopicPoint};
+use headwater_mirror::{Origin, PointSummary, Stopped};
+use headwater_record::{BatchId, TopicPartition, Uuid};
+pub use point::TopicPoint;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -22,12 +22,15 @@ pub struct State {
     pub number: u64,
     /// The random id by which a writer recognizes its manifest after a lost answer.
     pub(crate) writer: u64,
-    /// When the cluster was in this state, in ms since 1970. It never decreases.
+    /// When the cluster was in this state, in ms since 1970. It only decreases with a new entry in `corrections`.
     pub time_ms: i64,
+    /// After a clock was ahead: the number of a manifest, and the latest time that it and all earlier ones can have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub corrections: Vec<(u64, i64)>,
     /// How far the round has come.
     pub round: Round,
     /// The last recovery point that all topics have reached.
-    pub point: Option<Point>,
+    pub point: Option<PointSummary>,
     /// The topics by id, including deleted ones.
     #[serde(with = "ids_as_text")]
     pub topics: BTreeMap<Uuid, Topic>,
@@ -88,6 +91,9 @@ pub struct Topic {
     pub deleted_ms: Option<i64>,
     /// Whether the last round has left it out, so that it is older than the manifest.
     pub unselected: bool,
+    /// Whether the last round has found a partition without a leader, so that it is older than the manifest.
+    #[serde(default)]
+    pub offline: bool,
     /// Its origins in the cluster, nearest first. Their ends can be above those of the backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub origins: Vec<Origin>,
@@ -112,6 +118,9 @@ pub struct Partition {
     pub end: i64,
     /// Each leader epoch of the source with its first offset, in order.
     pub epochs: Vec<(i32, i64)>,
+    /// The batch at the end, which the source must still have when the backup continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_batch: Option<BatchId>,
     /// The first offset of each open transaction, by producer id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub open: BTreeMap<i64, i64>,
@@ -184,6 +193,38 @@ impl State {
         self.start_of(log).is_some_and(|start| offsets.end > start)
     }
 
+    /// Returns the latest time that an earlier manifest can have.
+    pub(crate) fn time_limit_of(&self, number: u64) -> i64 {
+        let later = self.corrections.iter().filter(|(until, _)| number <= *until);
+        later.map(|(_, time_ms)| *time_ms).fold(i64::MAX, i64::min)
+    }
+
+    /// Replaces the times after `now_ms` with it.
+    pub(crate) fn limit_times(&mut self, now_ms: i64) {
+        let limit = |time_ms: &mut i64| *time_ms = now_ms.min(*time_ms);
+        limit(&mut self.time_ms);
+        self.point.iter_mut().for_each(|point| limit(&mut point.time_ms));
+        for topic in self.topics.values_mut() {
+            topic.deleted_ms.iter_mut().for_each(limit);
+            topic.replaced.iter_mut().for_each(|old| limit(&mut old.time_ms));
+            topic
+                .point
+                .iter_mut()
+                .chain(&mut topic.partial_point)
+                .for_each(|one| limit(&mut one.point.time_ms));
+            topic
+                .partitions
+                .iter_mut()
+                .flat_map(|one| [&mut one.caught_up_ms, &mut one.copied_ms])
+                .for_each(limit);
+        }
+        let Index { segments, recent, .. } = Arc::make_mut(&mut self.index);
+        segments.iter_mut().flat_map(|segment| &mut segment.expired_ms).for_each(limit);
+        for period in segments.iter_mut().map(|segment| &mut segment.period).chain([&mut recent.period]) {
+            [&mut period.first_ms, &mut period.last_ms].into_iter().for_each(limit);
+        }
+    }
+
     /// Returns whether the manifest ends a round that reached all parts of the cluster.
     pub fn ends_round(&self) -> bool {
         matches!(self.round, Round::Degraded | Round::Complete)
@@ -195,6 +236,8 @@ impl State {
             Some("the backup has stopped copying them")
         } else if self.topics.get(&log.id.topic).is_some_and(|topic| topic.unselected) {
             Some("the last round of the backup has left the topic out")
+        } else if self.topics.get(&log.id.topic).is_some_and(|topic| topic.offline) {
+            Some("the topic was offline in the last round of the backup")
         } else if self.skipped.is_some() {
             Some("the next manifest of the backup is damaged")
         } else {
@@ -206,7 +249,7 @@ impl State {
 impl Topic {
     /// Returns whether the backup still follows it.
     pub fn is_active(&self) -> bool {
-        self.deleted_ms.is_none() && !self.unselected
+        self.deleted_ms.is_none() && !self.unselected && !self.offline
     }
 
     /// Sets its records aside, and begins another copy with empty partitions.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join;
+use headwater_env::CLOCK_TOLERANCE_MS;
 use headwater_error::Explain;
 
 use crate::audit::Nodes;
@@ -18,6 +19,7 @@ use crate::{Answer, Audit, Backup, Error, Object, ObjectBuilder, Result, State};
 
 /// How many numbers a starting writer tries while another one keeps committing.
 const START_ATTEMPTS_MAX: usize = 1000;
+const CORRECTIONS_MAX: usize = 16;
 
 /// The one process that changes a backup.
 pub struct Writer {
@@ -29,6 +31,8 @@ pub struct Writer {
     pub(crate) unreadable: BTreeSet<ObjectId>,
     /// All objects that became unused at or before this manifest have been deleted.
     deleted_until: u64,
+    /// Whether merges must free space at once, and take none.
+    pub(crate) lacks_space: bool,
 }
 
 /// The outcome of creating a manifest.
@@ -64,6 +68,7 @@ impl Writer {
                         nodes,
                         unreadable,
                         deleted_until: 0,
+                        lacks_space: false,
                     });
                 }
             }
@@ -112,6 +117,8 @@ impl Writer {
             let mut index = Index::clone(&self.state.index);
             index.recent.commits = index.recent.commits.saturating_add(u64::from(!objects.is_empty()));
             for Object { id, size, created_ms, pieces } in objects {
+                // With a clock that is behind, the object would expire early.
+                let created_ms = created_ms.max(next.time_ms).max(self.state.time_ms);
                 let period = Period {
                     first_ms: created_ms,
                     last_ms: created_ms,
@@ -139,6 +146,22 @@ impl Writer {
         })
     }
 
+    /// Takes back the times after `now_ms`, which a clock that was ahead has left. The next commit stores the change.
+    /// Returns whether there were any.
+    pub fn correct_times(&mut self, now_ms: i64) -> bool {
+        let (state, limit_ms) = (&mut self.state, now_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS));
+        let periods = state.index.segments.iter().map(|one| one.period).chain([state.index.recent.period]);
+        let has_future = periods.map(|period| period.last_ms).fold(state.time_ms, i64::max) > limit_ms;
+        if state.time_ms > limit_ms {
+            state.corrections.push((state.number, now_ms));
+            state.corrections.drain(..state.corrections.len().saturating_sub(CORRECTIONS_MAX));
+        }
+        if has_future {
+            state.limit_times(now_ms);
+        }
+        has_future
+    }
+
     /// Deletes the objects that earlier writers have left behind, and returns the audit that has found them.
     pub fn delete_strays(&self) -> Answer<'_, Audit> {
         Box::pin(async move {
@@ -158,7 +181,7 @@ impl Writer {
     /// Deletes the manifests and catalogs that only times before `time_ms` need, oldest first.
     pub fn delete_history_before(&self, time_ms: i64) -> Answer<'_, ()> {
         Box::pin(async move {
-            let oldest = match self.backup.last_until(time_ms).await {
+            let oldest = match self.backup.last_until(time_ms, &self.state).await {
                 // The backup is younger.
                 Err(Error::Invalid(_)) => return Ok(()),
                 oldest => oldest?,

@@ -101,6 +101,8 @@ pub enum Cause {
     Unreadable(String),
     /// They were copied, but the source no longer has them or has other records there.
     Truncated,
+    /// The source has other records there, and possibly before them too.
+    Replaced,
     /// Another topic now has the name.
     Recreated,
     /// The topic no longer exists.
@@ -120,7 +122,7 @@ impl Stop {
             Cause::Removed => StopKind::Removed,
             Cause::Tombstones => StopKind::Tombstones,
             Cause::Unreadable(_) => StopKind::Unreadable,
-            Cause::Truncated => StopKind::Truncated,
+            Cause::Truncated | Cause::Replaced => StopKind::Truncated,
             Cause::Recreated => StopKind::Recreated,
             Cause::Deleted => StopKind::Deleted,
         };
@@ -133,6 +135,12 @@ impl Explain for Stop {}
 /// Explains a stored stop, and names the two options with which the copy can continue.
 pub(crate) fn stop_reason(stop: &Stopped) -> Explanation {
     stop.reason().mentions("recopy", None).mentions("on-data-loss", Some("warn"))
+}
+
+/// Explains why recovery points leave out a topic.
+pub(crate) fn offline_reason(topic: &str) -> Explanation {
+    format!("`{topic}` has a partition without a leader in the source, so recovery points continue without this topic")
+        .with_hint("start the node that has its replica, or delete the topic")
 }
 
 /// Says what has happened. The remedy depends on the job.
@@ -150,6 +158,12 @@ impl fmt::Display for Stop {
             Cause::Unreadable(reason) => write!(to, "cannot read {offsets}: {reason}"),
             Cause::Truncated => {
                 write!(to, "the source was truncated, and differs from the copy at {offsets}")
+            }
+            Cause::Replaced => {
+                write!(
+                    to,
+                    "the source was rolled back, and differs from the copy at {offsets}, and possibly before"
+                )
             }
             Cause::Recreated => write!(to, "the source topic was recreated when the copy was at {offsets}"),
             Cause::Deleted => write!(to, "the source topic was deleted when the copy was at {offsets}"),

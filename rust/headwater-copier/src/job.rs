@@ -35,6 +35,18 @@ pub struct Progress {
     pub blocked_by: Option<Explanation>,
     /// The reason for each partition that has stopped.
     pub stopped: Vec<Explanation>,
+    /// What a backup holds, once it has opened its store.
+    #[serde(skip)]
+    pub backup: Option<BackupStatus>,
+}
+
+/// A backup at its last manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// When the last recovery point was taken, in ms since 1970.
+    pub recovery_point_ms: Option<i64>,
+    /// The size of all topics.
+    pub size_bytes: u64,
 }
 
 /// A handle to one run of a copy, a backup or a restore. Cheap to clone.

@@ -32,7 +32,7 @@ pub use backup::{
 };
 pub use copy::copy;
 pub use error::{Cause, Error, Result, Stop};
-pub use job::{Job, Progress};
+pub use job::{BackupStatus, Job, Progress};
 pub use options::{Beyond, Bound, Options};
 pub use promotion::{PromotionPlan, promote, unlock};
 pub use restore::{RestoreReport, RestoredPoint, restore};

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_client::{ClientError, ErrorCode};
-use headwater_env::TaskHandle;
+use headwater_env::{CLOCK_TOLERANCE_MS, TaskHandle};
 use headwater_error::Explain;
-use headwater_record::{BatchError, LOG_OVERHEAD, TopicPartition, batches};
+use headwater_record::{BatchError, BatchId, LOG_OVERHEAD, TopicPartition, batches};
 use tokio::time::Instant;
 
 use crate::error::{Cause, Error, Result, Stop};
@@ -257,7 +257,9 @@ impl Reader {
             .into_iter()
             .find(|(end, _)| read.next.offset >= *end);
         if let Some((_, time_ms)) = reached {
-            (read.next.caught_up_ms, slot.milestone) = (time_ms.max(from.caught_up_ms), None);
+            // A time that is far ahead is from a wrong clock.
+            let earlier = from.caught_up_ms.min(during_ms.end.saturating_add_unsigned(CLOCK_TOLERANCE_MS));
+            (read.next.caught_up_ms, slot.milestone) = (time_ms.max(earlier), None);
         }
         (slot.position, slot.served, slot.suspected_since) = (read.next, self.turn, None);
         self.job.unblocked(&activity(name));
@@ -343,6 +345,7 @@ fn verified(name: &TopicPartition, from: Position, fetched: &Fetched) -> Result<
         if header.leader_epoch() != next.epoch {
             epochs.push((header.partition_leader_epoch, header.base_offset));
         }
+        next.last_batch = BatchId::of(&header);
         records += if header.is_control() { 0 } else { header.record_count.max(0) as u64 };
         (next.offset, next.epoch, kept.end) =
             (header.next_offset(), header.leader_epoch(), kept.end + header.size());

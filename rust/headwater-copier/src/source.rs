@@ -1,6 +1,6 @@
 //! What a copy needs from its source, which is a cluster or a backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use headwater_client::mirror::PointTopics;
 use headwater_client::{Admin, OffsetAndMetadata, Origin};
-use headwater_record::{TopicPartition, Uuid};
+use headwater_record::{BatchId, TopicPartition, Uuid};
 use headwater_registry::Registry;
 
 use crate::error::Result;
@@ -64,6 +64,11 @@ pub(crate) trait Source: Send + Sync {
         groups: &'a Selection,
     ) -> Answer<'a, Option<PointTopics>>;
 
+    /// Returns the topics that recovery points leave out, because they have a partition without a leader.
+    fn offline_topics(&self) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
+
     fn registry(&self) -> Registry;
 
     /// Returns the client of a source that is a running cluster.
@@ -112,6 +117,8 @@ pub(crate) struct Position {
     pub(crate) end: i64,
     /// The source's leader epoch of the batch that ends at `offset`.
     pub(crate) epoch: Option<i32>,
+    /// The last batch that was copied. A source with another one there has been rolled back.
+    pub(crate) last_batch: Option<BatchId>,
     /// Whether nothing is copied yet, so that nothing can be lost.
     pub(crate) is_new: bool,
     /// When the copy last had all records of the source. If it has never caught up, when it began.
@@ -129,6 +136,7 @@ impl Position {
             offset,
             end: i64::MAX,
             epoch: None,
+            last_batch: None,
             is_new: true,
             caught_up_ms: 0,
             forgotten: 0,

@@ -25,6 +25,7 @@ mod error;
 mod lag;
 mod login;
 mod metrics;
+mod metrics_server;
 mod origin;
 mod proxy_v2;
 mod records;
@@ -53,6 +54,7 @@ use crate::callers::Callers;
 use crate::connection::Certificate;
 pub use crate::error::Error;
 use crate::login::Tokens;
+pub use crate::metrics_server::MetricsServer;
 
 /// How long running requests may continue after a stop.
 const STOP_WAIT: Duration = Duration::from_secs(2);

@@ -2,11 +2,14 @@
 //!
 //! A new object is written and synced in another folder, and then renamed. A rename replaces an existing file, so a
 //! lock covers the check for one and the rename.
+//!
+//! Deleting old records takes new manifests, so a file reserves space for them. Data objects never get that space.
 
 use std::io::{self, ErrorKind};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use headwater_env::sync::Mutex;
@@ -16,10 +19,15 @@ use headwater_record::Recycler;
 
 use super::{Answer, Bucket, Entry, READ_BYTES_MAX, within};
 use crate::Error;
+use crate::index::Folder;
 
 const INCOMPLETE_FOLDER: &str = ".incomplete";
 const INCOMPLETE_PREFIX: &str = "headwater-object-";
 const LOCK_FILE: &str = ".lock";
+const RESERVE_FILE: &str = ".reserve";
+/// The reserve has this many times the size of the largest manifest or index object so far, within these limits.
+const RESERVE_FACTOR: usize = 8;
+const RESERVE_BYTES: RangeInclusive<usize> = 256 << 10..=64 << 20;
 /// Unused buffers that are kept for later reads, because the page faults of a new buffer cost more than the read.
 const RECYCLED_BYTES_MAX: usize = 8 << 20;
 
@@ -34,12 +42,20 @@ struct Files {
     buffers: Recycler,
     /// Whether the incomplete files of earlier writers are gone. Threads also wait here for the lock file.
     is_prepared: Mutex<bool>,
+    /// The size of the largest object that is not a data object.
+    largest_bytes: AtomicUsize,
 }
 
 impl Directory {
     pub(super) fn new(env: &Env, path: &str) -> Directory {
         let buffers = Recycler::new(RECYCLED_BYTES_MAX);
-        let files = Files { env: env.clone(), root: path.into(), buffers, is_prepared: Mutex::new(false) };
+        let files = Files {
+            env: env.clone(),
+            root: path.into(),
+            buffers,
+            is_prepared: Mutex::new(false),
+            largest_bytes: AtomicUsize::new(0),
+        };
         Directory { location: path.to_owned(), files: Arc::new(files) }
     }
 
@@ -54,7 +70,7 @@ impl Directory {
             if error.kind() == ErrorKind::WouldBlock || is_out_of_descriptors(&error) {
                 Error::Unavailable(text.into())
             } else if is_full(&error) {
-                Error::Failed(text.with_hint("free some space there, and try again"))
+                Error::Full(text.with_hint("free some space there, or run again with a shorter retention"))
             } else {
                 Error::Failed(text.into())
             }
@@ -69,7 +85,7 @@ impl Bucket for Directory {
 
     fn create<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> Answer<'a, ()> {
         let parts = parts.to_vec();
-        let is_new = self.run(key, move |files, key| files.create(key, &parts));
+        let is_new = self.run(key, move |files, key| files.create_with_reserve(key, &parts));
         Box::pin(
             async move { if is_new.await? { Ok(()) } else { Err(Error::Exists { key: key.to_owned() }) } },
         )
@@ -93,6 +109,33 @@ impl Bucket for Directory {
 }
 
 impl Files {
+    fn create_with_reserve(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
+        if key.split('/').next() == Some(Folder::Data.name()) {
+            return self.fill_reserve().and_then(|()| self.create(key, parts));
+        }
+        self.largest_bytes.fetch_max(parts.iter().map(Bytes::len).sum(), Relaxed);
+        match self.create(key, parts) {
+            Err(error) if is_full(&error) => {
+                if_found(self.env.disk().remove_file(&self.root.join(RESERVE_FILE)))?.ok_or(error)?;
+                self.create(key, parts)
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn fill_reserve(&self) -> io::Result<()> {
+        self.incomplete_folder()?;
+        let _turn = self.is_prepared.lock();
+        let wanted = self.largest_bytes.load(Relaxed).saturating_mul(RESERVE_FACTOR);
+        let wanted = wanted.clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end());
+        let file = self.env.disk().open(&self.root.join(RESERVE_FILE), OpenMode::Create)?;
+        let size = file.len()?;
+        let mut missing = vec![0; wanted.saturating_sub(size as usize)];
+        // A file system that compresses would not store zeros.
+        self.env.fill_random(&mut missing);
+        if missing.is_empty() { Ok(()) } else { file.write_all_at(&missing, size) }
+    }
+
     /// Returns whether the key was free.
     fn create(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
         let (disk, path) = (self.env.disk(), self.root.join(key));

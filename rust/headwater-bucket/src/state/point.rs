@@ -4,40 +4,26 @@
 
 use std::collections::BTreeMap;
 
+use headwater_mirror::{PointSummary, RecoveryPoint};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
 use super::{State, Topic};
 
-/// Identifies a recovery point.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Point {
-    /// When it was taken, in ms since 1970.
-    pub time_ms: i64,
-    /// Whether it splits no transaction. Otherwise groups skip nothing, but may repeat work.
-    pub exact: bool,
-}
-
 /// One topic's part of a recovery point.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TopicPoint {
-    /// The point.
-    pub point: Point,
     /// The copy of the topic that the offsets belong to.
     pub copy: u64,
-    /// The end of each partition, by number.
-    pub ends: Vec<i64>,
-    /// The groups with offsets in the topic.
-    pub groups: BTreeMap<String, Group>,
+    /// The part, as a mirror stores it too.
+    pub point: RecoveryPoint,
 }
 
-/// The offsets of a group in one topic.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Group {
-    /// Whether they are the start offsets of a share group.
-    pub share: bool,
-    /// The offset and its metadata, by partition.
-    pub offsets: BTreeMap<i32, (i64, String)>,
+impl TopicPoint {
+    /// Returns the end of a partition, unless that was added later.
+    pub fn end(&self, partition: i32) -> Option<i64> {
+        self.point.partitions.get(usize::try_from(partition).ok()?).map(|one| one.end)
+    }
 }
 
 impl Topic {
@@ -47,18 +33,18 @@ impl Topic {
     }
 
     fn has_reached(&self, part: &TopicPoint) -> bool {
-        part.ends.len() == self.partitions.len()
+        part.point.partitions.len() == self.partitions.len()
             && self
                 .partitions
                 .iter()
-                .zip(&part.ends)
-                .all(|(one, end)| one.stopped.is_none() && one.end >= *end)
+                .zip(&part.point.partitions)
+                .all(|(one, at)| one.stopped.is_none() && one.end >= at.end)
     }
 }
 
 impl State {
     /// Stores a point in the topics that have all its records. Returns whether all of them have.
-    pub fn add_point(&mut self, point: Point, mut parts: BTreeMap<Uuid, TopicPoint>) -> bool {
+    pub fn add_point(&mut self, point: PointSummary, mut parts: BTreeMap<Uuid, TopicPoint>) -> bool {
         let count = parts.len();
         parts.retain(|id, part| self.topics.get(id).is_some_and(|topic| topic.has_reached(part)));
         let is_whole = parts.len() == count;
@@ -76,11 +62,12 @@ impl State {
     }
 
     /// Returns the parts of the last point that these topics share. A topic that is newer than that point has none, and
-    /// one that is no longer backed up has its own last one.
+    /// one that is offline or no longer backed up has its own last one.
     pub fn shared_point(&self, ids: &[Uuid]) -> BTreeMap<Uuid, &TopicPoint> {
         let topics = || ids.iter().filter_map(|id| Some((*id, self.topics.get(id)?)));
         let active = topics().filter(|(_, topic)| topic.is_active());
-        let last = Vec::from_iter(active.map(|(_, topic)| topic.last_point().map(|part| part.point)));
+        let last =
+            Vec::from_iter(active.map(|(_, topic)| topic.last_point().map(|part| part.point.summary())));
         let is_shared = last.windows(2).all(|pair| pair[0] == pair[1]);
         let parts = topics().filter_map(|(id, topic)| {
             Some((

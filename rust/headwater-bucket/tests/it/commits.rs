@@ -165,11 +165,11 @@ fn a_writer_that_cannot_start_changes_nothing() {
 fn other_formats_are_refused() {
     sim::run(0, |env| async move {
         let (bucket, writer) = start(&env).await;
-        let (body, intact) = (3_u32.to_be_bytes(), bucket.objects()["backup.json"].clone());
+        let (body, intact) = (4_u32.to_be_bytes(), bucket.objects()["backup.json"].clone());
         let newer = [headwater_record::crc32c(&body).to_be_bytes(), body].concat();
         for (key, content, expected) in [
             ("backup.json", r#"{"version":1}"#.into(), "has format 1"),
-            ("backup.json", r#"{"version":3}"#.into(), "upgrade Headwater"),
+            ("backup.json", r#"{"version":4}"#.into(), "upgrade Headwater"),
             (&manifest_key(1), newer.into(), "upgrade Headwater"),
         ] {
             bucket.replace("backup.json", Some(intact.clone()));

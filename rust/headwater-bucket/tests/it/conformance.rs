@@ -104,7 +104,7 @@ fn a_full_disk_is_reported_and_its_space_is_freed() {
         env.disk().set_capacity(1000);
         let error = bucket.create("x", &[vec![0; 2000].into()]).await.unwrap_err();
         assert!(
-            matches!(&error, Error::Failed(text) if text.to_string().contains("free some space")),
+            matches!(&error, Error::Full(text) if text.to_string().contains("free some space")),
             "{error}"
         );
         bucket.create("x", &[vec![0; 900].into()]).await.unwrap();

@@ -48,7 +48,7 @@ pub(crate) fn read(inputs: &[&[u8]]) -> usize {
             }
             let [state, index] = [state, &rest].map(|part| zstd::bulk::compress(part, 1).unwrap());
             let body =
-                [&2_u32.to_be_bytes(), &(state.len() as u32).to_be_bytes(), &state[..], &index].concat();
+                [&3_u32.to_be_bytes(), &(state.len() as u32).to_be_bytes(), &state[..], &index].concat();
             bucket.replace(&manifest, Some([&crc32c(&body).to_be_bytes(), &body[..]].concat().into()));
             reads += read_backup(&backup(&env, &bucket).ignoring_checksums()).await;
         }

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_bucket::{
-    Answer, At, Backup, Bucket, Entry, Error, Group, LogId, ObjectBuilder, Partition, Point, Result, Topic,
-    TopicPoint, Writer,
+    Answer, At, Backup, Bucket, Entry, Error, LogId, ObjectBuilder, Partition, Result, Topic, TopicPoint,
+    Writer,
 };
 use headwater_env::sync::Mutex;
 use headwater_env::{Env, sim};
+use headwater_mirror::{PointGroup, PointPartition, PointSummary, RecoveryPoint};
 use headwater_record::{BatchBuilder, Compression, TopicPartition, Uuid, batches};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -133,7 +134,7 @@ struct Month {
 
 async fn round(env: &Env, writer: &mut Writer, number: i64) {
     let (mut next, mut builder, time_ms) = (writer.state().clone(), ObjectBuilder::default(), env.wall_ms());
-    let (point, mut parts) = (Point { time_ms, exact: true }, BTreeMap::new());
+    let (point, mut parts) = (PointSummary { time_ms, exact: true }, BTreeMap::new());
     for (id, topic) in &mut next.topics {
         for (stored, partition) in topic.partitions.iter_mut().zip(0..) {
             // Random times and counts keep the index from compressing better than a real one.
@@ -145,10 +146,15 @@ async fn round(env: &Env, writer: &mut Writer, number: i64) {
             let log = LogId { topic: *id, copy: 0, partition };
             builder.add(log, &TopicPartition::new("t", partition), stored, batch.finish().unwrap()).unwrap();
         }
-        let ends = Vec::from_iter(topic.partitions.iter().map(|partition| partition.end));
-        let offsets = (0..).zip(ends.iter().map(|end| (*end, String::new()))).collect();
-        let groups = [("g".into(), Group { share: false, offsets })].into();
-        parts.insert(*id, TopicPoint { point, copy: 0, ends, groups });
+        let partitions = Vec::from_iter(
+            topic.partitions.iter().map(|one| PointPartition { end: one.end, stable: one.end }),
+        );
+        let offsets = (0..).zip(&partitions).map(|(index, one)| (index, one.end, String::new())).collect();
+        let groups = vec![PointGroup { name: Some("g".into()), offsets, ..PointGroup::default() }];
+        parts.insert(
+            *id,
+            TopicPoint { copy: 0, point: RecoveryPoint { time_ms, is_exact: true, partitions, groups } },
+        );
     }
     assert!(next.add_point(point, parts));
     (next.time_ms, next.cluster.users) = (time_ms, vec![(number / 10).to_string()]);

@@ -4,7 +4,7 @@ use headwater_bucket::State;
 use headwater_error::Explanation;
 use serde_json::{Value, json};
 
-use crate::error::stop_reason;
+use crate::error::{offline_reason, stop_reason};
 use crate::schemas::Schemas;
 use crate::selection::Selection;
 
@@ -15,7 +15,12 @@ pub(crate) const REPLACED_SUFFIX: &str = ".replaced";
 pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<Explanation> {
     let topics =
         state.topics.iter().filter(|(_, topic)| topic.deleted_ms.is_none() && selection.matches(&topic.name));
-    topics.flat_map(|(_, topic)| &topic.partitions).flat_map(|one| &one.stopped).map(stop_reason).collect()
+    let mut reasons = Vec::new();
+    for (_, topic) in topics {
+        reasons.extend(topic.partitions.iter().flat_map(|one| &one.stopped).map(stop_reason));
+        reasons.extend(topic.offline.then(|| offline_reason(&topic.name)));
+    }
+    reasons
 }
 
 pub(crate) fn schemas(state: &State) -> Schemas {

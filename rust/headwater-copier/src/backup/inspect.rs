@@ -5,11 +5,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use headwater_bucket::{At, Audit, Backup, Bucket, Error, LogId, Point, Round, State, StoredLog};
+use headwater_bucket::{At, Audit, Backup, Bucket, Error, LogId, Round, State, StoredLog};
+use headwater_client::Admin;
+use headwater_client::mirror::PointSummary;
 use headwater_error::{Explain, Explanation};
 use headwater_record::{Uuid, batches};
 use serde::Serialize;
 
+use super::compare::compare;
 use super::entries;
 use super::{store, unless_stopped};
 use crate::error::{Result, offsets_text};
@@ -33,7 +36,7 @@ pub struct BackupDescription {
     /// Whether the manifest ends a round that has stored everything, so that no partition has stopped.
     pub complete: bool,
     /// The last recovery point that all topics have reached.
-    pub recovery_point: Option<Point>,
+    pub recovery_point: Option<PointSummary>,
     /// The number of data objects.
     pub objects: u64,
     /// The size of all topics.
@@ -108,7 +111,8 @@ impl BackupDescription {
         let mut topics = Vec::from_iter(state.topics.keys().map(|id| describe_topic(state, *id)));
         topics.sort_by_cached_key(|topic| (topic.topic.clone(), topic.deleted_ms));
         let points = state.topics.values().filter_map(|topic| topic.last_point());
-        let groups = BTreeSet::from_iter(points.flat_map(|part| part.groups.keys()));
+        let groups =
+            BTreeSet::from_iter(points.flat_map(|part| &part.point.groups).flat_map(|group| &group.name));
         Self {
             location: location.into(),
             cluster_id: cluster_id.into(),
@@ -165,11 +169,17 @@ pub fn describe_backup(
 }
 
 /// Checks that the objects of the newest manifest exist with their sizes. A full check also verifies their checksums,
-/// that their offsets connect, and all earlier manifests.
+/// that their offsets connect, and all earlier manifests. With a `source`, it also checks that each partition there
+/// still has the history that was backed up.
 ///
 /// # Errors
-/// Only if there is no backup, or the store fails. Damage is part of the result.
-pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFuture<'_, Result<BackupCheck>> {
+/// Only if there is no backup, or the store or the source fails. Damage is part of the result.
+pub fn check_backup(
+    bucket: Arc<dyn Bucket>,
+    is_full: bool,
+    source: Option<Admin>,
+    job: &Job,
+) -> BoxFuture<'_, Result<BackupCheck>> {
     let backup = store::open(bucket, job);
     Box::pin(unless_stopped(job, async move {
         let (cluster_id, mut check) = (backup.cluster_id().await?, BackupCheck::default());
@@ -184,6 +194,9 @@ pub fn check_backup(bucket: Arc<dyn Bucket>, is_full: bool, job: &Job) -> BoxFut
         check.problems.extend(entries::stopped(&state, &Selection::of(&["*"])));
         check.manifests(&backup, &state, &audit, is_full).await?;
         check.objects(&state, audit, job);
+        if let Some(source) = &source {
+            check.problems.extend(compare(source, &cluster_id, &state, job).await?);
+        }
         let logs = Vec::from_iter(state.topics.keys().flat_map(|id| state.logs(*id)));
         for log in &logs {
             for gap in &log.state.gaps {

@@ -6,15 +6,18 @@
 //!
 //! With this order, a backup has all records up to its recovery point, and the schemas of all its records. A round
 //! skips the parts of the cluster that do not answer, so that one offline partition does not hold back the others. Its
-//! manifest is then not marked as complete, and the next round starts at once.
+//! manifest is then not marked as complete, and the next round starts at once. A topic that stays offline is left out of
+//! the recovery points.
 
 pub(crate) mod administration;
+mod compare;
 pub(crate) mod entries;
 mod inspect;
 mod point;
 mod records;
 pub(crate) mod retention;
 pub(crate) mod store;
+mod time;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_bucket::{At, Bucket, Damage, LogId, Object, Partition, Round, State, Writer};
+use headwater_bucket::{
+    At, Bucket, Damage, Error as BucketError, LogId, Object, Partition, Round, State, Writer,
+};
 use headwater_client::mirror::PointTopics;
 use headwater_client::{Admin, Origin, counted};
 use headwater_error::{Explain, Explanation};
@@ -32,11 +37,12 @@ use headwater_registry::Registry;
 pub use inspect::{
     BackupCheck, BackupDescription, StoredPartition, StoredTopic, check_backup, describe_backup,
 };
+use time::Times;
 use tokio::time::Instant;
 
 use crate::cluster::{ClusterSource, check_found};
 use crate::error::{Error, Result};
-use crate::job::Job;
+use crate::job::{BackupStatus, Job};
 use crate::schemas::Schemas;
 use crate::selection::Selection;
 use crate::source::{Source, SourceTopic};
@@ -46,7 +52,6 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How often in a row a round is repeated because compaction may have overtaken it.
 const REPEATS_MAX: usize = 3;
-const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 /// What a backup stores, and for how long.
 #[derive(Clone, Debug)]
@@ -87,8 +92,9 @@ pub async fn backup(
     if options.interval.is_zero() || options.retention == Some(Duration::ZERO) {
         return Err(Error::Invalid("the interval and the retention of a backup must be above zero".into()));
     }
-    let source = Arc::new(ClusterSource::new(admin.clone(), registry, job));
-    let mut run = unless_stopped(job, Run::start(admin, source, bucket, options, job)).await?;
+    let mut source = ClusterSource::new(admin.clone(), registry, job);
+    source.skips_offline = true;
+    let mut run = unless_stopped(job, Run::start(admin, Arc::new(source), bucket, options, job)).await?;
     let deadline = async {
         job.stopping().cancelled().await;
         tokio::time::sleep(STOP_WAIT_MAX).await;
@@ -136,8 +142,9 @@ struct Run<'a> {
 
 /// What a round copies.
 struct RoundPlan {
-    /// The time by this machine's clock. That of the manifest is later if a clock has ever been ahead.
     time_ms: i64,
+    /// See [`Times::expiry_ms`].
+    expiry_ms: i64,
     /// By their ids in the backup.
     topics: BTreeMap<Uuid, SourceTopic>,
     point: Option<PointTopics>,
@@ -191,6 +198,7 @@ impl<'a> Run<'a> {
             overtaken: None,
         };
         run.add_damage(audit.damage);
+        run.publish_status();
         Ok(run)
     }
 
@@ -219,14 +227,18 @@ impl<'a> Run<'a> {
         let (job, mut pruned) = (self.job, None);
         while !job.stopping().is_cancelled() {
             let (goal, began) = (job.open_goal(), job.env().now());
-            self.round().await?;
+            let plan = match self.round().await {
+                Err(Error::Bucket(BucketError::Full(_))) if self.free_space().await? => continue,
+                outcome => outcome?,
+            };
+            self.publish_status();
             let stopped = self.problems();
             job.update(|progress| progress.stopped.clone_from(&stopped));
-            if !self.is_complete {
+            let Some(plan) = plan.filter(|_| self.is_complete) else {
                 job.pause(RETRY_PAUSE).await;
                 continue;
-            }
-            self.delete_manifests(&mut pruned).await;
+            };
+            self.delete_manifests(&plan, &mut pruned).await;
             if !job.follows() {
                 return match &stopped[..] {
                     [] => Ok(()),
@@ -247,6 +259,14 @@ impl<'a> Run<'a> {
         Err(Error::Interrupted)
     }
 
+    fn publish_status(&self) {
+        let state = self.writer.state();
+        let partitions = state.topics.values().flat_map(|topic| &topic.partitions);
+        let size_bytes = partitions.map(|partition| partition.size).fold(0, u64::saturating_add);
+        let status = BackupStatus { recovery_point_ms: state.point.map(|point| point.time_ms), size_bytes };
+        self.job.update(|progress| progress.backup = Some(status));
+    }
+
     /// Returns why the backup lacks records, without the losses that the user accepts.
     fn problems(&mut self) -> Vec<Explanation> {
         let mut problems = entries::stopped(&self.next, &self.options.topics);
@@ -261,13 +281,14 @@ impl<'a> Run<'a> {
         problems
     }
 
-    async fn round(&mut self) -> Result<()> {
+    /// Returns the plan, unless the cluster has not answered.
+    async fn round(&mut self) -> Result<Option<RoundPlan>> {
         self.is_complete = true;
         // After a long pause, this keeps old records out of the segment of the new ones, so that they expire in time.
         self.merge().await?;
         let mut repeats = 0;
         let plan = loop {
-            let Some(mut plan) = self.plan().await? else { return Ok(()) };
+            let Some(mut plan) = self.plan().await? else { return Ok(None) };
             self.copy_records(&plan).await?;
             let Some(topic) = self.overtaken.take().filter(|_| self.is_complete) else { break plan };
             if repeats == REPEATS_MAX {
@@ -287,32 +308,31 @@ impl<'a> Run<'a> {
         if let Some(retention) = self.options.retention {
             self.expire(&plan, retention);
         }
-        self.commit(Some(&plan)).await
+        self.commit(Some(&plan)).await?;
+        Ok(Some(plan))
     }
 
     /// Reads everything but the records and the schemas.
     async fn plan(&mut self) -> Result<Option<RoundPlan>> {
         // The point comes first, so that the round covers all its topics and records.
         let point = self.source.recovery_point(&self.options.topics, &Selection::of(&["*"])).await;
-        let point = self.unless_unavailable("recovery point", point)?.flatten();
+        let mut point = self.unless_unavailable("recovery point", point)?.flatten();
         let found = self.source.topics(&self.options.topics).await;
         let Some(found) = self.unless_unavailable("topics", found)? else { return Ok(None) };
-        let topics = self.update_topics(found);
+        let times = self.check_time(&found).await;
+        let Some(Times { now_ms: time_ms, expiry_ms }) = self.unless_unavailable("time", times)? else {
+            return Ok(None);
+        };
+        point.iter_mut().flatten().for_each(|(_, (_, part))| part.time_ms = part.time_ms.min(time_ms));
+        let topics = self.update_topics(found, time_ms);
         let ranges = self.ranges(&topics).await?;
-        let time_ms = self.job.env().wall_ms();
         // After the ranges, so that the origins cover all records of the round.
         self.update_origins(&topics).await?;
         let saved = administration::save(self.admin, &mut self.next.cluster, self.job).await;
         self.unless_unavailable("administration", saved)?;
-        if self.next.time_ms.saturating_sub(time_ms) > CLOCK_SKEW_MS_MAX {
-            self.job.warn(
-                "the backup has a time in the future, so a clock is or was wrong"
-                    .with_hint("select its states by manifest, not by time"),
-            );
-        }
         // With the time of its point, the last manifest before any time has the last point before it.
         self.next.time_ms = self.next.time_ms.max(point.as_ref().and_then(point::time_of).unwrap_or(time_ms));
-        Ok(Some(RoundPlan { time_ms, topics, point, ranges }))
+        Ok(Some(RoundPlan { time_ms, expiry_ms, topics, point, ranges }))
     }
 
     /// Asks each leader separately, because one that does not answer fails the whole call.
@@ -321,8 +341,13 @@ impl<'a> Run<'a> {
         topics: &BTreeMap<Uuid, SourceTopic>,
     ) -> Result<BTreeMap<TopicPartition, Range<i64>>> {
         let mut queues = BTreeMap::<i32, Vec<_>>::new();
-        for partition in topics.values().flat_map(SourceTopic::partition_names) {
-            queues.entry(self.source.queue(&partition)).or_default().push(partition);
+        for (id, topic) in topics {
+            for partition in topic.partition_names() {
+                let queue = self.source.queue(&partition);
+                if queue >= 0 || !self.next.topics[id].offline {
+                    queues.entry(queue).or_default().push(partition);
+                }
+            }
         }
         let calls = Vec::from_iter(queues.values().map(|partitions| self.source.ranges(partitions)));
         let (mut ranges, mut outcome) = (BTreeMap::new(), Ok(()));
@@ -350,8 +375,8 @@ impl<'a> Run<'a> {
     }
 
     /// Stores new, changed and deleted topics. Returns the existing ones by id.
-    fn update_topics(&mut self, found: Vec<SourceTopic>) -> BTreeMap<Uuid, SourceTopic> {
-        let (env, mut topics) = (self.job.env(), BTreeMap::new());
+    fn update_topics(&mut self, found: Vec<SourceTopic>, now_ms: i64) -> BTreeMap<Uuid, SourceTopic> {
+        let (env, offline, mut topics) = (self.job.env(), self.source.offline_topics(), BTreeMap::new());
         for topic in found {
             let id = if topic.id.is_zero() {
                 let known = self.next.topic(&topic.name).filter(|(_, stored)| stored.deleted_ms.is_none());
@@ -362,15 +387,11 @@ impl<'a> Run<'a> {
             let stored = self.next.topics.entry(id).or_default();
             (stored.name, stored.settings) = (topic.name.clone(), topic.settings.clone());
             (stored.replication_factor, stored.deleted_ms) = (topic.replication_factor, None);
-            stored.unselected = false;
+            (stored.unselected, stored.offline) = (false, offline.contains(&topic.name));
             let count = stored.partitions.len().max(topic.partitions as usize);
             // All records of a partition that was added since the last round belong to the backup.
             let added = if stored.partitions.iter().any(|partition| partition.copied_ms != 0) {
-                Partition {
-                    copied_ms: env.wall_ms(),
-                    caught_up_ms: self.next.time_ms,
-                    ..Partition::default()
-                }
+                Partition { copied_ms: now_ms, caught_up_ms: self.next.time_ms, ..Partition::default() }
             } else {
                 Partition::default()
             };
@@ -383,7 +404,8 @@ impl<'a> Run<'a> {
                 continue;
             }
             if self.options.topics.matches(name) {
-                stored.deleted_ms = Some(env.wall_ms());
+                // With a clock that is behind, it would expire early.
+                stored.deleted_ms = Some(now_ms.max(self.next.time_ms));
                 self.job.warn(format!(
                     "the cluster no longer lists topic `{name}` with the id {id}: \
                          it stays in the backup until it expires"
@@ -423,7 +445,7 @@ impl<'a> Run<'a> {
         let mut damage = Vec::new();
         match self.writer.merge(self.options.retention, &mut damage).await {
             // The store may still have room for new records.
-            Err(error @ headwater_bucket::Error::Failed(_)) => {
+            Err(error @ (BucketError::Failed(_) | BucketError::Full(_))) => {
                 self.job.warn(error.context("cannot merge objects"))
             }
             outcome => outcome?,

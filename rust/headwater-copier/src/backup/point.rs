@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use headwater_bucket::{Point, TopicPoint};
-use headwater_client::mirror::{PointGroup, PointTopics};
+use headwater_bucket::TopicPoint;
+use headwater_client::mirror::{PointSummary, PointTopics, RecoveryPoint};
 
 use super::{RoundPlan, Run};
 
@@ -22,24 +22,14 @@ impl Run<'_> {
             return false;
         };
         let exact = taken.values().all(|(_, part)| part.is_exact);
-        let (point, mut parts) =
-            (Point { time_ms: time_of(taken).unwrap_or(plan.time_ms), exact }, BTreeMap::new());
-        for (id, topic) in &plan.topics {
+        let (time_ms, mut parts) = (time_of(taken).unwrap_or(plan.time_ms), BTreeMap::new());
+        for (id, topic) in plan.topics.iter().filter(|(id, _)| !self.next.topics[id].offline) {
             // A topic that is newer than the point was empty.
             let part =
                 taken.get(&topic.name).filter(|(id, _)| *id == topic.id).cloned().unwrap_or_default().1;
-            let ends = part.partitions.iter().map(|one| one.end).collect();
-            let mut stored =
-                TopicPoint { point, copy: self.next.topics[id].copy, ends, groups: BTreeMap::new() };
-            for PointGroup { name, is_share, offsets, .. } in part.groups {
-                let group = stored.groups.entry(name.unwrap_or_default()).or_default();
-                group.share = is_share;
-                group
-                    .offsets
-                    .extend(offsets.into_iter().map(|(index, offset, metadata)| (index, (offset, metadata))));
-            }
-            parts.insert(*id, stored);
+            let point = RecoveryPoint { time_ms, is_exact: exact, ..part };
+            parts.insert(*id, TopicPoint { copy: self.next.topics[id].copy, point });
         }
-        self.next.add_point(point, parts)
+        self.next.add_point(PointSummary { time_ms, exact }, parts)
     }
 }

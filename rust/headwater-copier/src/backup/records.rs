@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_bucket::{LogId, Object, ObjectBuilder, Partition};
+use headwater_bucket::{Error as BucketError, LogId, Object, ObjectBuilder, Partition};
 use headwater_client::mirror::StopKind;
 use headwater_env::TaskHandle;
 use headwater_error::Explain;
@@ -93,7 +93,7 @@ impl Run<'_> {
             .topics
             .entry(id)
             .or_default()
-            .begin_copy(self.writer.state().number, self.job.env().wall_ms());
+            .begin_copy(self.writer.state().number, self.next.time_ms.max(plan.time_ms));
         let Transfer { outdated, stopped, is_complete, .. } = self.transfer(plan, Some(id)).await?;
         let is_whole = is_complete && outdated.is_empty() && stopped.is_empty();
         if is_whole {
@@ -178,8 +178,8 @@ impl Run<'_> {
                 if !transfer.is_recopy && stop.is_some_and(|stop| stop.kind == StopKind::Truncated) {
                     transfer.stopped.insert(id);
                 } else if let Some(range) = plan.ranges.get(&partition) {
-                    let mut position =
-                        self.position(id, topic, &partition).unwrap_or(Position::new(topic, range.start));
+                    let mut position = position_after(topic, self.partition(id, &partition))
+                        .unwrap_or(Position::new(topic, range.start));
                     if position.is_new
                         && range.start > 0
                         && !transfer.is_recopy
@@ -195,24 +195,12 @@ impl Run<'_> {
                         .partitions
                         .insert(partition.clone(), (id, position.end.abs_diff(position.offset)));
                     transfer.reader.assign(partition, position);
-                } else {
+                } else if transfer.is_recopy || !self.next.topics[&id].offline {
                     transfer.is_complete = false;
                 }
             }
         }
         transfer
-    }
-
-    /// Returns where the copy of a partition continues, if it has begun.
-    fn position(&mut self, id: Uuid, topic: &SourceTopic, partition: &TopicPartition) -> Option<Position> {
-        let stored = self.partition(id, partition);
-        (stored.copied_ms != 0).then(|| Position {
-            epoch: stored.epochs.last().map(|(epoch, _)| *epoch).filter(|epoch| *epoch != UNKNOWN_EPOCH),
-            is_new: false,
-            caught_up_ms: stored.caught_up_ms,
-            forgotten: stored.tombstones_removed_below,
-            ..Position::new(topic, stored.end)
-        })
     }
 
     fn store(&mut self, plan: &RoundPlan, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
@@ -230,7 +218,7 @@ impl Run<'_> {
         let log = LogId { topic: id, copy: self.next.topics[&id].copy, partition: partition.partition };
         let (stored, size) = (self.partition(id, partition), batches.len());
         if from.is_new {
-            *stored = Partition { copied_ms: job.env().wall_ms(), ..Partition::starting_at(from.offset) };
+            *stored = Partition { copied_ms: plan.time_ms, ..Partition::starting_at(from.offset) };
         }
         if next.offset > stored.end {
             let mut added = transfer.builder.add(log, partition, stored, batches);
@@ -249,6 +237,7 @@ impl Run<'_> {
         }
         (stored.caught_up_ms, stored.tombstones_removed_below, stored.stopped) =
             (next.caught_up_ms, next.forgotten, None);
+        stored.last_batch = next.last_batch;
         transfer.read_bytes += size;
         job.update(|progress| {
             progress.records += records;
@@ -306,8 +295,10 @@ impl Run<'_> {
     async fn finish_upload(&mut self, uploads: &mut VecDeque<Upload>) -> Result<()> {
         let Some(mut upload) = uploads.pop_front() else { return Ok(()) };
         let object = (&mut upload.task).await.map_err(|error| Error::Conflict(error.to_string().into()))?;
-        let object =
-            object.map_err(|error| headwater_bucket::Error::Failed(error.context(&self.unsaved())))?;
+        let object = object.map_err(|error| match error {
+            BucketError::Full(_) => BucketError::Full(error.context(&self.unsaved())),
+            _ => BucketError::Failed(error.context(&self.unsaved())),
+        })?;
         self.uploaded.push(object);
         Ok(())
     }
@@ -330,6 +321,18 @@ impl Run<'_> {
     fn partition(&mut self, id: Uuid, partition: &TopicPartition) -> &mut Partition {
         &mut self.next.topics.entry(id).or_default().partitions[partition.partition as usize]
     }
+}
+
+/// Returns where the copy of a partition continues, if it has begun.
+pub(super) fn position_after(topic: &SourceTopic, stored: &Partition) -> Option<Position> {
+    (stored.copied_ms != 0).then(|| Position {
+        epoch: stored.epochs.last().map(|(epoch, _)| *epoch).filter(|epoch| *epoch != UNKNOWN_EPOCH),
+        last_batch: stored.last_batch,
+        is_new: false,
+        caught_up_ms: stored.caught_up_ms,
+        forgotten: stored.tombstones_removed_below,
+        ..Position::new(topic, stored.end)
+    })
 }
 
 /// Records that the epoch at the end is unknown. With the last known one, the source could report a false truncation.

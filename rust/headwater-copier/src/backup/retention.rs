@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headwater_bucket::{LogId, READER_DELAY, Topic};
+use headwater_bucket::{LogId, READER_DELAY, Round, Topic};
 use headwater_error::Explain;
 use headwater_record::Uuid;
 
 use super::{RoundPlan, Run};
+use crate::error::Result;
 
 /// Finding the old manifests needs a listing of all, so it is only done after this many new ones.
 const MANIFESTS_PER_DELETION: u64 = 100;
@@ -28,14 +29,14 @@ impl Run<'_> {
         let (Some(retention), Some(topic)) = (self.options.retention, self.next.topics.get(&id)) else {
             return false;
         };
-        let old = 1..before(plan.time_ms, retention);
+        let old = 1..before(plan.expiry_ms, retention);
         may_be_compacted(topic) && topic.partitions.iter().any(|partition| old.contains(&partition.copied_ms))
     }
 
     /// Takes the expired topics, copies and records out of the next manifest.
     pub(super) fn expire(&mut self, plan: &RoundPlan, retention: Duration) {
         // The time of the round, so that a long round does not expire its own objects.
-        let limit_ms = before(plan.time_ms, retention);
+        let limit_ms = before(plan.expiry_ms, retention);
         self.next.topics.retain(|_, topic| {
             topic.replaced.retain(|old| old.time_ms >= limit_ms);
             topic.deleted_ms.is_none_or(|deleted_ms| deleted_ms >= limit_ms)
@@ -64,15 +65,32 @@ impl Run<'_> {
         }
     }
 
+    /// Gives up what the round has not committed, and deletes what has expired. Returns whether there was anything.
+    pub(super) async fn free_space(&mut self) -> Result<bool> {
+        let Some(retention) = self.options.retention else { return Ok(false) };
+        self.writer.discard(std::mem::take(&mut self.uploaded)).await?;
+        let (objects, mut damage) = (self.writer.state().objects, Vec::new());
+        // Only merged objects can expire.
+        self.writer.free_space(retention, &mut damage).await?;
+        self.next = self.writer.state().clone();
+        let Some(plan) = self.plan().await? else { return Ok(false) };
+        self.expire(&plan, retention);
+        self.next.round = Round::Unfinished;
+        self.writer.commit(self.next.clone(), Vec::new()).await?;
+        self.writer.free_space(retention, &mut damage).await?;
+        self.add_damage(damage);
+        Ok(self.writer.state().objects < objects)
+    }
+
     /// Deletes the manifests that are not needed to restore any time within the retention. `last` remembers the
     /// previous attempt.
-    pub(super) async fn delete_manifests(&self, last: &mut Option<u64>) {
+    pub(super) async fn delete_manifests(&self, plan: &RoundPlan, last: &mut Option<u64>) {
         let Some(retention) = self.options.retention else { return };
         let turn = self.writer.state().number / MANIFESTS_PER_DELETION;
         if turn == 0 || last.replace(turn) == Some(turn) {
             return;
         }
-        let now_ms = self.next.time_ms.min(self.job.env().wall_ms());
+        let now_ms = self.next.time_ms.min(plan.expiry_ms);
         let limit_ms = before(before(now_ms, retention), READER_DELAY.min(retention));
         if let Err(error) = self.writer.delete_history_before(limit_ms).await {
             self.job.warn(error.context("cannot delete old manifests"));

@@ -1,16 +1,18 @@
 //! Fetches raw batches from one leader, and finds out what its errors and empty answers mean.
 //!
 //! Each fetch names the topic by its id (KIP-516) and has the epoch of the last copied batch (KIP-320), so the source
-//! itself reports that it was recreated or truncated.
+//! itself reports that it was recreated or truncated. A source that was rolled back to a snapshot of its disk repeats
+//! its epochs, so the last copied batch is compared too. That is needed once per connection, because a rollback takes a
+//! restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_client::admin::OffsetSpec;
-use headwater_client::{ClientError, ErrorCode, IsolationLevel};
+use headwater_client::{ClientError, ConnectionId, ErrorCode, IsolationLevel};
 use headwater_error::Explain;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use headwater_record::{TopicPartition, batches};
+use headwater_record::{BatchHeader, BatchId, TopicPartition, batches};
 
 use super::{ClusterSource, METADATA_WAIT};
 use crate::error::{Cause, Error, Result};
@@ -21,6 +23,8 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// How often a fetch below the high watermark must be empty to prove that no batch is left.
 const EMPTY_FETCHES: usize = 3;
 const EMPTY_FETCH_WAIT: Duration = Duration::from_millis(100);
+/// The bytes per partition of a fetch that only compares a batch. A larger batch takes a fetch of its own.
+const COMPARED_BYTES: usize = 64 << 10;
 
 impl ClusterSource {
     pub(super) async fn fetch(&self, request: &ReadRequest) -> Result<Each<Fetched>> {
@@ -82,12 +86,77 @@ impl ClusterSource {
             let leaderless = |name: &TopicPartition| Err(rejected(ErrorCode::LeaderNotAvailable, name));
             return Ok(request.positions.iter().map(|(name, _)| (name.clone(), leaderless(name))).collect());
         }
+        let (mut outcomes, connection) = self.send_fetch(request, request.bytes_max).await?;
+        let mut unchecked = Vec::new();
+        for (name, position) in &request.positions {
+            let Some(Ok(fetched)) = outcomes.get(name) else { continue };
+            if self.checked.lock().get(name) == Some(&connection) {
+                continue;
+            }
+            match position.last_batch.filter(|last| last.base_offset >= fetched.log.start) {
+                Some(_) => unchecked.push((name.clone(), *position)),
+                None => _ = self.checked.lock().insert(name.clone(), connection.clone()),
+            }
+        }
+        while !unchecked.is_empty() {
+            outcomes.extend(Box::pin(self.compare_last_batches(request, &mut unchecked, &connection)).await?);
+        }
+        Ok(outcomes)
+    }
+
+    /// Compares the last copied batches of at least the first of these partitions, and removes those from the list.
+    /// Returns the errors.
+    async fn compare_last_batches(
+        &self,
+        request: &ReadRequest,
+        unchecked: &mut Vec<(TopicPartition, Position)>,
+        connection: &ConnectionId,
+    ) -> Result<Each<Fetched>> {
+        let earlier = unchecked.iter().filter_map(|(name, position)| {
+            Some((
+                name.clone(),
+                Position { offset: position.last_batch?.base_offset, epoch: None, ..*position },
+            ))
+        });
+        let request = ReadRequest { positions: earlier.collect(), wait: Duration::ZERO, ..*request };
+        let (found, answering) = self.send_fetch(&request, COMPARED_BYTES).await?;
+        let (mut errors, mut is_first) = (Each::new(), true);
+        unchecked.retain(|(name, position)| {
+            let may_be_cut_off = !std::mem::take(&mut is_first);
+            let header = match found.get(name) {
+                Some(Ok(fetched)) if answering == *connection => BatchHeader::parse(&fetched.bytes).ok(),
+                // The next fetch finds out what has happened.
+                _ => {
+                    errors.insert(name.clone(), Err(rejected(ErrorCode::OffsetNotAvailable, name)));
+                    return false;
+                }
+            };
+            if header.is_none() && may_be_cut_off {
+                return true;
+            }
+            match position.last_batch.zip(header.as_ref().and_then(BatchId::of)) {
+                Some((last, found)) if last.is_replaced_by(found) => {
+                    let offsets = found.base_offset..position.offset;
+                    errors.insert(name.clone(), Err(Error::stopped(name, offsets, Cause::Replaced)));
+                }
+                _ => _ = self.checked.lock().insert(name.clone(), connection.clone()),
+            }
+            false
+        });
+        Ok(errors)
+    }
+
+    async fn send_fetch(
+        &self,
+        request: &ReadRequest,
+        partition_bytes: usize,
+    ) -> Result<(Each<Fetched>, ConnectionId)> {
         let is_headwater = self.is_headwater().await?;
         let has_ids = request.positions.iter().all(|(_, position)| !position.topic_id.is_zero());
         let newest = if has_ids { TOPIC_IDS_SINCE } else { EPOCHS_SINCE };
-        let build = |version| self.fetch_request(request, version);
+        let build = |version| self.fetch_request(request, partition_bytes, version);
         let answer = self.admin.client().fetch(request.queue, newest, request.wait, &build).await;
-        let (version, response) = answer.map_err(Error::Source)?;
+        let (version, response, connection) = answer.map_err(Error::Source)?;
         ClientError::check(response.error_code, || format!("broker {}", request.queue))
             .map_err(Error::Source)?;
 
@@ -115,10 +184,10 @@ impl ClusterSource {
         } else if version < TOPIC_IDS_SINCE {
             self.check_topics(request, &mut outcomes).await?;
         }
-        Ok(outcomes)
+        Ok((outcomes, connection))
     }
 
-    fn fetch_request(&self, request: &ReadRequest, version: i16) -> FetchRequest {
+    fn fetch_request(&self, request: &ReadRequest, partition_bytes: usize, version: i16) -> FetchRequest {
         let (image, max_bytes) = (self.admin.client().metadata(), request.bytes_max as i32);
         let mut topics: Vec<FetchTopic> = Vec::new();
         for (name, position) in &request.positions {
@@ -129,7 +198,7 @@ impl ClusterSource {
                     .map_or(-1, |one| one.leader_epoch),
                 fetch_offset: position.offset,
                 last_fetched_epoch: position.epoch.filter(|_| version >= EPOCHS_SINCE).unwrap_or(-1),
-                partition_max_bytes: max_bytes,
+                partition_max_bytes: partition_bytes as i32,
                 ..Default::default()
             };
             match topics.last_mut().filter(|last| *last.topic == *name.topic) {

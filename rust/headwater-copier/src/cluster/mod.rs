@@ -11,12 +11,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::admin::{ConfigEntry, ConfigResource, OffsetSpec};
 use headwater_client::mirror::PointTopics;
-use headwater_client::{Admin, ClientError, ErrorCode, IsolationLevel};
+use headwater_client::{Admin, ClientError, ConnectionId, ErrorCode, IsolationLevel};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use headwater_registry::Registry;
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use crate::error::{Error, Result};
 use crate::job::Job;
@@ -42,13 +43,29 @@ pub(crate) struct ClusterSource {
     is_headwater: OnceCell<bool>,
     /// The next recovery point, while it waits for open transactions.
     early: Mutex<Option<recovery_point::EarlyGroups>>,
+    /// The connection on which each partition is known to have the copied history.
+    checked: Mutex<BTreeMap<TopicPartition, ConnectionId>>,
+    /// Since when each topic has had a partition without a leader.
+    offline: Mutex<BTreeMap<String, Instant>>,
+    /// Whether recovery points continue without such topics. A copy that ends must have all.
+    pub(crate) skips_offline: bool,
 }
 
 impl ClusterSource {
     /// Without a `registry`, the schemas come from the cluster's topic `_schemas`.
     pub(crate) fn new(admin: Admin, registry: Option<Registry>, job: &Job) -> Self {
         let registry = registry.unwrap_or_else(|| Registry::in_cluster(admin.clone()));
-        Self { admin, registry, job: job.clone(), is_headwater: OnceCell::new(), early: Mutex::default() }
+        let (is_headwater, early, checked, offline) = Default::default();
+        Self {
+            admin,
+            registry,
+            job: job.clone(),
+            is_headwater,
+            early,
+            checked,
+            offline,
+            skips_offline: job.follows(),
+        }
     }
 
     async fn is_headwater(&self) -> Result<bool> {
@@ -225,6 +242,16 @@ impl Source for ClusterSource {
         groups: &'a Selection,
     ) -> Answer<'a, Option<PointTopics>> {
         Box::pin(self.take_point(topics, groups))
+    }
+
+    fn offline_topics(&self) -> BTreeSet<String> {
+        let (now, wait) = (self.job.env().now(), self.offline_wait());
+        self.offline
+            .lock()
+            .iter()
+            .filter(|(_, since)| now - **since >= wait)
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     fn registry(&self) -> Registry {

@@ -6,7 +6,7 @@
 //!   group offsets ─▶ log ends ─▶ wait until the transactions below them have ended ─▶ log ends again
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_client::admin::OffsetSpec;
@@ -16,16 +16,19 @@ use headwater_env::time::Backoff;
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
 
-use super::ClusterSource;
+use super::{ClusterSource, METADATA_WAIT};
 use crate::error::{Error, Result};
 use crate::selection::Selection;
-use crate::source::SourceGroup;
+use crate::source::{Source, SourceGroup};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 /// How long a job that follows its source waits for a point. It tries again later.
 const FOLLOWING_WAIT: Duration = Duration::from_secs(1);
 /// How long any other job waits, before it accepts a weaker point with a warning.
 const SINGLE_WAIT: Duration = Duration::from_secs(5);
+/// How long points wait for a partition without a leader. In an election or a disaster, the last point that all topics
+/// share is worth more than a newer one.
+const OFFLINE_WAIT: Duration = Duration::from_secs(10);
 
 type Ends = BTreeMap<TopicPartition, i64>;
 
@@ -43,6 +46,7 @@ impl ClusterSource {
         topics: &Selection,
         groups: &Selection,
     ) -> Result<Option<PointTopics>> {
+        let topics = &self.without_offline(topics).await?;
         let (began, mut backoff) = (self.job.env().now(), BACKOFF);
         while self.is_headwater().await? {
             let error = match Box::pin(self.take_exact(topics, groups)).await {
@@ -63,6 +67,42 @@ impl ClusterSource {
             }
         }
         Box::pin(self.take_in_order(topics, groups)).await
+    }
+
+    /// Leaves out the topics that have been offline for a while, so that they do not hold back the others. Fails while
+    /// it waits for them.
+    async fn without_offline(&self, topics: &Selection) -> Result<Selection> {
+        if !self.skips_offline {
+            return Ok(topics.clone());
+        }
+        let names = self.topic_names(topics).await?;
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        let image =
+            self.admin.client().refresh_metadata(&names, METADATA_WAIT).await.map_err(Error::Source)?;
+        let is_offline = |name: &&str| match image.topics.get(*name) {
+            Some(Ok(topic)) => {
+                (0..topic.partitions.len() as i32).any(|index| image.leader(name, index).is_none())
+            }
+            _ => false,
+        };
+        let (found, now) =
+            (BTreeSet::from_iter(names.iter().copied().filter(is_offline)), self.job.env().now());
+        {
+            let mut offline = self.offline.lock();
+            offline.retain(|name, _| found.contains(name.as_str()));
+            found.iter().for_each(|name| _ = offline.entry((*name).to_owned()).or_insert(now));
+        }
+        let left_out = self.offline_topics();
+        if let Some(name) = found.iter().find(|name| !left_out.contains(**name)) {
+            let (code, subject) = (ErrorCode::LeaderNotAvailable, format!("topic `{name}`"));
+            return Err(Error::Source(ClientError::Rejected { code, subject, message: None }));
+        }
+        let exclude = topics.exclude.iter().cloned().chain(left_out).collect();
+        Ok(Selection { include: topics.include.clone(), exclude })
+    }
+
+    pub(super) fn offline_wait(&self) -> Duration {
+        if self.job.follows() { OFFLINE_WAIT } else { SINGLE_WAIT }
     }
 
     fn point_wait(&self) -> Duration {

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use topic::{ClusterIds, Topic};
 
 use crate::cluster::{ClusterSource, check_found, cluster_id};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, offline_reason};
 use crate::job::Job;
 use crate::options::{Beyond, Options};
 use crate::promotion::make_writable;
@@ -262,7 +262,8 @@ impl<'a> Rounds<'a> {
         }
         let is_reachable = is_complete;
         let updated = async {
-            let refused = self.refused.keys().take(STOPPED_TOPICS_MAX);
+            let offline = context.source.offline_topics();
+            let refused = self.refused.keys().chain(&offline).take(STOPPED_TOPICS_MAX);
             let refused = Vec::from_iter(refused.map(|name| context.options.target_name(name)));
             for topic in self.topics.values_mut() {
                 if is_reachable && context.role != Role::Promoter {
@@ -486,6 +487,7 @@ impl<'a> Rounds<'a> {
     fn publish_stops(&self, is_last: bool) -> Result<()> {
         let (job, partitions) = (self.context.job, self.context.partitions.lock());
         let mut reasons = Vec::from_iter(self.refused.values().cloned());
+        reasons.extend(self.context.source.offline_topics().iter().map(|name| offline_reason(name)));
         for partition in partitions.values() {
             if let Phase::Stopped(reason) = &partition.phase {
                 reasons.push(reason.clone());

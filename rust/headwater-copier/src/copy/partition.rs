@@ -139,7 +139,10 @@ pub(super) async fn set_goals(
 ) -> Result<()> {
     let Context { source, options, job, .. } = context;
     let unknown = context.partitions_where(None, &|one| one.goal == Goal::Unknown && !one.is_stopped());
-    let names = Vec::from_iter(unknown.into_keys());
+    // A lookup would wait for a partition without a leader, and fail for all.
+    let offline = source.offline_topics();
+    let is_online = |name: &TopicPartition| !offline.contains(&*name.topic) || source.queue(name) >= 0;
+    let names = Vec::from_iter(unknown.into_keys().filter(is_online));
     if names.is_empty() {
         return Ok(());
     }
@@ -242,7 +245,7 @@ impl Topic {
         for (name, partition) in detached {
             match logs.remove(&partition.target) {
                 Some(Ok(log)) => {
-                    let position = self.position(context, &partition, log.end);
+                    let position = self.position(context, &partition, &log);
                     context.change(&name, &mut |partition| {
                         (partition.phase, partition.mirror) = (Phase::Ready(position), Arc::clone(&mirror));
                         (partition.log, partition.reported) = (Some(log), None);
@@ -256,8 +259,8 @@ impl Topic {
         Ok(())
     }
 
-    fn position(&self, context: &Context<'_>, partition: &Partition, target_end: i64) -> Position {
-        let index = partition.target.partition;
+    fn position(&self, context: &Context<'_>, partition: &Partition, log: &Appended) -> Position {
+        let (index, target_end) = (partition.target.partition, log.end);
         let stored = self.mirror.partition(index).cloned().unwrap_or_default();
         let mut position = Position::new(&self.source, partition.start.unwrap_or(0));
         position.delete_retention_ms = partition.delete_retention_ms;
@@ -273,6 +276,7 @@ impl Topic {
         Position {
             offset: target_end.max(stored.start.unwrap_or(0)),
             epoch: stored.epoch_before(target_end).filter(|epoch| *epoch >= 0),
+            last_batch: log.last_batch,
             is_new: false,
             caught_up_ms: caught_up_ms.unwrap_or_else(|| context.job.env().wall_ms()),
             forgotten: stored.forgotten,

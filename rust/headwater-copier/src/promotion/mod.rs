@@ -61,7 +61,7 @@ pub async fn promote(
     let pending = pending(&mirrors);
     for topic in pending.values().flat_map(|one| one.status().stopped_topics) {
         job.warn(format!(
-            "`{topic}` was not copied, so groups that write to it may be ahead of their results"
+            "`{topic}` was not copied or was offline, so groups that write to it may be ahead of their results"
         ));
     }
     let beyond = if plan.is_none() { Some(forced::decide(&pending, beyond, job)?) } else { None };

@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
-use headwater_bucket::{At, Backup, Point, Round, State, StoredLog, Topic, TopicPoint};
+use headwater_bucket::{At, Backup, Round, State, StoredLog, Topic, TopicPoint};
+use headwater_client::mirror::PointSummary;
 use headwater_error::Explain;
 use headwater_record::Uuid;
 
@@ -29,7 +30,7 @@ pub(super) struct Cut {
     pub(super) topics: BTreeMap<String, (Uuid, Vec<StoredLog>)>,
     /// The parts of the recovery point, with the offsets of the groups.
     pub(super) parts: BTreeMap<Uuid, TopicPoint>,
-    pub(super) point: Option<Point>,
+    pub(super) point: Option<PointSummary>,
     /// Whether the records beyond the point are restored.
     pub(super) keeps: bool,
     /// The number of records beyond the point. With `keeps`, it counts those that are restored, and otherwise all that
@@ -116,15 +117,17 @@ impl Cut {
 }
 
 /// Returns the last point of these topics with its parts. Without one, the groups get their last known offsets.
-fn shared_point(state: &State, ids: &[Uuid]) -> (Option<Point>, BTreeMap<Uuid, TopicPoint>) {
+fn shared_point(state: &State, ids: &[Uuid]) -> (Option<PointSummary>, BTreeMap<Uuid, TopicPoint>) {
     let mut parts = state.shared_point(ids);
     let is_active = |id: &Uuid| state.topics[id].is_active();
     let newest = parts.iter().max_by_key(|(id, part)| (is_active(id), part.point.time_ms));
     // The point of a deleted topic says nothing about existing ones.
     let newest = newest.filter(|(id, _)| is_active(id) || !ids.iter().any(is_active));
-    let point = newest.map(|(_, part)| part.point).map(|point| {
-        let is_one = parts.iter().all(|(id, part)| part.point == point && part.copy == state.topics[id].copy);
-        Point { exact: point.exact && is_one, ..point }
+    let point = newest.map(|(_, part)| part.point.summary()).map(|point| {
+        let is_one = parts
+            .iter()
+            .all(|(id, part)| part.point.summary() == point && part.copy == state.topics[id].copy);
+        PointSummary { exact: point.exact && is_one, ..point }
     });
     if point.is_none() {
         parts.extend(ids.iter().filter_map(|id| Some((*id, state.topics[id].last_point()?))));
@@ -134,11 +137,9 @@ fn shared_point(state: &State, ids: &[Uuid]) -> (Option<Point>, BTreeMap<Uuid, T
 
 /// Fails if the backup only has records after the point, because a stopped partition has held it back for too long.
 fn check_not_expired(part: Option<&TopicPoint>, log: &StoredLog) -> Result<()> {
-    let end = part
-        .filter(|part| part.copy == log.id.copy)
-        .and_then(|part| part.ends.get(log.id.partition as usize));
+    let end = part.filter(|part| part.copy == log.id.copy).and_then(|part| part.end(log.id.partition));
     match end {
-        Some(end) if *end < log.state.start && log.state.start < log.state.end => Err(Error::Conflict(
+        Some(end) if end < log.state.start && log.state.start < log.state.end => Err(Error::Conflict(
             format!("the last recovery point is older than all records of {} in the backup", log.partition)
                 .with_hint("leave out the topics whose backup has stopped, or restore all records with `--beyond keep`")
                 .mentions("beyond", Some("keep")),
@@ -152,7 +153,7 @@ fn end_of(part: Option<&TopicPoint>, log: &StoredLog) -> i64 {
     let end = match part {
         // Cutting a later copy would lose the keys whose earlier values it no longer has.
         Some(part) if part.copy != log.id.copy => log.state.full_copy_end,
-        _ => part.and_then(|part| part.ends.get(log.id.partition as usize).copied()).unwrap_or(0),
+        _ => part.and_then(|part| part.end(log.id.partition)).unwrap_or(0),
     };
     end.clamp(log.state.start, log.state.end)
 }
@@ -162,6 +163,11 @@ fn warn_of_missing(topic: &Topic, job: &Job) {
     if topic.unselected {
         job.warn(format!(
             "the last round of the backup has left out topic `{name}`, so its newer records are missing"
+        ));
+    }
+    if topic.offline {
+        job.warn(format!(
+            "topic `{name}` was offline in the last round of the backup, so its newer records may be missing"
         ));
     }
     let starts_earlier =
@@ -256,7 +262,7 @@ fn extend(state: &mut State, later: &State) {
             Some(known) if known.copy == topic.copy => {
                 known.partitions.clone_from(&topic.partitions);
                 known.origins.clone_from(&topic.origins);
-                known.unselected = topic.unselected;
+                (known.unselected, known.offline) = (topic.unselected, topic.offline);
             }
             None if !names.contains(&topic.name) => {
                 state.topics.insert(*id, Topic { point: None, partial_point: None, ..topic.clone() });

@@ -6,8 +6,8 @@ mod source;
 
 use std::sync::Arc;
 
-use headwater_bucket::{At, Bucket, Point};
-use headwater_client::mirror::MirrorState;
+use headwater_bucket::{At, Bucket};
+use headwater_client::mirror::{MirrorState, PointSummary};
 use headwater_client::{Admin, counted};
 use headwater_error::Explain;
 use headwater_macros::boxed;
@@ -136,7 +136,7 @@ fn report_point(cut: &Cut, at: At, job: &Job) -> Option<RestoredPoint> {
              transactions may be split, and groups may repeat or skip work",
         );
     }
-    let Point { time_ms, exact } = point?;
+    let PointSummary { time_ms, exact } = point?;
     let age_ms = job.env().wall_ms().saturating_sub(time_ms).max(0);
     if at == At::Latest && !kept && records_beyond > 0 {
         let (records, age) = (counted(records_beyond as usize, "record"), age_ms / 1000);

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use headwater_bucket::{Backup, Error as BucketError, LogReader, StoredLog};
-use headwater_client::mirror::{PointGroup, PointPartition, PointTopics, RecoveryPoint};
+use headwater_client::mirror::{PointPartition, PointTopics, RecoveryPoint};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_record::{TopicPartition, batches, crc32c};
@@ -146,17 +146,13 @@ impl Source for BackupSource {
         let (Cut { state, topics, parts, point, keeps, records_beyond }, mut found) =
             (&self.cut, PointTopics::new());
         for (name, (id, logs)) in topics {
-            let stored = parts.get(id).into_iter().flat_map(|part| &part.groups);
-            let groups = stored.filter(|(name, _)| groups.matches(name)).map(|(name, group)| PointGroup {
-                name: Some(name.clone()),
-                is_share: group.share,
-                is_stopped: false,
-                offsets: group.offsets.iter().map(|(index, at)| (*index, at.0, at.1.clone())).collect(),
-            });
+            let stored = parts.get(id).into_iter().flat_map(|part| &part.point.groups);
+            let groups =
+                stored.filter(|group| group.name.as_ref().is_some_and(|name| groups.matches(name))).cloned();
             let part = RecoveryPoint {
                 time_ms: point.map_or(state.time_ms, |point| point.time_ms),
                 is_exact: point.is_some_and(|point| point.exact) && !(*keeps && *records_beyond > 0),
-                // A backup does not store the stable offsets, so compaction waits for the promotion.
+                // The ends can differ from those of the point, so compaction waits for the promotion.
                 partitions: logs.iter().map(|log| PointPartition { end: log.state.end, stable: 0 }).collect(),
                 groups: groups.collect(),
             };

@@ -1,5 +1,6 @@
 //! Backups and restores: what they contain, and what they report.
 
+mod causes;
 mod faults;
 mod history;
 mod points;
@@ -79,7 +80,7 @@ impl Sites {
     }
 
     async fn check(&self, is_full: bool) -> BackupCheck {
-        check_backup(Arc::new(self.bucket.clone()), is_full, &Job::new(&self.env, false)).await.unwrap()
+        check_backup(Arc::new(self.bucket.clone()), is_full, None, &Job::new(&self.env, false)).await.unwrap()
     }
 
     fn keys(&self, folder: &str) -> Vec<String> {

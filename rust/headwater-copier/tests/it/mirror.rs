@@ -93,6 +93,61 @@ fn patterns_match_whole_names() {
     );
 }
 
+#[test]
+fn a_source_that_was_rolled_back_and_has_grown_stops_the_mirror() {
+    for keeps_running in [false, true] {
+        sim::run(1, async move |env| {
+            let mut sites = Sites::start(env, 1, &[]).await;
+            let machine = sites.env.new_machine();
+            sites.source.write("t", 0, 0..3).await;
+            let snapshot = sites.source.snapshot().await;
+            for partition in 0..2 {
+                sites.source.write("t", partition, 3..6).await;
+            }
+            let mut mirror = sites.mirror(&machine, everything());
+            mirror.catch_up().await;
+            if keeps_running {
+                machine.pause()
+            } else {
+                drop(crash(&machine).await)
+            }
+            sites.source.roll_back(&snapshot).await;
+            // The second partition has the same end as before.
+            sites.source.write("t", 0, 10..15).await;
+            sites.source.write("t", 1, 10..13).await;
+            if keeps_running {
+                machine.resume();
+                assert_fails(mirror.task.await.unwrap(), "was rolled back");
+            }
+            assert_fails(sites.promote(true).await, "was rolled back");
+            let found = status(&sites.target.admin, &Selection::of(&["t"])).await.unwrap().remove(0);
+            assert!(found.partitions.iter().all(|one| one.stopped.is_some()), "{found:?}");
+            assert_eq!(sites.target.range("t", 0).await, 0..6);
+        });
+    }
+}
+
+#[test]
+fn an_offline_topic_does_not_hold_back_the_groups_of_others() {
+    sim::run(1, async |env| {
+        let mut sites = Sites::start(env, 3, &[]).await;
+        sites.source.write("t", 0, 0..5).await;
+        sites.source.commit("g", "t", 0, 2).await;
+        let _mirror = sites.mirror(&sites.env, everything());
+        sites.source.lose_topic("scratch").await;
+        sleep(Duration::from_secs(20)).await;
+        sites.source.commit("g", "t", 0, 5).await;
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(sites.target.committed("g", "t", 0).await, Some(5));
+        let stopped = async || {
+            status(&sites.target.admin, &Selection::of(&["t"])).await.unwrap().remove(0).stopped_topics
+        };
+        assert_eq!(stopped().await, ["scratch"]);
+        sites.source.restart().await;
+        until("the topic is back", async || stopped().await.is_empty()).await;
+    });
+}
+
 /// KAFKA-12635.
 #[test]
 fn a_partition_whose_records_have_expired_keeps_its_offsets() {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,6 +11,7 @@ use headwater_client::admin::NewTopic;
 use headwater_client::{
     Admin, AdminConfig, Bootstrap, IsolationLevel, ProduceRecord, Producer, ProducerConfig,
 };
+use headwater_env::crashsafe;
 use headwater_env::sim::SimEnv;
 use headwater_error::Explanation;
 use headwater_record::{AbortedFilter, DecompressBuffer, TopicPartition, batches};
@@ -76,6 +78,51 @@ impl Cluster {
     }
 
     /// Returns a client whose tasks run on `machine`, and end with it.
+    /// Stops a single node for a moment, and returns its files.
+    pub(crate) async fn snapshot(&mut self) -> Vec<(PathBuf, Vec<u8>)> {
+        self.crash(0).await;
+        let (disk, mut folders, mut files) =
+            (self.machines[0].disk(), vec![PathBuf::from("/data")], Vec::new());
+        while let Some(folder) = folders.pop() {
+            for entry in disk.read_dir(&folder).unwrap() {
+                let path = folder.join(entry.name);
+                match entry.is_dir {
+                    true => folders.push(path),
+                    false => files.push((path.clone(), crashsafe::read_file(disk, &path, 1 << 30).unwrap())),
+                }
+            }
+        }
+        self.restart().await;
+        files
+    }
+
+    pub(crate) async fn roll_back(&mut self, files: &[(PathBuf, Vec<u8>)]) {
+        self.crash(0).await;
+        let disk = self.machines[0].disk();
+        disk.remove_dir_all("/data".as_ref()).unwrap();
+        for (path, content) in files {
+            crashsafe::create_dir_all(disk, path.parent().unwrap()).unwrap();
+            crashsafe::write_file(disk, path, content).unwrap();
+        }
+        self.restart().await;
+    }
+
+    /// Creates a topic whose only replica is on a node that is then killed.
+    pub(crate) async fn lose_topic(&mut self, topic: &str) {
+        let new = NewTopic {
+            name: topic.into(),
+            partitions: Some(1),
+            replication_factor: Some(1),
+            ..NewTopic::default()
+        };
+        only(self.admin.create_topics(&[new], false).await);
+        self.write(topic, 0, 0..3).await;
+        sleep(Duration::from_secs(10)).await;
+        let node_id = only(self.admin.describe_topics(&[topic]).await).partitions[0].replicas[0];
+        let node = self.brokers.iter().find(|(_, broker)| broker.node_id() == node_id).map(|(node, _)| *node);
+        self.crash(node.unwrap()).await;
+    }
+
     pub(crate) fn admin_on(&self, machine: &SimEnv) -> Admin {
         admin(machine, &self.addresses)
     }

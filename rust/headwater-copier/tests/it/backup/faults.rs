@@ -78,7 +78,7 @@ fn crashes_of_copiers_nodes_and_stores_leave_an_exact_copy() {
             let job = Job::new(&env, false);
             backup(&source.admin, None, bucket(&machine), &BackupOptions::default(), &job).await.unwrap();
             machine = machine.power_cut().await;
-            let check = check_backup(bucket(&machine), true, &job).await.unwrap();
+            let check = check_backup(bucket(&machine), true, None, &job).await.unwrap();
             assert_eq!((check.problems, check.strays), (vec![], 0));
 
             store.set_faults(UNRELIABLE);

@@ -202,7 +202,7 @@ fn a_clock_that_was_ahead_once_does_not_expire_new_records() {
         sites.options.retention = Some(3600 * SECOND);
         sites.source.write("t", 0, 0..2).await;
         assert_eq!(sites.back_up().await.unwrap().topics[0].records, 2);
-        assert_says(&sites.warnings, "a clock is or was wrong");
+        assert_says(&sites.warnings, "a clock that was ahead");
     });
 }
 

@@ -1,0 +1,68 @@
+//! Compares the clock of this machine with a second opinion, so that one wrong clock deletes nothing.
+
+use headwater_client::IsolationLevel;
+use headwater_client::admin::OffsetSpec;
+use headwater_env::TimeRange;
+use headwater_error::Explain;
+
+use super::Run;
+use crate::error::{Error, Result};
+use crate::source::SourceTopic;
+
+/// A larger difference between the clocks is reported.
+const DIFFERENCE_MS_MAX: i64 = 3_600_000;
+
+/// The times of a round.
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    /// What is stored as the time of the round.
+    pub(super) now_ms: i64,
+    /// The time on which both opinions agree that it has passed.
+    pub(super) expiry_ms: i64,
+}
+
+impl Run<'_> {
+    /// Returns the times of a round, and takes back those that a clock that was ahead has stored. Call it while `next`
+    /// has no changes.
+    pub(super) async fn check_time(&mut self, topics: &[SourceTopic]) -> Result<Times> {
+        let cluster = self.admin.cluster_time().await.map_err(Error::Source)?;
+        let other = match cluster {
+            Some(time) => Some(time),
+            None => self.newest_timestamp(topics).await.map(TimeRange::from),
+        };
+        let own_ms = self.job.env().wall_ms();
+        if let Some(other) = other
+            && self.writer.correct_times(own_ms.max(other.latest_ms))
+        {
+            self.next = self.writer.state().clone();
+            self.job
+                .warn("the backup had times from a clock that was ahead, and they now count as the present");
+        }
+        let earlier = cluster.filter(|time| own_ms.saturating_sub(time.latest_ms) > DIFFERENCE_MS_MAX);
+        if earlier.is_some() {
+            self.job.warn(
+                "the clock of this machine is ahead of the cluster's, so the backup uses the earlier time"
+                    .with_hint("synchronize both with NTP"),
+            );
+        }
+        Ok(Times {
+            now_ms: earlier.map_or(own_ms, |time| time.latest_ms),
+            expiry_ms: own_ms.min(other.map_or(0, |time| time.earliest_ms)),
+        })
+    }
+
+    async fn newest_timestamp(&self, topics: &[SourceTopic]) -> Option<i64> {
+        let online =
+            topics.iter().flat_map(SourceTopic::partition_names).filter(|name| self.source.queue(name) >= 0);
+        let specs = online.map(|name| (name, OffsetSpec::MaxTimestamp)).collect();
+        let found =
+            self.admin.list_offsets(&specs, IsolationLevel::ReadUncommitted).await.unwrap_or_default();
+        if self.options.retention.is_some() && !found.is_empty() && found.values().all(|one| one.is_err()) {
+            self.job.warn(
+                "the cluster tells neither its time nor that of its newest record, so nothing expires"
+                    .with_hint("Kafka tells the latter since 3.0"),
+            );
+        }
+        found.into_values().filter_map(|one| Some(one.ok()??.timestamp)).max()
+    }
+}
