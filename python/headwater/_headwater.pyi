@@ -735,6 +735,8 @@ class Consumer:
         """
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """The known positions, as `commit` would commit them. Never waits."""
+    def _history(self) -> tuple[int, dict[int, str]]:
+        """The number of reconnects, and the last batch of each partition of the only topic."""
     def seek(self, partition: _Partition, offset: int) -> None:
         """Continues reading at `offset`."""
     def seek_to_beginning(self, partitions: Iterable[_Partition] | None = None) -> None:
@@ -849,8 +851,8 @@ class ShareConsumer:
         returns an empty list. Records of earlier polls stay locked. Warns if no broker is reachable or a topic does
         not exist.
 
-        A record on its last delivery is alone: it is only returned while the consumer holds no others, and no poll
-        returns another one until it is acknowledged.
+        A record whose last delivery follows a crash or an expired lock is alone: it is only returned while the consumer
+        holds no others, and no poll returns another one until it is acknowledged.
 
         If a deserializer raises, so does this call. That record is released, and the next call returns the others.
         """
@@ -1212,7 +1214,10 @@ class Plan:
     @property
     def start_offsets(self) -> Offsets: ...
     @property
-    def end_offsets(self) -> Offsets: ...
+    def end_offsets(self) -> Offsets:
+        """Where a next scan starts. The first use looks up the last batches."""
+    def time_of_source(self) -> tuple[int, int] | None:
+        """Returns the bounds of the true time in ms, according to the cluster or else to the last records."""
     @property
     def losses(self) -> list[Loss]:
         """What `on_data_loss` has accepted. The caller must report it."""

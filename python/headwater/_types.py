@@ -65,27 +65,35 @@ class OffsetAndMetadata(NamedTuple):
 
 
 class Offsets(dict[int, int]):
-    """Offsets by partition, for continuing with `start=`. They know their topic, so a recreated one is noticed.
+    """Offsets by partition, for continuing with `start=`. A topic that was recreated or rolled back is noticed.
 
     Attributes:
         topic_id: the id of the topic, or None if the cluster has no topic ids.
+        last_batches: by partition, the offset and the checksum of the last batch that was read, where that is known.
     """
 
     def __init__(
-        self, offsets: Mapping[int, int] | Iterable[tuple[int, int]] = (), topic_id: str | None = None
+        self,
+        offsets: Mapping[int, int] | Iterable[tuple[int, int]] = (),
+        topic_id: str | None = None,
+        last_batches: Mapping[int, str] | None = None,
     ) -> None:
         super().__init__(offsets)
-        self.topic_id = topic_id
+        self.topic_id, self.last_batches = topic_id, dict(last_batches or {})
 
     @property
     def text(self) -> str:
-        """The form to store, such as `0:17,1:4@TOPIC_ID`. `start` accepts it, also on the command line and in REST."""
-        pairs = ",".join(f"{partition}:{offset}" for partition, offset in sorted(self.items())) or "{}"
+        """The form to store, such as `0:17/12-9f3a01bc,1:0@TOPIC_ID`.
+
+        `start` accepts it, also on the command line and in REST.
+        """
+        batches = {partition: f"/{batch}" for partition, batch in self.last_batches.items()}
+        pairs = ",".join(f"{at}:{offset}{batches.get(at, '')}" for at, offset in sorted(self.items())) or "{}"
         return f"{pairs}@{self.topic_id}" if self.topic_id else pairs
 
     def copy(self) -> Offsets:
-        """Returns a copy with the same `topic_id`."""
-        return Offsets(self, self.topic_id)
+        """Returns a copy with the same `topic_id` and `last_batches`."""
+        return Offsets(self, self.topic_id, self.last_batches)
 
 
 ClusterLike: TypeAlias = Broker | str | Sequence[str]

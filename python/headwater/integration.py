@@ -64,6 +64,11 @@ class ReadPlan:
         return self._plan.start_offsets
 
     @property
+    def end_offsets(self) -> Offsets:
+        """Where a next read starts, with the id of the topic and the last batches."""
+        return self._plan.end_offsets
+
+    @property
     def losses(self) -> list[Loss]:
         """What `on_data_loss` has accepted."""
         return [Loss(loss.kind, loss.message) for loss in self._plan.losses]

@@ -27,6 +27,8 @@ LATEST, EARLIEST = -1, -2
 START = "(start)"
 #: Key in every checkpoint that holds the id of each topic.
 IDS = "(ids)"
+#: Key in a checkpoint that holds the last batch of each partition, by topic.
+BATCHES = "(last batches)"
 #: Key with the number of a later format. Checkpoints without it have format 1.
 FORMAT = "(format)"
 
@@ -163,7 +165,7 @@ def to_checkpoint(offsets: Mapping[TopicPartition, int]) -> dict[str, Any]:
 
 
 def from_checkpoint(topics: Mapping[str, Any]) -> Offsets:
-    """Converts offsets from a checkpoint; ignores `START` and `IDS`."""
+    """Converts offsets from a checkpoint; ignores `START`, `IDS` and `BATCHES`."""
     if FORMAT in topics:
         raise SourceError(
             f"the checkpoint has format {topics[FORMAT]}, but this version of headwater-spark reads format 1",
@@ -172,6 +174,6 @@ def from_checkpoint(topics: Mapping[str, Any]) -> Offsets:
     return {
         (topic, int(partition)): offset
         for topic, partitions in topics.items()
-        if topic not in (START, IDS)
+        if topic not in (START, IDS, BATCHES)
         for partition, offset in partitions.items()
     }

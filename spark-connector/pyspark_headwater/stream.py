@@ -5,8 +5,9 @@ after a crash, and "latest" would have moved by then. So `initialOffset` always 
 `{"(start)": {}}`, and the end offsets of the first batch also contain its start offsets:
 `{"(start)": {"flights": {"0": 9}}, "flights": {"0": 17}}`.
 
-End offsets also have the ids of their topics, under `(ids)`, which makes them a checkpoint of `headwater`. If a batch
-does not start where the last one has ended, because records were lost or partitions added, it has a `(start)` too.
+End offsets also have the ids of their topics under `(ids)`, and the last record batches under `(last batches)`, which
+makes them a checkpoint of `headwater`. If a batch does not start where the last one has ended, because records were
+lost or partitions added, it has a `(start)` too.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from pyspark_headwater.cluster import Cluster, plan_of
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
 from pyspark_headwater.loss import held, report_loss, report_losses
 from pyspark_headwater.offsets import (
+    BATCHES,
     IDS,
     START,
     Offsets,
@@ -41,6 +43,8 @@ from pyspark_headwater.schema import Layout
 if TYPE_CHECKING:
     import pyarrow as pa
 
+#: The last record batch of each partition, by topic.
+Batches = dict[str, dict[str, str]]
 #: Placeholder for the start of every query.
 BEGINNING: dict[str, Any] = {START: {}}
 #: How often a query checks whether it has fallen behind compaction.
@@ -58,8 +62,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         self._target: Offsets | None = None
         self._latest_seen: Offsets | None = None
         self._last_batch_at: float | None = None
-        #: When the query last looked for records that compaction has removed.
-        self._compaction_checked_at = -math.inf
+        #: When the query next looks for records that compaction has removed.
+        self._compaction_due_at = -math.inf
         #: Spark can plan a batch several times. This keeps its warnings from being repeated.
         self._reported: set[str] = set()
 
@@ -107,12 +111,13 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             last = self._latest(first)
             ids = {topic: self._brokers().topic_ids[topic] for topic, _ in sorted(last)}
             self._check_none_removed(first, last)
-            resumed = self._resumed(first, start.get(IDS, ids), last)
+            resumed, batches = self._resumed(first, start.get(IDS, ids), start.get(BATCHES, {}), last)
             # An open transaction or Trigger.AvailableNow can leave an end before the start.
             last = {partition: max(offset, resumed[partition]) for partition, offset in last.items()}
             if limited:
                 last = self._limited(resumed, last)
-        end = {**to_checkpoint(last), IDS: ids}
+            batches |= self._last_batches(resumed, last, ids, batches)
+        end = {**to_checkpoint(last), IDS: ids, BATCHES: dict(sorted(batches.items()))}
         if beginning is not None or resumed != first or start.get(IDS, ids) != ids:
             return {START: to_checkpoint(resumed), **end}
         # Without new records, return exactly the same value, or Spark would run an empty batch.
@@ -159,25 +164,42 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     # Detecting lost records.
 
-    def _resumed(self, first: Offsets, ids: dict[str, str | None], last: Offsets) -> Offsets:
+    def _resumed(
+        self, first: Offsets, ids: dict[str, str | None], batches: Batches, last: Offsets
+    ) -> tuple[Offsets, Batches]:
         """Returns where the query continues in the partitions of `last`, after reporting what it has lost."""
         cluster, resumed = self._brokers(), {partition: first.get(partition, 0) for partition in last}
-        begins = cluster.beginning([partition for partition, offset in resumed.items() if offset != last[partition]])
+        batches = {topic: batches[topic] for topic, _ in last if topic in batches}
+        moved = [partition for partition, offset in resumed.items() if offset != last[partition]]
         # A plan opens its own connections, so a topic only gets one if something has happened.
         topics = {topic for topic, _ in last if ids.get(topic) not in (None, cluster.topic_ids[topic])}
-        topics |= {at[0] for at, begin in begins.items() if not begin <= resumed[at] <= last[at]}
-        if begins and time.monotonic() > self._compaction_checked_at + COMPACTION_CHECK_SECONDS:
-            topics, self._compaction_checked_at = topics | {topic for topic, _ in begins}, time.monotonic()
+        topics |= {topic for topic, _ in moved}
+        if checks_compaction := bool(moved) and time.monotonic() > self._compaction_due_at:
+            self._compaction_due_at = time.monotonic() + COMPACTION_CHECK_SECONDS
         for topic in sorted(topics):
-            own = {number: offset for (name, number), offset in resumed.items() if name == topic}
-            start = import_headwater().Offsets(own, ids.get(topic))
+            start = _checkpoint(topic, resumed, ids, batches)
             plan = plan_of(
-                topic, self.read_options, start=start, partitions=[*own], on_data_loss="warn", check_compaction=True
+                topic,
+                self.read_options,
+                start=start,
+                partitions=[*start],
+                on_data_loss="warn",
+                check_compaction=checks_compaction,
             )
             report_losses([loss for loss in plan.losses if loss.message not in self._reported], self.read_options)
             self._reported |= {loss.message for loss in plan.losses}
             resumed |= {(topic, number): offset for number, offset in plan.start_offsets.items()}
-        return resumed
+            batches[topic] = _stored_batches(plan.start_offsets)
+        return resumed, batches
+
+    def _last_batches(self, first: Offsets, last: Offsets, ids: dict[str, str | None], earlier: Batches) -> Batches:
+        """Returns the last batches before `last`, for the topics with new records."""
+        found = {}
+        for topic in {topic for (topic, number), offset in last.items() if offset != first[topic, number]}:
+            start, end = _checkpoint(topic, first, ids, {}), _checkpoint(topic, last, ids, {})
+            plan = plan_of(topic, self.read_options, start=start, end=end, partitions=[*start], on_data_loss="warn")
+            found[topic] = dict(sorted((earlier.get(topic, {}) | _stored_batches(plan.end_offsets)).items()))
+        return found
 
     def _check_none_removed(self, first: Offsets, last: Offsets) -> None:
         for partition in first:
@@ -197,6 +219,17 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         if self._cluster is None:
             self._cluster = Cluster(self.read_options.bootstrap, self.read_options.settings)
         return self._cluster
+
+
+def _checkpoint(topic: str, offsets: Offsets, ids: dict[str, str | None], batches: Batches) -> Any:
+    """Returns the `headwater.Offsets` of one topic."""
+    own = {number: offset for (name, number), offset in offsets.items() if name == topic}
+    last_batches = {int(number): batch for number, batch in batches.get(topic, {}).items()}
+    return import_headwater().Offsets(own, ids.get(topic), last_batches)
+
+
+def _stored_batches(checkpoint: Any) -> dict[str, str]:
+    return {str(number): batch for number, batch in checkpoint.last_batches.items()}
 
 
 class UnlimitedStreamReader(StreamReader):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -139,3 +140,13 @@ def test_the_current_state_needs_all_days(directory: Lake, first_retention: str 
         headwater.scan(directory.topic, directory.target, lake=directory.to, current_state=True).count()
     with pytest.warns(DataLossWarning, match="keys may be missing"):
         assert directory.scan(current_state=True, on_data_loss="deleted")["n"].to_pylist() == [4]
+
+
+def test_a_clock_that_is_ahead_removes_nothing(lake: Lake, clock: Mock) -> None:
+    lake.send([{"at": (today := datetime.now(UTC)).date().isoformat()}])
+    lake.export(partition_by="at")
+    lake.send([{"at": today.date().isoformat()}])
+    clock.return_value = today.timestamp() + 60 * DAY
+    with pytest.warns(Warning, match="ahead of the cluster's"):
+        lake.export(retention="7d")
+    assert len(lake.column()) == 2

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -137,12 +138,42 @@ def test_promtool_accepts_the_metrics(cluster: Cluster) -> None:
         promtool("check", "metrics", stdin=Scrape(node).text)
 
 
-def test_the_reference_and_the_alerts_name_existing_metrics(cluster: Cluster) -> None:
+@pytest.fixture(scope="module")
+def backup_metrics(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The metrics of a running backup of `orders`, after its first round."""
+    options = ["--follow", "--topics", "orders", "--metrics", "127.0.0.1:0", "-b", cluster.bootstrap]
+    command = [sys.executable, "-m", "headwater", "backup", tmp_path_factory.mktemp("backup"), *options]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        assert process.stderr
+        try:
+            url = process.stderr.readline().removeprefix("metrics: ").strip()
+
+            def scrape() -> str:
+                with urlopen(url, timeout=SECONDS_MAX) as response:
+                    return str(response.read().decode())
+
+            until(lambda: "recovery_point_age" in scrape(), "the backup has no recovery point")
+            return scrape()
+        finally:
+            process.kill()
+
+
+def test_a_backup_serves_its_metrics(backup_metrics: str) -> None:
+    values = dict(re.findall(r"^headwater_backup_(\w+) (\d+)$", backup_metrics, re.M))
+    assert (values["records_total"], values["stopped"], values["retrying"]) == ("60", "0", "0")
+
+
+@pytest.mark.external
+def test_promtool_accepts_the_metrics_of_a_backup(backup_metrics: str) -> None:
+    promtool("check", "metrics", stdin=backup_metrics)
+
+
+def test_the_reference_and_the_alerts_name_existing_metrics(cluster: Cluster, backup_metrics: str) -> None:
     with headwater.Admin(cluster.bootstrap) as admin:
         admin.alter_group_config("workers", {"errors.deadletterqueue.topic.name": ""})
         with headwater.ShareConsumer(cluster.bootstrap, "orders", group="workers") as queue:
             queue.accept(queue.poll())
-        served = set(re.findall(r"^# TYPE (\w+)", Scrape(*cluster.nodes).text, re.M))
+        served = set(re.findall(r"^# TYPE (\w+)", Scrape(*cluster.nodes).text + backup_metrics, re.M))
         admin.delete_groups("workers")
     assert set(re.findall(f"`({METRIC_NAME})`", (ROOT / "docs/reference/metrics.md").read_text())) == served
     used = re.findall(METRIC_NAME, (MONITORING / "alerts.yml").read_text())

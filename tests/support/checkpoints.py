@@ -213,7 +213,8 @@ def compacted(world: World) -> None:
     world.expect([0, 2, 3], "compacted", f"{world.topic}-0: compaction may have removed tombstones")
 
 
-def truncated(world: World) -> None:
+def _roll_back(world: World) -> None:
+    """Lets the readers have 12 records, and then returns the log to 10."""
     _begin(world, 10)
     # Only this partition goes back, because a job has its checkpoint in the same cluster.
     with world.stopped(world) as data:
@@ -226,9 +227,19 @@ def truncated(world: World) -> None:
         shutil.copytree(world.folder / "snapshot", log)
         for file, content in flushed.items():
             file.write_bytes(content)
+
+
+def truncated(world: World) -> None:
+    _roll_back(world)
     world.expect(range(12), "truncated", f"{world.topic}-0: offsets 10 to 11 were lost")
     world.write([12])
     world.expect(range(13))
+
+
+def rolled_back_and_grown(world: World) -> None:
+    _roll_back(world)
+    world.write(range(20, 25))
+    world.expect([*range(12), 22, 23, 24], "truncated", "replaced when the log was rolled back")
 
 
 def recreated(world: World) -> None:
@@ -278,6 +289,7 @@ SITUATIONS = [
     deleted_in_an_added_partition,
     compacted,
     truncated,
+    rolled_back_and_grown,
     recreated,
     cloned,
     moved_twice,

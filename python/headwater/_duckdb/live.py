@@ -91,7 +91,7 @@ class _Query:
         words |= {part for word in words for part in word.split(".")}
         names = [name for name in topic_names(self._cluster, self._config) if name.lower() in words]
         plans = {name: Plan(name, self._cluster, config=self._config) for name in names}
-        return {name: (plan.end_offsets.topic_id, plan.ranges) for name, plan in plans.items()}
+        return {name: (plan.start_offsets.topic_id, plan.ranges) for name, plan in plans.items()}
 
     def _drawn(self, result: Any, took: float) -> Picture:
         # DuckDB has a text for each of its types.

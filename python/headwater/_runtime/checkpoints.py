@@ -6,13 +6,14 @@ A reader stores `Offsets`. It passes them to `resume`, passes the losses to `acc
 from __future__ import annotations
 
 import warnings
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from headwater._headwater import Admin, Loss, Plan, accept_losses
+from headwater._headwater import Admin, Consumer, Loss, Plan, accept_losses
 from headwater._runtime.clients import Clients
 from headwater._types import Offsets, Position
-from headwater.errors import DataLossError, DataLossWarning
+from headwater.errors import DataLossError, DataLossWarning, OffsetError
 
 
 class Origin(NamedTuple):
@@ -37,6 +38,64 @@ def resume(clients: Clients, topic: str, start: Position | None, **options: Any)
     """Returns where a reader at `start` continues, and what it has lost. `options` are those of `Plan`."""
     plan = Plan(topic, clients.cluster, start=start, on_data_loss="warn", config=clients.for_scans, **options)
     return plan.start_offsets, plan.losses
+
+
+class History:
+    """The batches that a consumer of one topic has read, for the checkpoints of a reader that keeps running."""
+
+    def __init__(self, clients: Clients, consumer: Consumer, topic: str) -> None:
+        self._clients, self._consumer, self._topic = clients, consumer, topic
+        self._reconnects, _ = consumer._history()
+        # Oldest first. A consumer is ahead of the checkpoint, so the newest batch may not be part of it yet.
+        self._batches: dict[int, deque[str]] = defaultdict(deque)
+
+    def continue_at(self, checkpoint: Offsets) -> None:
+        """Moves the consumer to a checkpoint that `resume` has returned."""
+        for partition, offset in checkpoint.items():
+            self._consumer.seek((self._topic, partition), offset)
+            self._batches[partition] = deque(filter(None, [checkpoint.last_batches.get(partition)]))
+
+    def after_poll(self) -> None:
+        """Notes the batches of a poll. Call it before its records are used.
+
+        Raises:
+            OffsetError: the topic was rolled back, so the reader must resume from its checkpoint.
+        """
+        reconnects, polled = self._consumer._history()
+        # A rollback takes a restart of the broker.
+        if reconnects != self._reconnects:
+            self._check(polled)
+            self._reconnects = reconnects
+        for partition, batch in polled.items():
+            if batch not in (known := self._batches[partition]):
+                known.append(batch)
+
+    def _check(self, polled: dict[int, str]) -> None:
+        # This drops what was fetched earlier, and may belong to another history than what follows.
+        for place, position in self._consumer.positions().items():
+            self._consumer.seek(place, position.offset)
+        assigned = {place.partition for place in self._consumer.assignment()}
+        earlier = {
+            partition: known[-1] for partition, known in self._batches.items() if known and partition in assigned
+        }
+        for batches in filter(None, [earlier, polled]):
+            start = Offsets(
+                {partition: _first_offset(batch) + 1 for partition, batch in batches.items()}, None, batches
+            )
+            _, losses = resume(self._clients, self._topic, start, partitions=list(start))
+            if others := [loss for loss in losses if loss.kind != "deleted"]:
+                raise OffsetError(others[0].message, retriable=True)
+
+    def before(self, partition: int, offset: int) -> str | None:
+        """Returns the last batch of a checkpoint with this offset, and forgets the earlier ones."""
+        known = self._batches[partition]
+        while len(known) > 1 and _first_offset(known[1]) < offset:
+            known.popleft()
+        return known[0] if known and _first_offset(known[0]) < offset else None
+
+
+def _first_offset(batch: str) -> int:
+    return int(batch.partition("-")[0])
 
 
 def warn_of_loss(message: str) -> None:

@@ -16,6 +16,8 @@ from headwater._runtime.worker import is_temporary
 from headwater._types import Position
 from headwater.errors import HeadwaterError, TransactionError
 
+# The format of positions, in the position topic and in the targets of sinks.
+POSITION_FORMAT = 1
 BATCH_RECORDS_MAX = 5000
 BATCH_BYTES_MAX = 8 << 20
 START_AGAIN = "`headwater connect reset` makes the pipeline start from the beginning"
@@ -220,3 +222,12 @@ class Sink(Connector, ABC):
 
     def close(self) -> None:
         """Disconnects. Also called if `open` has failed."""
+
+
+def check_format(stored: object) -> None:
+    """Raises `PipelineError` if a position has a format that this version cannot continue."""
+    if stored not in (None, POSITION_FORMAT):
+        raise PipelineError(
+            f"the position has format {stored}, but this version of Headwater reads format {POSITION_FORMAT}",
+            hint="use the version that wrote it, or a newer one",
+        )

@@ -275,6 +275,8 @@ def check_backup(
     location: str | PathLike[str],
     *,
     full: bool = False,
+    source: ClusterLike | None = None,
+    source_config: Mapping[str, Any] | None = None,
     timeout: Duration | None = None,
     progress: bool | Callable[[Progress], object] = True,
 ) -> BackupCheck:
@@ -285,6 +287,9 @@ def check_backup(
     Args:
         location: the directory or URL of the backup.
         full: also read all records and earlier manifests, and verify their checksums.
+        source: also check that this cluster still has the history that was backed up, and warn of what the backup
+            lacks so far.
+        source_config: the client settings for `source`.
         timeout: as in `backup`.
         progress: as in `backup`.
 
@@ -292,7 +297,8 @@ def check_backup(
         StorageError: the store has failed.
         MisuseError: there is no backup.
     """
-    job = Copier("check", lambda _: start_backup_check({"location": location, "full": full}))
+    arguments = {"location": location, "full": full, "source": source, "source_config": source_config}
+    job = Copier("check", lambda _: start_backup_check(arguments))
     job.catch_up(timeout=timeout, progress=progress)
     result = job._result
     return BackupCheck(tuple(result["problems"]), result["strays"], _description(job) if result["backup"] else None)

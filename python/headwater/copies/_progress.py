@@ -79,7 +79,8 @@ class MirrorStatus(NamedTuple):
         report_age_ms: the age of the oldest report. A running mirror reports every 5 seconds.
         recovery_point: the point to which a forced promotion returns, or None before the first one is copied.
         stopped_groups: the selected groups whose offsets are not copied, usually because they were used in the target.
-        stopped_topics: up to 10 other topics of its copier that the target has refused, usually for their names.
+        stopped_topics: up to 10 topics of its copier that are offline in the source, or that the target has
+            refused, usually for their names.
         partitions: its partitions.
         schema_problems: how the registry differs from that of the source.
     """

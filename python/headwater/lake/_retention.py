@@ -8,6 +8,7 @@ next run finds the remaining work by comparing the table with its folders.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import date, timedelta
@@ -16,41 +17,60 @@ from time import time
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.waits import sleep
 from headwater.lake._directory import OWN_FILE, ParquetDirectory
-from headwater.lake._table import CONFLICTS_MAX, EPOCH, ConflictError, DataFile, Table, listed, log
+from headwater.lake._table import CONFLICTS_MAX, EPOCH, ConflictError, DataFile, Table, listed, log, warn
 
 DAY_SECONDS = 86_400
 # Iceberg and Delta keep the files of an expired day for this long, so that running queries can finish.
-GRACE_SECONDS = DAY_SECONDS
+GRACE = timedelta(days=1)
+# A larger difference between the clocks is reported.
+DIFFERENCE_SECONDS_MAX = 3600
 
 
-def first_kept_day(retention: float | None) -> date:
-    """Returns the oldest day that ended less than `retention` seconds ago."""
-    if retention is None or retention > (EPOCH - date.min).total_seconds():
-        return date.min
-    return EPOCH + timedelta((time() - retention) // DAY_SECONDS)
+class Expiry:
+    """Decides which days have expired. This machine's clock alone deletes nothing, because it may be wrong.
+
+    Attributes:
+        first_day: the oldest day that a table keeps; None if it keeps all.
+    """
+
+    def __init__(self) -> None:
+        self.first_day: date | None = None
+        self._has_warned = False
+
+    def update(self, retention: float, time_of_source: tuple[int, int] | None) -> None:
+        """Keeps the days that ended less than `retention` seconds ago, by the clock or by the source's time in ms."""
+        now, (earliest_ms, latest_ms) = time(), time_of_source or (0, sys.maxsize)
+        if now > latest_ms / 1000 + DIFFERENCE_SECONDS_MAX and not self._has_warned:
+            self._has_warned = True
+            warn(
+                "the clock of this machine is ahead of the cluster's, so the retention uses the earlier time",
+                hint="synchronize both with NTP",
+            )
+        limit = min(now, earliest_ms / 1000) - retention
+        has_expired_days = earliest_ms > 0 and limit > (date.min + GRACE - EPOCH).total_seconds()
+        self.first_day = EPOCH + timedelta(limit // DAY_SECONDS) if has_expired_days else None
 
 
-def prune(table: Table, retention: float | None = None, *, accepted_gap: str | None = None) -> None:
-    """Removes the expired and the missing files from the newest version of a table."""
+def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | None = None) -> None:
+    """Removes the files before `first_day` and the missing ones from the newest version of a table."""
     for _ in range(CONFLICTS_MAX):
         table.refresh()
         table.recover()
         try:
-            _prune_loaded(table, retention, accepted_gap)
+            _prune_loaded(table, first_day, accepted_gap)
             return
         except ConflictError:
             continue
     raise ConflictError
 
 
-def _prune_loaded(table: Table, retention: float | None, accepted_gap: str | None) -> None:
+def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None) -> None:
     if table.state is None:
         return
-    first_day, files = first_kept_day(retention), table.entries()
-    first_stored_day = first_kept_day(retention and retention + GRACE_SECONDS)
-    expired = [file for file in files if file.day and file.day < first_day]
-    missing = table.missing([file for file in files if not file.day or file.day >= first_day])
-    if retention and isinstance(table, ParquetDirectory):
+    files, first_kept = table.entries(), first_day or date.min
+    expired = [file for file in files if file.day and file.day < first_kept]
+    missing = table.missing([file for file in files if not file.day or file.day >= first_kept])
+    if first_day and isinstance(table, ParquetDirectory):
         _delete_days(table, first_day)
     if expired or missing:
         if table.gap != accepted_gap:
@@ -60,8 +80,8 @@ def _prune_loaded(table: Table, retention: float | None, accepted_gap: str | Non
         log.info("the retention has removed %s from `%s`", _contents(expired), table.name)
     if missing:
         report_missing(table, missing)
-    if retention and not isinstance(table, ParquetDirectory):
-        _delete_days(table, first_stored_day)
+    if first_day and not isinstance(table, ParquetDirectory):
+        _delete_days(table, first_day - GRACE)
 
 
 def _delete_days(table: Table, first_day: date) -> None:

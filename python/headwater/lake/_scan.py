@@ -177,9 +177,8 @@ class TableSource(ProjectedSource):
 
     def end_offsets(self) -> Offsets:
         start, end, partitions = self._selection.start, self._selection.end, self._selection.partitions
-        ends = {
-            at: offset for at, offset in self._rows.tail.end_offsets().items() if partitions is None or at in partitions
-        }
+        tail = self._rows.tail.end_offsets()
+        ends = {at: offset for at, offset in tail.items() if partitions is None or at in partitions}
         if end.time_ms is not None:
             record = self.record
             left_out = Selection(Bound(start.offsets, end.time_ms), Bound(end.offsets), partitions, record)
@@ -187,7 +186,7 @@ class TableSource(ProjectedSource):
                 for first in pa.table(rows).group_by(record.partition).aggregate([(record.offset, "min")]).to_pylist():
                     at = first[record.partition]
                     ends[at] = min(ends[at], first[f"{record.offset}_min"])
-        return Offsets(ends, self._rows.whole.topic_id)
+        return Offsets(ends, self._rows.whole.topic_id, tail.last_batches)
 
 
 def _may_match(state: State, selection: Selection, file: DataFile) -> bool:

@@ -116,7 +116,13 @@ class Feed:
         if state.times[1] is None:
             return state.checkpoint
         later = self._look_up(self._plan(state.options, start=_time(state.times[1])))
-        return Offsets({at: min(offset, later.get(at, offset)) for at, offset in state.offsets.items()}, state.topic_id)
+        offsets = {at: min(offset, later.get(at, offset)) for at, offset in state.offsets.items()}
+        return Offsets(offsets, state.topic_id, state.last_batches)
+
+    def time_of_source(self, state: State) -> tuple[int, int] | None:
+        """See `Plan.time_of_source`."""
+        with waiting("the cluster to tell its time", after=SLOW_SECONDS):
+            return self._plan(self._options(state)).time_of_source()
 
     def _options(self, state: State) -> dict[str, Any]:
         if state.topic != self.topic:
@@ -164,7 +170,8 @@ class Feed:
         ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
         if state.is_provisional and self._recognizes and any(offsets[at] < end for at, end in ends.items()):
             options, _ = self._recognize(options, offsets, None)
-        return replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), options=options), ends
+        state = replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), last_batches=offsets.last_batches)
+        return replace(state, options=options), ends
 
     def read(
         self, table: Table, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False
@@ -200,6 +207,9 @@ class Feed:
         if self._look_up(records).topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
+        # Before the records are read, so that a rollback during the read is noticed afterwards.
+        with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS):
+            state = replace(state, last_batches=records.end_offsets.last_batches)
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
             if not sets_bad_aside:
                 records.prepare()

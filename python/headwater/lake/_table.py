@@ -100,6 +100,8 @@ class State:
     folder_column: str = ""
     # `fields`, if they differ from `columns`.
     original_columns: TableColumns | None = None
+    # See `Offsets.last_batches`.
+    last_batches: dict[int, str] = field(default_factory=dict)
 
     @property
     def fields(self) -> TableColumns:
@@ -128,7 +130,7 @@ class State:
 
     @property
     def checkpoint(self) -> Offsets:
-        return Offsets(self.offsets, self.topic_id)
+        return Offsets(self.offsets, self.topic_id, self.last_batches)
 
     @property
     def day_column(self) -> str | None:
@@ -173,7 +175,8 @@ class State:
                 f"the table has format {version}, but this version of Headwater reads format {STATE_VERSION}",
                 hint="use the version that wrote it, or a newer one",
             )
-        fields["offsets"] = {int(partition): offset for partition, offset in fields["offsets"].items()}
+        for name in ("offsets", "last_batches"):
+            fields[name] = {int(partition): value for partition, value in fields.get(name, {}).items()}
         fields["columns"], fields["times"] = TableColumns(fields["columns"]), tuple(fields["times"])
         fields["inference"] = fields["inference"] and Inference(fields["inference"])
         fields["original_columns"] = fields["original_columns"] and TableColumns(fields["original_columns"])

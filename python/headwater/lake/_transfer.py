@@ -15,6 +15,7 @@ from headwater._headwater import Migration, Plan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater._schemas import is_partial
+from headwater._types import Offsets
 from headwater.errors import MisuseError
 from headwater.lake._columns import (
     check_partitioning,
@@ -28,7 +29,7 @@ from headwater.lake._files import Encoding, committing
 from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
-from headwater.lake._retention import first_kept_day, prune
+from headwater.lake._retention import Expiry, prune
 from headwater.lake._source import Feed, check_unchanged
 from headwater.lake._table import (
     CONFLICTS_MAX,
@@ -83,6 +84,7 @@ class Transfer:
         self._ends: dict[int, int] = {}
         # Pruning lists all files, so it only happens once per run and day.
         self._pruned_for: date | None = None
+        self._expiry = Expiry()
 
     def has_full_commit(self) -> bool:
         """Updates the lag, and returns whether it has reached `commit_records`."""
@@ -106,8 +108,8 @@ class Transfer:
                 settings.overwrite = False
                 self._fill(table, is_following)
             settings.overwrite = False
-            if (day := first_kept_day(settings.retention or 0)) != self._pruned_for:
-                prune(table, settings.retention)
+            if (day := self._expiry.first_day or date.today()) != self._pruned_for:
+                prune(table, self._expiry.first_day)
                 self._pruned_for = day
             if settings.merge:
                 merge_files(table, settings.encoding, only_similar=is_following)
@@ -125,6 +127,8 @@ class Transfer:
                 hint="export to a new table with `partition_by`",
                 arguments={"retention": None, "partition_by": None},
             )
+        if settings.retention:
+            self._expiry.update(settings.retention, self._feed.time_of_source(state))
         # A single commit makes a first export complete or absent, and infers its types from all records.
         is_whole = table.scratch and not (table.state or is_following or settings.commit_records)
         conflicts = 0
@@ -138,7 +142,7 @@ class Transfer:
                     raise
                 if isinstance(error, MissingFileError):
                     # `_look` has already reported a gap that the user accepts.
-                    prune(table, settings.retention, accepted_gap=gap)
+                    prune(table, self._expiry.first_day, accepted_gap=gap)
                 else:
                     log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
             before, (state, ends) = state, self._look(table)
@@ -198,7 +202,7 @@ class Transfer:
             log.info("new or wider columns: %s; files to rewrite: %d", ", ".join(changed), len(outdated))
         elif changed and state.inference and records.value_schema:
             log.info("value schema: %s", records.value_schema)
-        first_day = first_kept_day(self._settings.retention)
+        first_day = self._expiry.first_day or date.min
         with committing(table, state, self._settings.encoding, first_day) as commit:
             for file in outdated:
                 commit.rewrite([file])
@@ -244,7 +248,7 @@ class Transfer:
 
 def _needs_commit(table: Table, state: State, ends: dict[int, int]) -> bool:
     if stored := table.state:
-        return bool(table.gap) or (stored.topic_id, stored.offsets) != (state.topic_id, ends)
+        return bool(table.gap) or stored.checkpoint.text != Offsets(ends, state.topic_id, state.last_batches).text
     # If the options name inferred fields, the table can only be created when a record has them.
     names_fields = "columns" in state.options or state.partition_by not in (None, state.record.timestamp)
     infers = state.is_decoded and is_partial(str(state.options.get("value_schema", "...")))

@@ -66,7 +66,7 @@ pub(crate) struct ClientFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Source")]
 pub(crate) struct SourceFlags {
-    /// Bootstrap servers of the cluster to copy from [default: `bootstrap.servers` from `--source-config-file`]
+    /// Bootstrap servers of the source cluster [default: `bootstrap.servers` from `--source-config-file`]
     #[arg(short, long, value_name = "HOST:PORT[,…]")]
     source: Option<String>,
     /// Client settings for the source in a `client.properties` file, for example for TLS and SASL
@@ -78,6 +78,10 @@ pub(crate) struct SourceFlags {
 }
 
 impl SourceFlags {
+    pub(crate) fn is_given(&self) -> bool {
+        self.source.is_some() || self.source_config_file.is_some() || !self.source_config.is_empty()
+    }
+
     /// Returns an admin client that has not connected yet.
     pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
         let of_file = || self.source_config_file.as_ref()?.bootstrap_servers.clone();

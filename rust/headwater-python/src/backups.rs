@@ -66,11 +66,12 @@ pub(crate) fn start_restore(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> 
 #[pyfunction]
 pub(crate) fn start_backup_check(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
     let is_full = arguments.as_any().get_item("full")?.is_truthy()?;
+    let source =
+        given(arguments, "source")?.map(|_| admin_in(arguments, "source", "source_config")).transpose()?;
     let (bucket, job) = (bucket(arguments)?, Job::new(&env()?, false));
-    CopyJob::spawn(
-        job.clone(),
-        async move { check_backup(bucket, is_full, &job).await.map(|check| json!(check)) },
-    )
+    CopyJob::spawn(job.clone(), async move {
+        check_backup(bucket, is_full, source, &job).await.map(|check| json!(check))
+    })
 }
 
 #[pyfunction]

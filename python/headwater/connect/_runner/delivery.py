@@ -12,11 +12,11 @@ from contextlib import closing
 from typing import Any
 
 from headwater._headwater import Consumer, Record
-from headwater._runtime.checkpoints import accept, resume
+from headwater._runtime.checkpoints import History, accept, resume
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import sleep, waiting
 from headwater._types import Offsets
-from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError, Sink
+from headwater.connect._connector import START_AGAIN, POSITION_FORMAT, BadRecordError, PipelineError, Sink, check_format
 from headwater.connect._rows import RowSink
 from headwater.connect._runner.merge import Merge
 from headwater.connect._runner.topics import CLUSTER
@@ -73,6 +73,9 @@ class _Delivery:
         stored = sink.open(context)
         self._sink_stores_position = stored is not None
         position = context.position if stored is None else stored
+        check_format(position.get("format"))
+        self._history = History(worker.cluster.clients, consumer, sink.topic)
+        self._last_batches: dict[str, str] = dict(position.get("last batches", {}))
         self._origin: Mapping[str, str | None] = position.get("origin", {})
         self._offsets: dict[str, int] = dict(position.get("offsets", {}))
         with waiting(CLUSTER):
@@ -90,7 +93,11 @@ class _Delivery:
     def resume(self) -> bool:
         """Adjusts the checkpoint to what the topic holds now, and reads from there. Returns whether it has changed."""
         sink, worker = self._sink, self._worker
-        checkpoint = Offsets({int(at): offset for at, offset in self._offsets.items()}, self._origin.get("topic id"))
+        checkpoint = Offsets(
+            {int(at): offset for at, offset in self._offsets.items()},
+            self._origin.get("topic id"),
+            {int(at): batch for at, batch in self._last_batches.items()},
+        )
         start = checkpoint if self._origin else sink.start
         needs = "state" if getattr(sink, "mode", None) == "upsert" else "history"
         with waiting(CLUSTER):
@@ -99,18 +106,17 @@ class _Delivery:
         if is_elsewhere and any(loss.kind == "recreated" for loss in losses):
             raise self._foreign("cluster", self._cluster_id)
         accept(losses, sink.on_data_loss, worker.warn, restart=START_AGAIN)
+        # The empty assignment drops what the consumer has fetched.
+        self._consumer.assign([])
+        self._consumer.assign([(sink.topic, partition) for partition in resumed])
+        self._history.continue_at(resumed)
         if has_changed := resumed.text != checkpoint.text:
             # Stored at once: after a restart, "earliest" and "latest" would mean other offsets.
             self._origin = {"cluster": self._cluster_id, "topic": sink.topic, "topic id": resumed.topic_id}
             self._write([], {str(partition): offset for partition, offset in resumed.items()})
         worker.status.offsets = self._offsets
-        # The empty assignment drops what the consumer has fetched.
-        self._consumer.assign([])
-        self._consumer.assign([(sink.topic, partition) for partition in resumed])
-        for partition, offset in resumed.items():
-            self._consumer.seek((sink.topic, partition), offset)
         with waiting(CLUSTER):
-            self._merge = Merge(worker.cluster.admin, self._consumer)
+            self._merge = Merge(worker.cluster.admin, self._consumer, self._history)
         return has_changed
 
     def round(self) -> None:
@@ -145,7 +151,8 @@ class _Delivery:
         sleep(0)
         # Dead letters are committed before the position moves past them.
         self._output.commit()
-        position = {"origin": self._origin, "offsets": offsets}
+        batches = {at: batch for at, offset in offsets.items() if (batch := self._history.before(int(at), offset))}
+        position = {"format": POSITION_FORMAT, "origin": self._origin, "offsets": offsets, "last batches": batches}
         try:
             if parsed or self._sink_stores_position:
                 self._sink.write([item for _, item in parsed], position)
@@ -164,4 +171,5 @@ class _Delivery:
             self._output.send((), position)
             self._output.commit()
         self._worker.status.offsets = self._offsets = offsets
+        self._last_batches = batches
         self._worker.progress(len(parsed))

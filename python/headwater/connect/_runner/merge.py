@@ -11,6 +11,7 @@ from collections import defaultdict, deque
 from collections.abc import Collection, Iterator
 
 from headwater._headwater import Admin, Consumer, Record
+from headwater._runtime.checkpoints import History
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX
 from headwater.connect._runner.topics import CLUSTER
@@ -22,8 +23,8 @@ _POLL_RECORDS_MIN = 50
 class Merge:
     """Holds at most one poll for each partition of a consumer. Create a new one after `assign` or `seek`."""
 
-    def __init__(self, admin: Admin, consumer: Consumer) -> None:
-        self._admin, self._consumer = admin, consumer
+    def __init__(self, admin: Admin, consumer: Consumer, history: History) -> None:
+        self._admin, self._consumer, self._history = admin, consumer, history
         self._partitions = {each.partition: each for each in consumer.assignment()}
         self._polled = {number: consumer.position(each) for number, each in self._partitions.items()}
         self._queues: dict[int, deque[Record]] = defaultdict(deque)
@@ -95,7 +96,9 @@ class Merge:
         self._consumer.pause([each for number, each in self._partitions.items() if number not in numbers])
         self._consumer.resume([self._partitions[number] for number in numbers])
         share = max(BATCH_RECORDS_MAX // len(self._partitions), _POLL_RECORDS_MIN)
-        for record in self._consumer.poll(max_records=share, timeout=POLL_SECONDS):
+        records = self._consumer.poll(max_records=share, timeout=POLL_SECONDS)
+        self._history.after_poll()
+        for record in records:
             if not (queue := self._queues[record.partition]):
                 heapq.heappush(self._heads, (record.timestamp, record.partition))
             queue.append(record)

@@ -14,7 +14,7 @@ from headwater._durations import milliseconds, seconds
 from headwater._runtime.checkpoints import origins_of
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, place
 from headwater._runtime.waits import waiting
-from headwater.connect._connector import Context, Message, PipelineError, Source
+from headwater.connect._connector import POSITION_FORMAT, Context, Message, PipelineError, Source, check_format
 from headwater.connect._json import to_bytes
 from headwater.connect._runner.identity import IDENTITY
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
@@ -22,6 +22,8 @@ from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import AuthorizationError, BrokerError, HeadwaterError
 
 BUFFER_BYTES_MAX = 8 << 20
+# The key of the format in the position topic.
+_FORMAT = "_format"
 _DAY_MS = 86_400_000
 # Every change stays for Kafka's usual 7 days, and the last one of each row stays for good. Tombstones stay for 10
 # years, because a sink that has missed one would keep the deleted row.
@@ -64,6 +66,7 @@ class Output:
             self._producer.init_transactions()
         cluster = worker.cluster
         position = cluster.read(topic, worker.warn)
+        check_format(position.pop(_FORMAT, None))
         worker.identity.check(identity := position.pop(IDENTITY, None))
         self._pending = position.overwritten
         self._identity = identity
@@ -110,7 +113,8 @@ class Output:
             self._producer.begin_transaction()
             self._is_open = True
             if (identity := self._worker.identity.complete()) != self._identity:
-                self._pending[IDENTITY] = self._identity = identity
+                self._pending |= {IDENTITY: identity, _FORMAT: POSITION_FORMAT}
+                self._identity = identity
             put(self._producer, position_topic(self._worker.name), self._pending)
             self._pending = {}
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from headwater.connect._connector import PipelineError
+from headwater.connect._connector import PipelineError, check_format
 from headwater.connect._json import dumps, loads
 from headwater.connect._sql.database import MARK, POSITIONS, Database, marks, quote_table
 from headwater.errors import TransactionError
@@ -70,6 +70,7 @@ class StateStore:
         if self._database.columns(self._positions):
             sql = f"select state from {quote_table(self._positions)} where pipeline = {MARK}"
             for (text,) in self._database.execute(sql, self._pipeline):
+                check_format(loads(text).get("position", {}).get("format"))
                 self._text = text
         state = self.state
         if state.position and state.table != self._table and not allows_other_table:

@@ -115,6 +115,7 @@ class Checkpoint:
 
     offsets: dict[str, int] = field(default_factory=dict)
     topic_ids: dict[str, str] = field(default_factory=dict)
+    last_batches: dict[str, str | None] = field(default_factory=dict)
     clocks: dict[str, int] = field(default_factory=dict)
     clock_offsets: dict[str, int | None] = field(default_factory=dict)
     received: dict[str, list[int]] = field(default_factory=dict)

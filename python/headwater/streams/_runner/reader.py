@@ -12,7 +12,7 @@ from functools import partial
 import polars as pl
 
 from headwater._headwater import Admin, Loss
-from headwater._runtime.checkpoints import origins_of, resume
+from headwater._runtime.checkpoints import History, origins_of, resume
 from headwater._runtime.topics import read_to_end
 from headwater._runtime.waits import Obstacle
 from headwater._types import Offsets
@@ -49,6 +49,8 @@ class Reader:
         self.node, self._settings = node, settings
         self.consumer = settings.consumer(auto_offset_reset=on_gap)
         self._paused: set[int] = set()
+        # Only a reader that continues at checkpoints has one.
+        self._history: History | None = None
         self._envelope = EnvelopeCheck(settings, node) if is_sampled and isinstance(node, Source) else None
         # The columns to ask the client for, besides the value, and their names in the job.
         self._columns = {"__key": KEY, "__partition": "@@partition", "__offset": "@@offset", "__timestamp": TIME}
@@ -72,8 +74,10 @@ class Reader:
             topic_id, offset = self._position(task, start)
             by_id[topic_id][partition] = offset
         needs = {Source: "history", ChangeSource: "state"}.get(type(self.node))
+        self._history = History(self._settings.clients, self.consumer, topic)
         for topic_id, stored in by_id.items():
-            checkpoint = None if topic_id is None else Offsets(stored, topic_id or None)
+            batches = {at: batch for at in stored if (batch := own[at].checkpoint.last_batches.get(name))}
+            checkpoint = None if topic_id is None else Offsets(stored, topic_id or None, batches)
             resumed, losses = resume(self._settings.clients, topic, checkpoint, partitions=list(stored), needs=needs)
             if topic_id and topic_id != resumed.topic_id:
                 losses += self._split_transactions(admin, own[min(stored)].plan, topic_id)
@@ -81,7 +85,12 @@ class Reader:
             for partition, offset in resumed.items():
                 state = own[partition].checkpoint
                 state.topic_ids[name], state.offsets[name] = resumed.topic_id or "", offset
-                self.consumer.seek((topic, partition), offset)
+                state.last_batches[name] = resumed.last_batches.get(partition)
+            self._history.continue_at(resumed)
+
+    def last_batch(self, partition: int, offset: int) -> str | None:
+        """Returns the last batch of a checkpoint with this offset."""
+        return self._history and self._history.before(partition, offset)
 
     def _position(self, task: Task, start: Start | None) -> tuple[str | None, int]:
         """Returns the topic id and the offset at which a task continues. The id is None for the oldest record."""
@@ -138,6 +147,8 @@ class Reader:
         node = self.node
         options = {"max_records": self._settings.batch_size, **node.decoding} if isinstance(node, Source) else {}
         batch = self.consumer.poll_arrow(timeout=timeout, columns=[*self._columns, "__fields"], **options)
+        if self._history:
+            self._history.after_poll()
         if not len(batch):
             return {}
         records = pl.DataFrame(batch).rename(self._columns)

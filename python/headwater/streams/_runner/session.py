@@ -192,6 +192,7 @@ class Session:
             for partition, offset in reader.positions().items():
                 if self.tasks[partition].checkpoint.offsets[node.name] != offset:
                     self.tasks[partition].checkpoint.offsets[node.name] = offset
+                    self.tasks[partition].checkpoint.last_batches[node.name] = reader.last_batch(partition, offset)
                     self._due.add(partition)
         return records
 

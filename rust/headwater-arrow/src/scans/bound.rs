@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
 
-use headwater_client::checkpoint::Checkpoint;
+use headwater_client::checkpoint::{Checkpoint, LastBatches};
 use headwater_record::Uuid;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -19,6 +19,8 @@ pub struct ScanBound {
     pub time_ms: Option<i64>,
     /// The id of the topic that the offsets belong to, if it is known.
     pub topic_id: Option<Uuid>,
+    /// The last batches that a reader has read before the offsets.
+    pub last_batches: LastBatches,
 }
 
 /// A limit on offsets.
@@ -58,7 +60,7 @@ impl ScanBound {
     pub const LATEST: ScanBound = ScanBound::at(OffsetBound::BeforeEnd(0));
 
     const fn at(offsets: OffsetBound) -> ScanBound {
-        ScanBound { offsets: Some(offsets), time_ms: None, topic_id: None }
+        ScanBound { offsets: Some(offsets), time_ms: None, topic_id: None, last_batches: LastBatches::new() }
     }
 
     /// Creates a bound at this offset in every partition. A negative one counts from the end.
@@ -106,6 +108,7 @@ impl ScanBound {
             offsets: self.offsets.or(other.offsets),
             time_ms: self.time_ms.or(other.time_ms),
             topic_id: self.topic_id.or(other.topic_id),
+            last_batches: self.last_batches.into_iter().chain(other.last_batches).collect(),
         })
     }
 
@@ -122,7 +125,11 @@ impl ScanBound {
             }
             OffsetBound::Earliest | OffsetBound::BeforeEnd(_) => return None,
         };
-        Some(Checkpoint { topic_id: self.topic_id.unwrap_or_default(), offsets })
+        Some(Checkpoint {
+            topic_id: self.topic_id.unwrap_or_default(),
+            offsets,
+            last_batches: self.last_batches.clone(),
+        })
     }
 
     /// Returns the limit on the offsets in the form that is parsed.
@@ -134,8 +141,11 @@ impl ScanBound {
             OffsetBound::All(offset) => offset.to_string(),
             OffsetBound::Each(offsets) if offsets.is_empty() => "{}".to_owned(),
             OffsetBound::Each(offsets) => {
-                Vec::from_iter(offsets.iter().map(|(partition, offset)| format!("{partition}:{offset}")))
-                    .join(",")
+                let pair = |(partition, offset)| match self.last_batches.get(partition) {
+                    Some(last) => format!("{partition}:{offset}/{last}"),
+                    None => format!("{partition}:{offset}"),
+                };
+                Vec::from_iter(offsets.iter().map(pair)).join(",")
             }
         };
         Some(offsets + &self.topic_id.map(|id| format!("@{id}")).unwrap_or_default())
@@ -181,7 +191,7 @@ impl FromStr for ScanBound {
     type Err = BoundError;
 
     /// Parses `earliest`, `latest`, `17`, `-5`, `0:17,1:4`, `{"0": 17, "1": 4}`, or a time as [`parse_time`] does.
-    /// Offsets by partition may end with `@TOPIC_ID`.
+    /// Offsets by partition may end with `@TOPIC_ID`, and each may be followed by `/LAST_BATCH`.
     fn from_str(text: &str) -> Result<ScanBound, BoundError> {
         let text = text.trim();
         match (text, text.parse()) {
@@ -191,9 +201,10 @@ impl FromStr for ScanBound {
             _ => {}
         }
         let (pairs, id) = text.split_once('@').map_or((text, None), |(pairs, id)| (pairs, Some(id)));
-        if let Some(offsets) = serde_json::from_str(pairs).ok().or_else(|| parse_offsets(pairs)) {
+        let from_json = serde_json::from_str(pairs).ok().map(|offsets| (offsets, LastBatches::new()));
+        if let Some((offsets, last_batches)) = from_json.or_else(|| parse_offsets(pairs)) {
             let topic_id = id.map(str::parse).transpose().map_err(|_| BoundError::Syntax)?;
-            return Ok(ScanBound { topic_id, ..ScanBound::offsets(offsets)? });
+            return Ok(ScanBound { topic_id, last_batches, ..ScanBound::offsets(offsets)? });
         }
         // Rounded up: the records of the millisecond in which the bound lies are older than the bound.
         let time_ms = parse_time(text).map(|time| -(-time.as_nanos()).div_euclid(1_000_000));
@@ -214,15 +225,20 @@ impl Serialize for ScanBound {
     }
 }
 
-fn parse_offsets(text: &str) -> Option<BTreeMap<i32, i64>> {
-    let mut offsets = BTreeMap::new();
+fn parse_offsets(text: &str) -> Option<(BTreeMap<i32, i64>, LastBatches)> {
+    let (mut offsets, mut last_batches) = (BTreeMap::new(), LastBatches::new());
     for pair in text.split(',') {
         let (partition, offset) = pair.split_once(':')?;
-        if offsets.insert(partition.trim().parse().ok()?, offset.trim().parse().ok()?).is_some() {
+        let (partition, mut offset) = (partition.trim().parse().ok()?, offset.trim());
+        if let Some((before, last)) = offset.split_once('/') {
+            last_batches.insert(partition, last.parse().ok()?);
+            offset = before;
+        }
+        if offsets.insert(partition, offset.parse().ok()?).is_some() {
             return None;
         }
     }
-    Some(offsets)
+    Some((offsets, last_batches))
 }
 
 #[cfg(test)]
@@ -233,7 +249,9 @@ mod tests {
     fn bounds_are_offsets_or_times() {
         let each = ScanBound::offsets(BTreeMap::from([(0, 17), (1, 4)]));
         assert_eq!("17".parse(), Ok(ScanBound::offset(17)));
-        for text in ["earliest", "latest", "-5", "17", "{}", "0:17,1:4", "0:17@AAAAAAAAAAAAAAAAAAAAAQ"] {
+        for text in
+            ["earliest", "latest", "-5", "17", "{}", "0:17/12-9f3a01bc,1:4", "0:17@AAAAAAAAAAAAAAAAAAAAAQ"]
+        {
             assert_eq!(text.parse::<ScanBound>().unwrap().offsets_text().unwrap(), text);
         }
         assert_eq!("0:17, 1:4".parse(), each);
@@ -245,7 +263,7 @@ mod tests {
         for negative in ["0:-1", "-1:0"] {
             assert_eq!(negative.parse::<ScanBound>(), Err(BoundError::Negative), "{negative}");
         }
-        for invalid in ["", "later", "0:1,0:2", "0:1,", "1.5", "--1", "0:1@", "0:1@short"] {
+        for invalid in ["", "later", "0:1,0:2", "0:1,", "1.5", "--1", "0:1@", "0:1/x", "0:1@short"] {
             assert_eq!(invalid.parse::<ScanBound>(), Err(BoundError::Syntax), "{invalid}");
         }
     }

@@ -8,9 +8,10 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
+use headwater_record::BatchId;
 
 use super::error::ScanError;
-use super::inference_cache::{Fingerprint, InferenceCache, Summary};
+use super::inference_cache::{InferenceCache, Summary, last_batch_of};
 use super::kept::Kept;
 use super::pieces::{Piece, Pieces, Step};
 use super::pipeline::{Pipeline, Worker};
@@ -142,7 +143,7 @@ impl Screener {
 }
 
 impl Worker for Screener {
-    type Output = (Option<Fingerprint>, Vec<Finding>);
+    type Output = (Option<BatchId>, Vec<Finding>);
 
     fn run(&mut self, piece: &Piece, bytes_max: usize) -> Option<Self::Output> {
         let (raw, mut findings, mut bytes_left) =
@@ -153,7 +154,7 @@ impl Worker for Screener {
                 bytes_left.checked_sub(unusual + finding.early.as_ref().map_or(0, EarlyRows::bytes))?;
             findings.push(finding);
         }
-        (!self.screen.is_outdated()).then(|| (Fingerprint::of_last(&raw, piece.offsets.end), findings))
+        (!self.screen.is_outdated()).then(|| (last_batch_of(&raw, piece.offsets.end), findings))
     }
 }
 
@@ -196,8 +197,7 @@ impl Pass<'_, '_> {
                     let is_current = |own: &Screener| !self.are_workers_stale && !own.screen.is_outdated();
                     let current = own.take().filter(is_current).unwrap_or_else(|| self.screener());
                     let screener = own.insert(current);
-                    let last_batch =
-                        Fingerprint::of_last(&piece.open(&mut screener.decoder)?, piece.offsets.end);
+                    let last_batch = last_batch_of(&piece.open(&mut screener.decoder)?, piece.offsets.end);
                     self.add_piece(
                         &piece,
                         last_batch,
@@ -249,7 +249,7 @@ impl Pass<'_, '_> {
     fn add_piece(
         &mut self,
         piece: &Piece,
-        last_batch: Option<Fingerprint>,
+        last_batch: Option<BatchId>,
         findings: &mut dyn Iterator<Item = Result<Finding, DecodeError>>,
     ) -> Result<(), ScanError> {
         let (bytes_max, mut rows) = (self.scan.keep.bytes_max, self.selection.as_ref().map(|_| Vec::new()));

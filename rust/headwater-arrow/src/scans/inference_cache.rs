@@ -14,7 +14,7 @@ use std::sync::Arc;
 use arrow_array::{RecordBatch, UInt32Array};
 use arrow_schema::{ArrowError, DataType};
 use headwater_env::sync::Mutex;
-use headwater_record::{Uuid, batches};
+use headwater_record::{BatchId, Uuid, batches};
 
 use super::error::ScanError;
 use super::extent::Extent;
@@ -55,26 +55,17 @@ pub(super) struct Summary {
 pub(super) struct PartitionSummary {
     pub(super) partition: i32,
     pub(super) offsets: Range<i64>,
-    pub(super) last_batch: Option<Fingerprint>,
+    pub(super) last_batch: Option<BatchId>,
     pub(super) records: u64,
     pub(super) has_tombstones: bool,
     /// The records that inference must see, with the columns that it reads.
     pub(super) examples: Vec<RecordBatch>,
 }
 
-/// Identifies a batch: its first offset, and its CRC.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Fingerprint(i64, u32);
-
-impl Fingerprint {
-    /// Identifies the last of these batches that begins before `end`.
-    pub(super) fn of_last(raw: &RawBatches, end: i64) -> Option<Fingerprint> {
-        let headers = batches(&raw.bytes).map_while(Result::ok).map(|batch| *batch.header());
-        headers
-            .take_while(|header| header.base_offset < end)
-            .last()
-            .map(|header| Fingerprint(header.base_offset, header.crc))
-    }
+/// Identifies the last of these batches that begins before `end`.
+pub(super) fn last_batch_of(raw: &RawBatches, end: i64) -> Option<BatchId> {
+    let headers = batches(&raw.bytes).map_while(Result::ok).map(|batch| *batch.header());
+    BatchId::of(&headers.take_while(|header| header.base_offset < end).last()?)
 }
 
 impl Summary {
@@ -132,14 +123,14 @@ impl Summary {
         interrupt: &dyn Interrupt,
     ) -> Result<bool, SourceError> {
         let lasts = self.partitions.iter().filter_map(|known| {
-            let offset = known.last_batch?.0.max(known.offsets.start);
+            let offset = known.last_batch?.base_offset.max(known.offsets.start);
             Some((known.last_batch, (known.partition, offset..offset + 1)))
         });
         let (expected, ranges): (Vec<_>, Vec<_>) = lasts.unzip();
         source.announce(&Reading { ranges: ranges.clone(), ..Reading::default() });
         for (expected, (partition, offsets)) in expected.into_iter().zip(ranges) {
             let raw = source.read(partition, offsets.clone(), 1, interrupt)?.load()?;
-            if Fingerprint::of_last(&raw, offsets.end) != expected {
+            if last_batch_of(&raw, offsets.end) != expected {
                 return Ok(false);
             }
         }

@@ -12,6 +12,7 @@ pub(crate) mod bound;
 pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod extent;
+mod history;
 pub(crate) mod inference;
 pub(crate) mod inference_cache;
 pub(crate) mod kept;

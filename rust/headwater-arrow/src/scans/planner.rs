@@ -20,6 +20,7 @@ use super::bound::ScanBound;
 use super::compaction;
 use super::error::ScanError;
 use super::extent::{Extent, PartitionExtent, accept, check_partitions, firsts_at};
+use super::history::batches_at;
 use super::plan::ScanPlan;
 use crate::sources::error::PartitionError;
 use crate::sources::{Bounds, Topic, TopicSource};
@@ -48,9 +49,10 @@ impl Extent {
         let bounds = source.bounds(&chosen, &*plan.interrupt).map_err(failed)?;
         let found = Vec::from_iter(chosen.into_iter().zip(bounds));
         let mut planner = Planner::new(plan, source, &found);
-        let Resumed { offsets: firsts, losses } = planner.resume_start(source, &found)?;
+        let Resumed { offsets: firsts, last_batches: earlier_batches, losses } =
+            planner.resume_start(source, &found)?;
         planner.losses = losses;
-        let lasts = planner.resume_end(source, &firsts)?;
+        let lasts = planner.resume_end(source, &found, &firsts)?;
         let range = |(partition, bounds)| {
             let [first, last] = [&firsts, &lasts].map(|offsets| offsets.get(&partition).copied());
             (partition, planner.offsets(source, partition, bounds, first, last))
@@ -61,7 +63,15 @@ impl Extent {
         // A moment later, a scan without a particular start would not have had the deleted records either.
         let skips_deleted = plan.start == ScanBound::default() || plan.start == ScanBound::EARLIEST;
         let (shortfalls, Planner { topic, losses, .. }) = (planner.shortfalls(), planner);
-        Ok(Extent { topic: topic.name, topic_id: topic.id, partitions, losses, shortfalls, skips_deleted })
+        Ok(Extent {
+            topic: topic.name,
+            topic_id: topic.id,
+            partitions,
+            earlier_batches,
+            losses,
+            shortfalls,
+            skips_deleted,
+        })
     }
 }
 
@@ -110,11 +120,13 @@ impl<'a> Planner<'a> {
         Planner { plan, topic, losses, held_back, shortfalls }
     }
 
-    /// Returns the checkpoint of a bound in the plan's partitions. Looks up the origins if it has another topic id.
+    /// Returns the checkpoint of a bound in the plan's partitions. Looks up the batches to compare it with, and the
+    /// origins if it has another topic id.
     fn checkpoint(
         &mut self,
         bound: &ScanBound,
-        source: &dyn TopicSource,
+        source: &mut dyn TopicSource,
+        found: &[(i32, Bounds)],
     ) -> Result<Option<Checkpoint>, ScanError> {
         let Some(mut checkpoint) = bound.checkpoint(&self.topic.partitions) else { return Ok(None) };
         if self.plan.partitions.is_some() {
@@ -126,6 +138,11 @@ impl<'a> Planner<'a> {
                 |error| ScanError::source(&self.topic.name, (first.copied().unwrap_or_default(), error));
             self.topic.origins = origins.map_err(failed)?;
         }
+        let held = found.iter().filter_map(|(partition, bounds)| {
+            let offset = checkpoint.last_batches.get(partition)?.base_offset;
+            (bounds.start..bounds.end).contains(&offset).then_some((*partition, offset))
+        });
+        self.topic.batches = batches_at(source, &held.collect(), &*self.plan.interrupt)?;
         Ok(Some(checkpoint))
     }
 
@@ -134,7 +151,7 @@ impl<'a> Planner<'a> {
         source: &mut dyn TopicSource,
         found: &[(i32, Bounds)],
     ) -> Result<Resumed, ScanError> {
-        let Some(checkpoint) = self.checkpoint(&self.plan.start, source)? else {
+        let Some(checkpoint) = self.checkpoint(&self.plan.start, source, found)? else {
             return Ok(Resumed::default());
         };
         let compaction = self.compaction(&checkpoint, source, found)?.unwrap_or_default();
@@ -172,17 +189,20 @@ impl<'a> Planner<'a> {
     /// Returns the offsets of the end in this topic, and leaves only the losses that affect a read up to there.
     fn resume_end(
         &mut self,
-        source: &dyn TopicSource,
+        source: &mut dyn TopicSource,
+        found: &[(i32, Bounds)],
         firsts: &BTreeMap<i32, i64>,
     ) -> Result<BTreeMap<i32, i64>, ScanError> {
-        let Some(mut end) = self.checkpoint(&self.plan.end, source)? else { return Ok(BTreeMap::new()) };
+        let Some(mut end) = self.checkpoint(&self.plan.end, source, found)? else {
+            return Ok(BTreeMap::new());
+        };
         let mut named = self.topic.clone();
         named.partitions.retain(|partition, _| end.offsets.contains_key(partition));
         named.origins.iter_mut().for_each(|origin| origin.gaps.clear());
         if self.plan.end.is_shared() {
             end.offsets.iter_mut().for_each(|(at, offset)| *offset = named.partitions[at].end.min(*offset));
         }
-        let Resumed { offsets, mut losses } = resume(&end, &named)?;
+        let Resumed { offsets, mut losses, .. } = resume(&end, &named)?;
         if !losses.iter().any(|loss| loss.kind == LossKind::Recreated) {
             end.offsets
                 .iter_mut()

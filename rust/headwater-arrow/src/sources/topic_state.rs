@@ -3,6 +3,7 @@
 use headwater_client::admin::{ConfigEntry, ConfigResource};
 use headwater_client::checkpoint::Compaction;
 use headwater_client::{Admin, ClientError, Origin};
+use headwater_env::TimeRange;
 use tokio::runtime::Handle;
 
 use super::error::SourceError;
@@ -30,6 +31,10 @@ pub struct Cluster {
 impl Cluster {
     pub(crate) fn origins(&self, topic: &str, interrupt: &dyn Interrupt) -> Result<Vec<Origin>, SourceError> {
         wait(&self.runtime, interrupt, self.admin.origins(topic))
+    }
+
+    pub(crate) fn time(&self, interrupt: &dyn Interrupt) -> Result<Option<TimeRange>, SourceError> {
+        wait(&self.runtime, interrupt, self.admin.cluster_time())
     }
 
     /// Returns the settings of a compacted topic; `None` for other topics, and if the user may not see them.

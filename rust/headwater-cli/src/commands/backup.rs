@@ -10,12 +10,14 @@ use headwater_copier::{
     BackupDescription, BackupOptions, Beyond, Job, Options, Progress, RestoreReport, RestoredPoint,
     Selection, backup, check_backup, describe_backup, restore,
 };
+use headwater_env::net;
+use headwater_http::MetricsServer;
 use indicatif::{DecimalBytes, HumanDuration};
 
-use crate::client_flags::ClientFlags;
+use crate::client_flags::{ClientFlags, SourceFlags};
 use crate::copying::{CopyFlags, JobFlags, suggest_subcommand, summary};
 use crate::escape::printable;
-use crate::failure::{Failure, print_error};
+use crate::failure::{Failure, print_error, print_to_stderr};
 use crate::options::{examples, parse_rate};
 use crate::session::Session;
 use crate::table::{self, Table, counted};
@@ -63,6 +65,9 @@ pub(crate) struct Backup {
     /// Delete records from the backup this long after their upload; compacted topics keep all keys [default: never]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, help_heading = "Schedule and retention")]
     retention: Option<Duration>,
+    /// Serve metrics for Prometheus at `http://HOST:PORT/metrics`, without TLS or a login
+    #[arg(long, value_name = "HOST:PORT", requires = "follow")]
+    metrics: Option<String>,
     /// Limit in bytes per second, such as `50MB`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     rate: Option<u64>,
@@ -118,6 +123,10 @@ impl Backup {
             recopies: self.recopy,
         };
         let (bucket, job) = (open(session, location)?, Job::new(&session.env, self.follow));
+        let _metrics = match &self.metrics {
+            Some(address) => Some(serve_metrics(session, address, &job).await?),
+            None => None,
+        };
         // A service must also start during an outage.
         let admin = if self.follow {
             self.client.unchecked_admin(session)?
@@ -131,6 +140,40 @@ impl Backup {
         };
         self.output.run(session, &job, work, summary).await
     }
+}
+
+async fn serve_metrics(session: &Session, address: &str, job: &Job) -> Result<MetricsServer, Failure> {
+    let failed = |error| Failure::usage(format!("cannot serve metrics at `{address}`: {error}"));
+    let listener = net::listen(address).await.map_err(failed)?;
+    print_to_stderr(&format!("metrics: http://{}/metrics", listener.local_addr().map_err(failed)?));
+    let (job, env) = (job.clone(), session.env.clone());
+    Ok(MetricsServer::start(
+        &session.env,
+        listener,
+        Box::new(move || metrics(&job.progress(), env.wall_ms())),
+    ))
+}
+
+/// Returns the metrics in the text format of Prometheus. Those without a value yet are left out.
+fn metrics(progress: &Progress, now_ms: i64) -> String {
+    let Progress { records, bytes, lag, blocked_by, stopped, backup, .. } = progress;
+    let point_ms = backup.and_then(|backup| backup.recovery_point_ms);
+    let point_age = point_ms.map(|time_ms| now_ms.saturating_sub(time_ms).max(0).unsigned_abs() / 1000);
+    let all = [
+        ("records_total", "Records that this process has backed up", Some(*records)),
+        ("bytes_total", "Bytes that this process has backed up", Some(*bytes)),
+        ("lag", "Offsets that the current round has yet to copy", *lag),
+        ("retrying", "Whether the cluster or the store is unavailable", Some(blocked_by.is_some().into())),
+        ("stopped", "Stopped or damaged partitions, and offline topics", Some(stopped.len() as u64)),
+        ("recovery_point_age_seconds", "Age of the last recovery point", point_age),
+        ("size_bytes", "Size of the records in the backup", backup.map(|backup| backup.size_bytes)),
+    ];
+    let family = |(name, help, value): (&str, &str, Option<u64>)| {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let name = format!("headwater_backup_{name}");
+        Some(format!("# HELP {name} {help}.\n# TYPE {name} {kind}\n{name} {}\n", value?))
+    };
+    all.into_iter().filter_map(family).collect()
 }
 
 /// Show what a backup holds
@@ -170,9 +213,13 @@ impl Describe {
 /// Check a backup without restoring it
 ///
 /// Checks that all objects of the newest manifest exist and have the right size, and that no partition has stopped.
-/// It needs no cluster, and can run during a backup. The exit code is 1 if it finds a problem.
+/// It needs no cluster, and can run during a backup. With `--source`, it also checks that the cluster still has the
+/// history that was backed up. The exit code is 1 if it finds a problem.
 #[derive(Debug, Args)]
-#[command(after_help = examples!("headwater backup check ./backup", "headwater backup check s3://backups/shop --full"))]
+#[command(after_help = examples!(
+    "headwater backup check ./backup",
+    "headwater backup check s3://backups/shop --full --source localhost:9092",
+))]
 struct Check {
     /// A directory, or `s3://BUCKET/PREFIX`
     location: String,
@@ -181,12 +228,18 @@ struct Check {
     full: bool,
     #[command(flatten)]
     output: JobFlags,
+    #[command(flatten)]
+    source: SourceFlags,
 }
 
 impl Check {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let (job, mut problems) = (Job::new(&session.env, false), Vec::new());
-        let work = check_backup(open(session, &self.location)?, self.full, &job);
+        let source = match self.source.is_given() {
+            true => Some(session.unless_interrupted(self.source.admin(session)).await?),
+            false => None,
+        };
+        let work = check_backup(open(session, &self.location)?, self.full, source, &job);
         let work = async { work.await.inspect(|check| problems.clone_from(&check.problems)) };
         let checked = if self.full { "all checksums were read" } else { "`--full` also reads the checksums" };
         let shown = self.output.run(session, &job, work, |check, _| {

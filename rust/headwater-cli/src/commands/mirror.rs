@@ -150,7 +150,7 @@ fn show(mirrors: &[MirrorStatus], now_ms: i64) -> String {
             )
         }));
         let topics = mirror.stopped_topics.iter().map(|topic| {
-            format!("stopped: the topic `{topic}` is not copied, and the copier's output says why")
+            format!("stopped: the topic `{topic}` is offline in the source or was refused here; the copier's output says which")
         });
         let schemas = mirror.schema_problems.iter().filter(|_| mirror.state.is_copy());
         for note in topics.chain(schemas.map(|problem| format!("schemas: {problem}"))) {

@@ -12,6 +12,7 @@ pub(crate) mod record;
 pub(crate) mod rows;
 pub(crate) mod share;
 
+use std::collections::BTreeMap;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -342,6 +343,12 @@ impl Consumer {
     fn positions<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         self.check_open(py)?;
         by_partition(py, self.ahead.positions(), |position| tuples::offset_and_metadata(py, &position))
+    }
+
+    fn _history(&self) -> (u64, BTreeMap<i32, String>) {
+        let batches =
+            self.inner.last_batches().into_iter().map(|(name, batch)| (name.partition, batch.to_string()));
+        (self.inner.client().reconnects(), batches.collect())
     }
 
     fn seek(slf: &Bound<'_, Self>, partition: &Bound<'_, PyAny>, offset: i64) -> Outcome {

@@ -11,6 +11,7 @@ use headwater_arrow::{
     BatchLimits, Coverage, Extent, FieldSource, InferenceScan, Inferred, Keep, Kept, Needs, Part,
     PartitionExtent, Peek, Projection, Recognizer, ScanBound, ScanError, ScanPlan, TableOptions,
 };
+use headwater_client::checkpoint::LastBatches;
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use pyo3::conversion::FromPyObjectOwned;
@@ -62,6 +63,7 @@ pub(crate) struct Plan {
     nanoseconds: bool,
     // These are set when they are first needed.
     extent: OnceLock<Arc<Extent>>,
+    last_batches: OnceLock<LastBatches>,
     inferred: OnceLock<Arc<Inferred>>,
     projection: OnceLock<Projection>,
     /// What inference has left for the next read of this plan, or of one that is derived from it.
@@ -158,6 +160,7 @@ impl Plan {
             earlier: None,
             nanoseconds: true,
             extent: OnceLock::new(),
+            last_batches: OnceLock::new(),
             inferred: OnceLock::new(),
             projection: known_projection(py, &table)?,
             table,
@@ -207,13 +210,26 @@ impl Plan {
     fn start_offsets(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let extent = self.extent(py)?;
         let offsets = extent.partitions.iter().map(|part| (part.partition, part.range.start));
-        selection::checkpoint(py, offsets.collect(), extent.topic_id)
+        selection::checkpoint(py, offsets.collect(), extent.topic_id, &extent.earlier_batches)
     }
 
     #[getter]
     fn end_offsets(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let extent = self.extent(py)?;
-        selection::checkpoint(py, extent.end_offsets(), extent.topic_id)
+        if self.last_batches.get().is_none() {
+            let (_, mut source) = self.open(py)?;
+            let found = without_gil(py, || extent.last_batches(&mut *source, &*self.records.interrupt));
+            let found = found.map_err(|error| error.into_py_err(py))?;
+            self.last_batches.get_or_init(|| found);
+        }
+        let last_batches = self.last_batches.get().expect("it was just set");
+        selection::checkpoint(py, extent.end_offsets(), extent.topic_id, last_batches)
+    }
+
+    fn time_of_source(&self, py: Python<'_>) -> PyResult<Option<(i64, i64)>> {
+        let ((_, mut source), extent) = (self.open(py)?, self.extent(py)?);
+        let time = without_gil(py, || extent.time_of_source(&mut *source, &*self.records.interrupt));
+        Ok(time.map_err(|error| error.into_py_err(py))?.map(|time| (time.earliest_ms, time.latest_ms)))
     }
 
     #[getter]
@@ -423,6 +439,7 @@ impl Plan {
             topic: topic.as_str().into(),
             topic_id: topic_id.parse().map_err(|_| misuse(py, "the pickled scan is damaged"))?,
             partitions: ranges.into_iter().map(part).collect(),
+            earlier_batches: LastBatches::new(),
             losses: Vec::new(),
             shortfalls: Vec::new(),
             skips_deleted,
@@ -440,6 +457,7 @@ impl Plan {
         Plan {
             records: ScanPlan { start, end, partitions, ..self.records },
             extent: Arc::new(extent).into(),
+            last_batches: OnceLock::new(),
             ..self
         }
     }

@@ -162,7 +162,7 @@ impl Shared {
         let wait = Duration::from_millis(self.consumer.config().fetch_max_wait_ms);
         let newest = if self.topic_id.is_zero() { TOPIC_IDS_SINCE - 1 } else { TOPIC_IDS_SINCE };
         let build = |version| self.request(request, version);
-        let (version, response) = self.consumer.client().fetch(request.node, newest, wait, &build).await?;
+        let (version, response, _) = self.consumer.client().fetch(request.node, newest, wait, &build).await?;
         ClientError::check(response.error_code, || format!("fetch from broker {}", request.node))?;
         let metadata = version < newest && !self.has_checked_id.swap(true, Ordering::Relaxed);
         let mut doubts = Doubts { metadata, ..Doubts::default() };

@@ -1,5 +1,6 @@
 //! `headwater cluster …`
 
+mod confirm_time;
 mod features;
 pub(crate) mod layout;
 mod progress;
@@ -36,6 +37,7 @@ enum Action {
     Recover(recover::Recover),
     Features(features::Features),
     Upgrade(features::Upgrade),
+    ConfirmTime(confirm_time::ConfirmTime),
 }
 
 impl Cluster {
@@ -47,6 +49,7 @@ impl Cluster {
             Action::Recover(recover) => recover.run(session).await,
             Action::Features(features) => features.run(session).await,
             Action::Upgrade(upgrade) => upgrade.run(session).await,
+            Action::ConfirmTime(confirm) => confirm.run(session).await,
         }
     }
 }
