@@ -47,7 +47,7 @@ endif
 SUITES := $(PY) tools/scripts/suites
 OWN_SUITES := rust rust-docs python stubs
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
-SLOW_SUITES := fuzz-targets seeds year slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
+SLOW_SUITES := fuzz-targets seeds year broken-links slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
 SLOW_SUITES += rust-example containers
 PLATFORM_SUITES := macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
@@ -145,6 +145,8 @@ run-seeds:
 	@HEADWATER_SEEDS=1..25 $(NEXTEST) --filterset 'binary(chaos) | test(acknowledged_changes_survive) | (package(headwater-copier) & test(recovery::))'
 run-year:
 	@$(NEXTEST) --run-ignored only nothing_grows_in_a_year
+run-broken-links:
+	@$(NEXTEST) --run-ignored only writes_return_after_every_fault
 run-slow:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m slow
 run-slow-network:

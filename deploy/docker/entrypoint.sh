@@ -58,4 +58,8 @@ if [[ ${KAFKA_OPTS:-} == *java.security.auth.login.config* ]]; then
   exit 2
 fi
 
+if [ -n "${CLUSTER_ID:-}" ]; then
+  echo 'warning: ignoring `CLUSTER_ID`: the id is random, so that backups and mirrors can tell clusters apart' >&2
+fi
+
 exec headwater start "${options[@]}"

@@ -262,3 +262,31 @@ tests:
       - eval_time: 50m
         expr: *firing
         exp_samples: [{labels: '{alertname="HeadwaterNodeDown"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_node_condition{job="headwater", condition="link_broken"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterBrokenLink"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_backup_stopped{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterBackupStopped"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_backup_retrying{job="headwater"}', values: 0x60}
+      - {series: 'headwater_backup_recovery_point_age_seconds{job="headwater"}', values: 3600x29 3601x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterBackupRecoveryPointOld"}', value: 1}]

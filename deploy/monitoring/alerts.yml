@@ -164,7 +164,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.instance }} has jumped, or differs from those of other nodes"
-          description: "Synchronize it with NTP. `headwater cluster status` shows the difference."
+          description: "Synchronize it with NTP. If the new time is right, run `headwater cluster confirm-time`."
+
+      - alert: HeadwaterBrokenLink
+        expr: |
+          max without (condition) (headwater_node_condition{condition="link_broken"}) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterBrokenLink", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} and another node cannot connect in both directions"
+          description: "`headwater cluster status` names both. Check the firewall and the advertised addresses."
 
       - alert: HeadwaterMemoryAlmostFull
         expr: |
@@ -299,6 +311,30 @@ groups:
         annotations:
           summary: "The mirror {{ $labels.topic }}-{{ $labels.partition }} is more than 100,000 offsets behind"
           description: "A forced promotion would lose these records. Check the copier's rate and connection."
+
+      - alert: HeadwaterBackupStopped
+        expr: |
+          headwater_backup_stopped > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterBackupStopped", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup {{ $labels.instance }} leaves out a partition"
+          description: "Its log names the partition, and says what to do."
+
+      - alert: HeadwaterBackupRecoveryPointOld
+        expr: |
+          headwater_backup_retrying unless headwater_backup_recovery_point_age_seconds <= 3600
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterBackupRecoveryPointOld", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup {{ $labels.instance }} has no recovery point from the last hour"
+          description: "A restore would lack all later work. Check that the backup reaches the cluster and its store."
 
       - alert: HeadwaterCertificateRejected
         expr: |
