@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
+import headwater
 import pyarrow as pa
 import pytest
 from deltalake import DeltaTable
@@ -135,3 +136,12 @@ def test_why_deltalake_does_not_commit(new_lake: NewLake) -> None:
     entry.write_bytes(entry.read_bytes()[:20])
     with pytest.raises(DeltaError):
         DeltaTable(delta.to)
+
+
+def test_delta_changes_no_property_for_new_rows(tmp_path: Path, directory: Lake) -> None:
+    """A changed property would abort the transactions of other writers."""
+    for _ in range(2):
+        directory.send(3)
+        done = headwater.export(directory.topic, directory.target, tmp_path / "delta", format="delta")
+    assert "metaData" not in (tmp_path / "delta/_delta_log" / f"{1:020}.json").read_text()
+    assert lake.describe(tmp_path / "delta").end_offsets.last_batches == done.end_offsets.last_batches != {}

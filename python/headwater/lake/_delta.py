@@ -4,9 +4,9 @@ deltalake 1.7 does reject the slower of two writers. But it never syncs an entry
 off makes the table unreadable. It also cannot commit files together with a property, and it drops the new columns of an
 append; `test_lake_maintenance.py` shows both failures. An entry is a few lines of JSON, and creating it is the commit.
 
-The offsets are `txn` actions, which survive checkpoints and `OPTIMIZE`. The rest of the state is a table property. It
-rarely changes, which matters because such a change aborts the transactions of all other writers. `RESTORE` resets
-the property but not the `txn` actions, so the offsets then come from the restored version.
+The offsets and last batches are `txn` actions, which survive checkpoints and `OPTIMIZE`. The rest of the state is a
+table property. It rarely changes, which matters because such a change aborts the transactions of all other writers.
+`RESTORE` resets the property but not the `txn` actions, so the offsets then come from the restored version.
 """
 
 from __future__ import annotations
@@ -52,6 +52,13 @@ def _entry(version: int) -> str:
 
 def _application(state: State, partition: int) -> str:
     return f"headwater:{state.topic}:{state.topic_id}:{partition}"
+
+
+def _packed(batch: str | None, offset: int) -> int:
+    """Returns a last batch as the version of a `txn`: its distance from the offset, and its checksum. 0 is none."""
+    first, _, checksum = (batch or f"{offset}-0").partition("-")
+    distance = offset - int(first)
+    return distance << 32 | int(checksum, 16) if 0 < distance < 1 << 31 else 0
 
 
 def _schema(state: State) -> str:
@@ -120,7 +127,9 @@ class DeltaTable(Table):
         offsets = {partition: table.transaction_version(_application(state, partition)) for partition in state.offsets}
         if None in offsets.values():
             raise self.unsupported("its offsets have been removed")
-        return replace(state, offsets=offsets)
+        packed = {at: table.transaction_version(f"{_application(state, at)}:batch") for at in offsets}
+        batches = {at: f"{offsets[at] - (each >> 32)}-{each & 0xFFFF_FFFF:08x}" for at, each in packed.items() if each}
+        return replace(state, offsets=offsets, last_batches=batches)
 
     def _version_with_offsets(self, newest: int) -> tuple[int, bool]:
         """Returns the version whose offsets match the rows, and whether the log reaches back to its export.
@@ -191,7 +200,7 @@ class DeltaTable(Table):
         about = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
         actions: list[Action] = [{"commitInfo": about | {"operationParameters": {}}}]
         metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "configuration": {}}
-        stored = replace(state, offsets=dict.fromkeys(state.offsets, 0)).to_json()
+        stored = replace(state, offsets=dict.fromkeys(state.offsets, 0), last_batches={}).to_json()
         if metadata["configuration"].get(STATE_PROPERTY) != stored:
             columns = ",".join(_statistics_columns(state))
             skipping = (
@@ -201,7 +210,11 @@ class DeltaTable(Table):
             skipping = {} if state.is_provisional else skipping
             metadata = metadata | {"configuration": skipping | metadata["configuration"] | {STATE_PROPERTY: stored}}
             actions += _definition(state, metadata)
-        actions += [{"txn": {"appId": _application(state, at), "version": end}} for at, end in state.offsets.items()]
+        for at, end in state.offsets.items():
+            versions = {"": end, ":batch": _packed(state.last_batches.get(at), end)}
+            actions += [
+                {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
+            ]
         rows = self._rows + sum(file.added_rows for file in files) - sum(file.rows for file in removed)
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:

@@ -235,8 +235,8 @@ class IcebergTable(Table):
         transaction, metadata = self._transaction, self._transaction.table_metadata
         layout = [metadata.current_schema_id, metadata.default_spec_id]
         rows = _rows(metadata) + sum(file.rows for file in added) - sum(file.rows for file in removed)
-        position = json.dumps({"topic_id": state.topic_id, "offsets": state.offsets, "layout": layout, "rows": rows})
-        properties = {POSITION_PROPERTY: position}
+        checkpoint = {"topic_id": state.topic_id, "offsets": state.offsets, "last_batches": state.last_batches}
+        properties = {POSITION_PROPERTY: json.dumps({**checkpoint, "layout": layout, "rows": rows})}
         with (
             _Removal(operation, transaction, properties)
             if removed
