@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -48,7 +49,7 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
         assert ran.wait() == 0
     directory.send(2)
     summary = json.loads(run(directory, "--json").stdout)
-    assert (summary["records"], summary["end_offsets"][:8]) == (2, "0:4,1:4@")
+    assert (summary["records"], re.sub("/[^,@]+", "", summary["end_offsets"])[:8]) == (2, "0:4,1:4@")
     assert directory.column() == list(range(1, 8))
 
 

@@ -142,11 +142,11 @@ def test_the_current_state_needs_all_days(directory: Lake, first_retention: str 
         assert directory.scan(current_state=True, on_data_loss="deleted")["n"].to_pylist() == [4]
 
 
-def test_a_clock_that_is_ahead_removes_nothing(lake: Lake, clock: Mock) -> None:
-    lake.send([{"at": (today := datetime.now(UTC)).date().isoformat()}])
-    lake.export(partition_by="at")
-    lake.send([{"at": today.date().isoformat()}])
+def test_a_clock_that_is_ahead_removes_nothing(local: Lake, clock: Mock) -> None:
+    local.send([{"at": (today := datetime.now(UTC)).date().isoformat()}])
+    local.export(partition_by="at")
+    local.send([{"at": today.date().isoformat()}])
     clock.return_value = today.timestamp() + 60 * DAY
     with pytest.warns(Warning, match="ahead of the cluster's"):
-        lake.export(retention="7d")
-    assert len(lake.column()) == 2
+        local.export(retention="7d")
+    assert len(local.column()) == 2

@@ -141,7 +141,7 @@ def test_promtool_accepts_the_metrics(cluster: Cluster) -> None:
 @pytest.fixture(scope="module")
 def backup_metrics(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> str:
     """The metrics of a running backup of `orders`, after its first round."""
-    options = ["--follow", "--topics", "orders", "--metrics", "127.0.0.1:0", "-b", cluster.bootstrap]
+    options = ["--follow", "orders", "--metrics", "127.0.0.1:0", "-b", cluster.bootstrap]
     command = [sys.executable, "-m", "headwater", "backup", tmp_path_factory.mktemp("backup"), *options]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr

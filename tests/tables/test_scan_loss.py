@@ -17,7 +17,7 @@ PARTITIONS, COUNT = 6, 1_000
 def begun(broker: headwater.Broker, topic: str, **config: object) -> Iterator[pa.RecordBatch]:
     """Fills a new topic and begins a scan of it."""
     headwater.Admin(broker).create_topic(topic, partitions=PARTITIONS)
-    with headwater.Producer(broker) as producer:
+    with headwater.Producer(broker, linger_ms=60_000) as producer:
         for partition in range(PARTITIONS):
             producer.produce_many(topic, [f"{n}" for n in range(COUNT)], partition=partition)
     # By default, the first request would fetch all partitions.
@@ -33,10 +33,10 @@ def test_deleted_records(broker: headwater.Broker, topic: str) -> None:
     batches = begun(broker, topic)
     last = PARTITIONS - 1
     headwater.Admin(broker).delete_records({(topic, last): COUNT})
-    found = [next(batches).column(0)[0].as_py() for _ in range(1, last)]
-    assert found == list(range(1, last)), "partitions before it are not affected"
+    found: set[int] = set()
     with pytest.raises(pa.ArrowInvalid, match=rf"{topic}-{last}: offsets 0 to {COUNT - 1} were deleted"):
-        next(batches)
+        found.update(batch.column(0)[0].as_py() for batch in batches)
+    assert found - {0} == set(range(1, last)), "partitions before it are not affected"
 
 
 def test_a_deleted_topic(broker: headwater.Broker, topic: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import json
 import random
+import re
 import subprocess
 import sys
 from collections.abc import Callable
@@ -221,7 +222,8 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
     assert rows("--start", "2026-03-01", "--end", "2026-03-02") == 2
     assert rows("--start", "1:2", "--end", "2026-03-02") == 1
     ends = json.loads(export("--json").stdout)["end_offsets"]
-    assert ends == f"0:6,1:3,2:0@{headwater.scan(topic, broker).end_offsets.topic_id}"
+    assert ends == headwater.scan(topic, broker).end_offsets.text
+    assert re.fullmatch(r"0:6/5-\w{8},1:3/\d-\w{8},2:0@.+", ends)
     assert rows("--start", ends) == 0
 
     headwater.Admin(broker).delete_records({(topic, 1): 2})

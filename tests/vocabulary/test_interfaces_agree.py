@@ -67,7 +67,7 @@ def test_offsets_notice_a_recreated_topic_that_holds_them(broker: headwater.Brok
     fill(broker, topic)
     offsets = pickle.loads(pickle.dumps(headwater.scan(topic, broker).end_offsets)).copy()
     assert offsets == {0: 5, 1: 2, 2: 0}
-    assert get(broker, topic).json()["next"] == offsets.text
+    assert get(broker, topic).json()["next"] == f"0:5,1:2,2:0@{offsets.topic_id}"
     assert headwater.scan(topic, broker, start=offsets.text).count() == 0
     admin = headwater.Admin(broker)
     admin.delete_topics(topic)

@@ -62,7 +62,8 @@ class Scan:
     def end_offsets(self) -> Offsets:
         """The offset at which each partition ends. A scan with `start=end_offsets` continues where this one stops.
 
-        To continue in another process, store `end_offsets.text`, which includes the id of the topic and the last batches.
+        To continue in another process, store `end_offsets.text`, which includes the id of the topic and the last
+        batches.
 
         If `end` is a time, this is the first record that the time leaves out. A scan from there misses nothing, but it
         returns again the late records that follow that one.

@@ -16,7 +16,7 @@ from headwater._runtime.checkpoints import History, accept, resume
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import sleep, waiting
 from headwater._types import Offsets
-from headwater.connect._connector import START_AGAIN, POSITION_FORMAT, BadRecordError, PipelineError, Sink, check_format
+from headwater.connect._connector import POSITION_FORMAT, START_AGAIN, BadRecordError, PipelineError, Sink, check_format
 from headwater.connect._rows import RowSink
 from headwater.connect._runner.merge import Merge
 from headwater.connect._runner.topics import CLUSTER
