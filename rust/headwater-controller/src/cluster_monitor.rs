@@ -78,7 +78,7 @@ struct Observations {
     sessions: BTreeMap<i32, Session>,
     /// Brokers that had failed, or were only starting, when they were last probed.
     silent: BTreeSet<i32>,
-    /// What the nodes have last told this one.
+    /// The last report of each node.
     reports: Reports,
 }
 

@@ -98,7 +98,32 @@ impl BrokerConfig {
             None => config.named_data_dir()?,
         };
         config.resolve_listeners()?;
+        config.check_identity()?;
         Ok((config, unknown))
+    }
+
+    /// Rejects settings that name another node than this one.
+    fn check_identity(&self) -> Result<(), ConfigError> {
+        let other = |key: &str| {
+            let id: i32 = self.values.get(key)?.split('@').next()?.trim().parse().ok()?;
+            (id >= 0 && id != self.node_id())
+                .then(|| format!("it names node {id}, but this is node {}", self.node_id()))
+        };
+        for (key, hint) in [
+            ("broker.id", "set only `node.id`"),
+            (
+                "controller.quorum.voters",
+                "to join a cluster, list its nodes in `controller.quorum.bootstrap.servers` instead",
+            ),
+        ] {
+            if let Some(problem) = other(key) {
+                return Err(ConfigError::Unsupported {
+                    key: key.to_owned(),
+                    reason: problem.with_hint(hint),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Sets one key.

@@ -10,11 +10,14 @@ use super::{ConfigError, broker_key};
 
 /// What the images of Bitnami put before Kafka's own settings.
 const BITNAMI_PREFIX: &str = "cfg.";
+/// The keys for the address of ZooKeeper in Kafka and in images.
+const ZOOKEEPER_ADDRESSES: [&str; 4] =
+    ["zookeeper.connect", "zookeeper.connect.string", "zookeeper.servers", "zk.connect"];
 /// An unknown key that starts like this is probably a misspelled security setting.
 const SIMILAR_KEYS: [&str; 8] =
     ["allow", "authori", "headwater.initial", "headwater.login", "listener", "sasl", "ssl", "super"];
 /// An unknown key with one of these words between its dots configures security.
-const SECURITY_WORDS: [&str; 16] = [
+const SECURITY_WORDS: [&str; 17] = [
     "acl",
     "acls",
     "auth",
@@ -25,6 +28,7 @@ const SECURITY_WORDS: [&str; 16] = [
     "credentials",
     "jaas",
     "keystore",
+    "ldap",
     "password",
     "passwords",
     "sasl",
@@ -56,9 +60,9 @@ pub(super) fn unknown_key(name: &str) -> ConfigError {
         let variable = key.to_ascii_uppercase().replace('.', "_");
         format!("use `{key}`, or in a container the variable `KAFKA_{variable}`")
     };
-    let reason = if own == "zookeeper.connect" {
+    let reason = if ZOOKEEPER_ADDRESSES.contains(&own) {
         let hint = instead("controller.quorum.bootstrap.servers");
-        "there is no ZooKeeper, so each node would form a cluster of its own"
+        "there is no ZooKeeper, so each node would form a separate cluster"
             .with_hint(&format!("remove it for a single node; for a cluster, {hint}"))
     } else if own.starts_with("config.providers") {
         // A placeholder in place of a password would become the password.
@@ -70,6 +74,7 @@ pub(super) fn unknown_key(name: &str) -> ConfigError {
     } else if own != lower_case && broker_key(own).map_or(configures_security(own), |key| !key.is_tuning) {
         "the variables `KAFKA_CFG_…` of Bitnami's image are not read".with_hint(&instead(own))
     } else if SIMILAR_KEYS.iter().any(|similar| own.starts_with(similar))
+        || own.ends_with(".policy.class.name")
         || own.split('.').any(|word| SECURITY_WORDS.contains(&word))
     {
         return unsafe_to_ignore(name);
@@ -100,11 +105,26 @@ mod tests {
             ("client.users", "KAFKA_HEADWATER_INITIAL_USERS"),
             ("advertised.host.name", "KAFKA_ADVERTISED_LISTENERS"),
             ("confluent.authorizer.access.rule.providers", "not safe"),
+            ("create.topic.policy.class.name", "not safe"),
+            ("zk.connect", "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS"),
         ] {
             let error = start_with(key, "1").unwrap_err().explain().to_string();
             assert!(error.contains(ours), "{key}: {error}");
         }
         assert!(REPLACEMENTS.iter().all(|(_, ours)| broker_key(ours).is_some()));
+    }
+
+    #[test]
+    fn the_only_voter_must_be_this_node() {
+        let start = |voters| {
+            BrokerConfig::from_properties(
+                Some("/data".into()),
+                [("node.id", "2"), ("controller.quorum.voters", voters)],
+            )
+        };
+        start("2@kafka:9093").unwrap();
+        let error = start("1@kafka:9093").unwrap_err().explain().to_string();
+        assert!(error.contains("controller.quorum.bootstrap.servers"), "{error}");
     }
 
     #[test]

@@ -15,7 +15,7 @@
 
 use headwater_env::{CLOCK_TOLERANCE_MS, ClockEstimate};
 
-use super::seen_time::{DAY_MS, SeenTime, is_ahead};
+use super::seen_time::{DAY_MS, RESTART_MS_MAX, SeenTime, is_ahead};
 
 /// The clocks at one moment.
 pub(super) struct Readings<'a> {
@@ -59,6 +59,11 @@ impl ClockCheck {
     pub(super) fn compare(&mut self, readings: &Readings<'_>) -> (ClockEstimate, Option<ClockFault>) {
         let own = readings.own;
         let clocks = [&[own], readings.others].concat();
+        if self.believed.is_none() && readings.is_only_voter && readings.others.is_empty() {
+            // The clock has jumped back since the last run.
+            let later = self.seen.offset().filter(|seen| seen.saturating_sub(own) > RESTART_MS_MAX);
+            self.believed = later.map(|seen| (seen, readings.uptime_ms));
+        }
         if let Some(right) = self.right_clock(readings, &clocks) {
             let seen = self.seen.advance(readings.uptime_ms, right, readings.witnesses);
             (self.believed, self.right) = (Some((seen, readings.uptime_ms)), Some(right));
@@ -132,6 +137,16 @@ mod tests {
         assert_eq!(check.compare(&among(0, &[DAY])), (Between(0, 0), None));
         assert_eq!(check.compare(&among(-DAY, &[0])), (Corrected(0, 0), Some(Wrong(-DAY))));
         assert_eq!(check.compare(&among(DAY, &[DAY])), (Between(0, DAY), Some(Unconfirmed(DAY))));
+    }
+
+    #[test]
+    fn a_single_node_notices_a_jump_back_between_two_runs() {
+        let alone = |own| Readings { is_only_voter: true, ..among(own, &[]) };
+        let mut first = ClockCheck::default();
+        first.compare(&alone(0));
+        let mut second = ClockCheck::new(SeenTime::restore(first.seen.to_store(), 0));
+        assert_eq!(second.compare(&alone(-60 * DAY)), (Between(-60 * DAY, 0), Some(Jumped(-60 * DAY))));
+        assert_eq!(second.compare(&alone(5)), (Between(5, 5), None));
     }
 
     #[test]

@@ -18,6 +18,8 @@ use crate::peers::{Kind, Purpose, Vitals, decode};
 
 /// How often a node of a cluster checks itself, and how long it waits for the others.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Makes a question larger than an Ethernet packet, so that a link which drops only large packets counts as broken.
+static PADDING: [u8; 2048] = [0; 2048];
 /// How often a single node checks itself while its disk is fast.
 const SINGLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Older answers are discarded. This process was paused while it waited for them, so their clocks are outdated.
@@ -85,7 +87,7 @@ impl Health {
     async fn ask_others(&self, misses: &mut Misses) -> Vec<(i32, Vitals)> {
         let (cluster, asked_ms) = (&self.cluster, self.env.uptime_ms());
         let ask = |node_id: i32| async move {
-            let (peer, message) = (cluster.peer(node_id)?, (Kind::Vitals, Bytes::new()));
+            let (peer, message) = (cluster.peer(node_id)?, (Kind::Vitals, Bytes::from_static(&PADDING)));
             let answer =
                 timeout(INTERVAL, cluster.peers.send_to_peer(&peer, Purpose::Health, message, INTERVAL));
             Some((node_id, decode::<Vitals>(&answer.await.ok()?.ok()?)?))

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 const HOUR_MS: i64 = 3_600_000;
 pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
 /// A shorter time between two runs counts at once.
-const RESTART_MS_MAX: i64 = HOUR_MS;
+pub(super) const RESTART_MS_MAX: i64 = HOUR_MS;
 /// A longer pause is more likely a wrong clock. A node that is used once a week stays below it.
 pub(super) const ORDINARY_PAUSE_MS_MAX: i64 = 10 * DAY_MS;
 
@@ -79,6 +79,10 @@ impl SeenTime {
         };
         let step_ms = clock.saturating_sub(times.clock).max(0);
         let (pause_ms_max, counted_ms_max) = match self.compared_ms {
+            // A clock that has jumped far may well jump again.
+            Some(_) if times.clock.saturating_sub(times.seen) > ORDINARY_PAUSE_MS_MAX => {
+                (0, CLOCK_TOLERANCE_MS.cast_signed())
+            }
             Some(_) => (DAY_MS, CLOCK_TOLERANCE_MS.cast_signed()),
             None => (ORDINARY_PAUSE_MS_MAX, RESTART_MS_MAX),
         };
@@ -132,6 +136,12 @@ mod tests {
         assert_eq!(seen.advance(DAY_MS + 1, 2 * MONTH_MS, &[]), 0, "a second jump confirms nothing");
         assert_eq!(seen.advance(2 * DAY_MS, 2 * MONTH_MS, &[]), MONTH_MS);
         assert_eq!(seen.advance(3 * DAY_MS, 2 * MONTH_MS, &[]), 2 * MONTH_MS);
+    }
+
+    #[test]
+    fn a_second_step_does_not_confirm_a_large_jump() {
+        let mut seen = SeenTime::default();
+        assert_eq!([0, MONTH_MS, MONTH_MS + DAY_MS].map(|clock| seen.advance(0, clock, &[])), [0; 3]);
     }
 
     #[test]

@@ -43,13 +43,14 @@ pub(crate) fn check_reserved(name: &str) -> Result<(), TopicError> {
     Ok(())
 }
 
-/// Checks that no existing topic has a name that differs only in case.
+/// Checks that no existing or internal topic has a name that differs only in case.
 pub(crate) fn check_case(topics: &TopicsImage, name: &str) -> Result<(), TopicError> {
-    match topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name)) {
+    let internal = super::topics::COORDINATOR_TOPICS.into_iter().chain(["_schemas"]);
+    let mut names = topics.iter().map(|topic| -> &str { &topic.name }).chain(internal);
+    match names.find(|other| *other != name && other.eq_ignore_ascii_case(name)) {
         Some(other) => Err(TopicError::InvalidName(format!(
-            "topic name `{name}` collides with topic `{}`: the file system of the broker ignores case, so both would \
-             have the same folder",
-            other.name
+            "topic name `{name}` collides with topic `{other}`: the file system of the broker ignores case, so both would \
+             have the same folder"
         ))),
         None => Ok(()),
     }

@@ -114,10 +114,15 @@ fn the_background_check_closes_a_removed_segment() {
     }
 }
 
-/// Leaves a ninth of the disk free, of which a part is reserved.
+/// Leaves less than a tenth of the disk free, but enough for a compaction.
 fn leave_little_space(env: &SimEnv) {
+    env.disk()
+        .open(Path::new("/filler"), headwater_env::OpenMode::CreateNew)
+        .unwrap()
+        .set_len(150 * MIB)
+        .unwrap();
     let space = env.disk().space("/".as_ref()).unwrap();
-    env.disk().set_capacity((space.total - space.usable) * 9 / 8);
+    env.disk().set_capacity((space.total - space.usable) * 11 / 10);
 }
 
 #[test]
