@@ -131,7 +131,7 @@ impl Writer {
     }
 
     fn next_step(&self, retention: Duration) -> Option<Step> {
-        let (Index { segments, recent, .. }, now_ms) = (&*self.state.index, self.backup.env.wall_ms());
+        let (Index { segments, recent, .. }, now_ms) = (&*self.state.index, self.now_ms());
         let between = |first: i64, last: i64| Duration::from_millis(last.saturating_sub(first).max(0) as u64);
         let is_readable = |segment: &Segment| !self.unreadable.contains(&segment.index.object);
         // Removing comes first, because a full store can take no merged objects.
@@ -308,7 +308,7 @@ impl Merge<'_> {
             }
         }
         if !builder.is_empty() {
-            let (object, parts) = builder.finish(self.writer.new_id(Folder::Data), backup.env.wall_ms());
+            let (object, parts) = builder.finish(self.writer.new_id(Folder::Data), self.writer.now_ms());
             self.created.push(object.id);
             backup.create(&object.id.key(), &parts).await?;
             self.sizes.insert(object.id, object.size);

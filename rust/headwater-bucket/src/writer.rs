@@ -33,6 +33,8 @@ pub struct Writer {
     deleted_until: u64,
     /// Whether merges must free space at once, and take none.
     pub(crate) lacks_space: bool,
+    /// What is added to the clock of this machine, if that is known to be wrong.
+    pub clock_correction_ms: i64,
 }
 
 /// The outcome of creating a manifest.
@@ -69,6 +71,7 @@ impl Writer {
                         unreadable,
                         deleted_until: 0,
                         lacks_space: false,
+                        clock_correction_ms: 0,
                     });
                 }
             }
@@ -81,6 +84,11 @@ impl Writer {
         &self.state
     }
 
+    /// Returns the corrected time.
+    pub fn now_ms(&self) -> i64 {
+        self.backup.env.wall_ms().saturating_add(self.clock_correction_ms)
+    }
+
     /// Returns the backup, for reading.
     pub fn backup(&self) -> &Backup {
         &self.backup
@@ -88,10 +96,10 @@ impl Writer {
 
     /// Stores a data object that is not empty. It becomes part of the backup when this writer commits it.
     pub fn upload(&self, builder: ObjectBuilder) -> Answer<'static, Object> {
-        let (backup, id) = (self.backup.clone(), self.new_id(Folder::Data));
+        let (backup, id, now_ms) = (self.backup.clone(), self.new_id(Folder::Data), self.now_ms());
         Box::pin(async move {
             let timestamps = backup.env.blocking(builder.smallest_timestamps());
-            let (mut object, parts) = builder.finish(id, backup.env.wall_ms());
+            let (mut object, parts) = builder.finish(id, now_ms);
             let (created, timestamps) = join(backup.create(&id.key(), &parts), timestamps).await;
             // The key is random, so only an earlier attempt can have taken it.
             created?;
@@ -131,7 +139,7 @@ impl Writer {
             }
             for segment in index.segments.iter_mut().filter(|segment| segment.expired_ms.is_none()) {
                 if self.nodes_of(segment).iter().any(|(log, node)| !next.holds(*log, &node.offsets)) {
-                    segment.expired_ms = Some(self.backup.env.wall_ms());
+                    segment.expired_ms = Some(self.now_ms());
                 }
             }
             next.catalog = self.state.catalog;
@@ -146,13 +154,19 @@ impl Writer {
         })
     }
 
+    /// Returns whether [`Writer::correct_times`] would change anything.
+    pub fn has_times_after(&self, now_ms: i64) -> bool {
+        let index = &self.state.index;
+        let periods = index.segments.iter().map(|one| one.period).chain([index.recent.period]);
+        periods.map(|period| period.last_ms).fold(self.state.time_ms, i64::max)
+            > now_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS)
+    }
+
     /// Takes back the times after `now_ms`, which a clock that was ahead has left. The next commit stores the change.
     /// Returns whether there were any.
     pub fn correct_times(&mut self, now_ms: i64) -> bool {
-        let (state, limit_ms) = (&mut self.state, now_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS));
-        let periods = state.index.segments.iter().map(|one| one.period).chain([state.index.recent.period]);
-        let has_future = periods.map(|period| period.last_ms).fold(state.time_ms, i64::max) > limit_ms;
-        if state.time_ms > limit_ms {
+        let (has_future, state) = (self.has_times_after(now_ms), &mut self.state);
+        if state.time_ms > now_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS) {
             state.corrections.push((state.number, now_ms));
             state.corrections.drain(..state.corrections.len().saturating_sub(CORRECTIONS_MAX));
         }

@@ -103,6 +103,8 @@ pub enum Cause {
     Truncated,
     /// The source has other records there, and possibly before them too.
     Replaced,
+    /// Another partition was rolled back, and compaction has removed the batch that would tell about this one.
+    Doubtful,
     /// Another topic now has the name.
     Recreated,
     /// The topic no longer exists.
@@ -122,7 +124,7 @@ impl Stop {
             Cause::Removed => StopKind::Removed,
             Cause::Tombstones => StopKind::Tombstones,
             Cause::Unreadable(_) => StopKind::Unreadable,
-            Cause::Truncated | Cause::Replaced => StopKind::Truncated,
+            Cause::Truncated | Cause::Replaced | Cause::Doubtful => StopKind::Truncated,
             Cause::Recreated => StopKind::Recreated,
             Cause::Deleted => StopKind::Deleted,
         };
@@ -158,6 +160,12 @@ impl fmt::Display for Stop {
             Cause::Unreadable(reason) => write!(to, "cannot read {offsets}: {reason}"),
             Cause::Truncated => {
                 write!(to, "the source was truncated, and differs from the copy at {offsets}")
+            }
+            Cause::Doubtful => {
+                write!(
+                    to,
+                    "the source was rolled back in another partition, and has compacted {offsets}, so the copy may differ"
+                )
             }
             Cause::Replaced => {
                 write!(

@@ -66,6 +66,7 @@ pub(super) struct PartitionSummary {
 pub(super) fn last_batch_of(raw: &RawBatches, end: i64) -> Option<BatchId> {
     let headers = batches(&raw.bytes).map_while(Result::ok).map(|batch| *batch.header());
     BatchId::of(&headers.take_while(|header| header.base_offset < end).last()?)
+        .filter(|batch| batch.is_original())
 }
 
 impl Summary {

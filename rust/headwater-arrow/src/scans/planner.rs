@@ -140,7 +140,9 @@ impl<'a> Planner<'a> {
         }
         let held = found.iter().filter_map(|(partition, bounds)| {
             let offset = checkpoint.last_batches.get(partition)?.base_offset;
-            (bounds.start..bounds.end).contains(&offset).then_some((*partition, offset))
+            // The start of the log can be inside the batch.
+            let offset = offset.max(bounds.start);
+            (offset < bounds.end.min(*checkpoint.offsets.get(partition)?)).then_some((*partition, offset))
         });
         self.topic.batches = batches_at(source, &held.collect(), &*self.plan.interrupt)?;
         Ok(Some(checkpoint))

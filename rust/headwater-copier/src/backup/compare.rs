@@ -36,7 +36,10 @@ pub(super) async fn compare(
             continue;
         };
         for (name, partition) in topic.partition_names().zip(&stored.partitions) {
-            if let Some(position) = position_after(&topic, partition).filter(|_| partition.stopped.is_none())
+            if source.queue(&name) < 0 {
+                job.warn(format!("{name} has no leader, so it was not compared"));
+            } else if let Some(position) =
+                position_after(&topic, partition).filter(|_| partition.stopped.is_none())
             {
                 reader.assign(name, Position { end: position.offset, ..position });
             }

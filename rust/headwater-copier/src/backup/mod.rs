@@ -323,7 +323,9 @@ impl<'a> Run<'a> {
         let Some(Times { now_ms: time_ms, expiry_ms }) = self.unless_unavailable("time", times)? else {
             return Ok(None);
         };
-        point.iter_mut().flatten().for_each(|(_, (_, part))| part.time_ms = part.time_ms.min(time_ms));
+        point.iter_mut().flatten().for_each(|(_, (_, part))| {
+            part.time_ms = part.time_ms.saturating_add(self.writer.clock_correction_ms).min(time_ms);
+        });
         let topics = self.update_topics(found, time_ms);
         let ranges = self.ranges(&topics).await?;
         // After the ranges, so that the origins cover all records of the round.

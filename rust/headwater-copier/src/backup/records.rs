@@ -251,7 +251,7 @@ impl Run<'_> {
         let is_accepted =
             self.options.accepts_loss && (stop.cause != Cause::Tombstones || transfer.is_recopy);
         if let Some(position) = resume.filter(|_| is_accepted) {
-            let now_ms = self.job.env().wall_ms();
+            let now_ms = self.writer.now_ms();
             let stored = self.partition(id, &stop.partition);
             if stored.copied_ms == 0 {
                 *stored = Partition { copied_ms: now_ms, ..Partition::starting_at(stop.offsets.start) };

@@ -32,23 +32,33 @@ impl Run<'_> {
         };
         let own_ms = self.job.env().wall_ms();
         if let Some(other) = other
-            && self.writer.correct_times(own_ms.max(other.latest_ms))
+            && self.writer.has_times_after(own_ms.max(other.latest_ms))
         {
-            self.next = self.writer.state().clone();
-            self.job
-                .warn("the backup had times from a clock that was ahead, and they now count as the present");
+            // Both clocks may have jumped back together. The records then still have the true time.
+            let newest_ms = self.newest_timestamp(topics).await.unwrap_or(0);
+            if self.writer.correct_times(own_ms.max(other.latest_ms).max(newest_ms)) {
+                self.next = self.writer.state().clone();
+                self.job.warn(
+                    "the backup had times from a clock that was ahead, and they now count as the present",
+                );
+            }
         }
-        let earlier = cluster.filter(|time| own_ms.saturating_sub(time.latest_ms) > DIFFERENCE_MS_MAX);
-        if earlier.is_some() {
+        let now_ms = match cluster {
+            Some(time) if own_ms.saturating_sub(time.latest_ms) > DIFFERENCE_MS_MAX => time.latest_ms,
+            Some(time) if time.earliest_ms.saturating_sub(own_ms) > DIFFERENCE_MS_MAX => time.earliest_ms,
+            _ => own_ms,
+        };
+        self.writer.clock_correction_ms = now_ms.saturating_sub(own_ms);
+        if now_ms != own_ms {
+            let side = if own_ms > now_ms { "ahead of" } else { "behind" };
             self.job.warn(
-                "the clock of this machine is ahead of the cluster's, so the backup uses the earlier time"
-                    .with_hint("synchronize both with NTP"),
+                format!(
+                    "the clock of this machine is {side} the cluster's, so the backup uses the cluster's time"
+                )
+                .with_hint("synchronize both with NTP"),
             );
         }
-        Ok(Times {
-            now_ms: earlier.map_or(own_ms, |time| time.latest_ms),
-            expiry_ms: own_ms.min(other.map_or(0, |time| time.earliest_ms)),
-        })
+        Ok(Times { now_ms, expiry_ms: own_ms.min(other.map_or(0, |time| time.earliest_ms)) })
     }
 
     async fn newest_timestamp(&self, topics: &[SourceTopic]) -> Option<i64> {

@@ -6,6 +6,7 @@
 //! restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use headwater_client::admin::OffsetSpec;
@@ -13,6 +14,7 @@ use headwater_client::{ClientError, ConnectionId, ErrorCode, IsolationLevel};
 use headwater_error::Explain;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use headwater_record::{BatchHeader, BatchId, TopicPartition, batches};
+use tokio::time::Instant;
 
 use super::{ClusterSource, METADATA_WAIT};
 use crate::error::{Cause, Error, Result};
@@ -23,8 +25,27 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// How often a fetch below the high watermark must be empty to prove that no batch is left.
 const EMPTY_FETCHES: usize = 3;
 const EMPTY_FETCH_WAIT: Duration = Duration::from_millis(100);
-/// The bytes per partition of a fetch that only compares a batch. A larger batch takes a fetch of its own.
+/// The bytes per partition of a fetch that only compares a batch. A larger batch takes a separate fetch.
 const COMPARED_BYTES: usize = 64 << 10;
+
+/// A rollback in one partition is taken to affect those that could not be compared within this time.
+const DOUBT_TIME: Duration = Duration::from_secs(300);
+
+/// The partitions whose last copied batch compaction has removed. That is harmless, unless the source was rolled back.
+#[derive(Default)]
+pub(super) struct Doubts {
+    /// When each could not be compared, and the offsets of its batch.
+    partitions: BTreeMap<TopicPartition, (Instant, Range<i64>)>,
+    /// When another partition last showed a rollback.
+    rollback: Option<Instant>,
+}
+
+impl Doubts {
+    fn of(&self, name: &TopicPartition) -> Option<Range<i64>> {
+        let (rollback, (since, offsets)) = self.rollback.zip(self.partitions.get(name))?;
+        (rollback.max(*since) - rollback.min(*since) < DOUBT_TIME).then(|| offsets.clone())
+    }
+}
 
 impl ClusterSource {
     pub(super) async fn fetch(&self, request: &ReadRequest) -> Result<Each<Fetched>> {
@@ -93,35 +114,41 @@ impl ClusterSource {
             if self.checked.lock().get(name) == Some(&connection) {
                 continue;
             }
-            match position.last_batch.filter(|last| last.base_offset >= fetched.log.start) {
-                Some(_) => unchecked.push((name.clone(), *position)),
+            self.doubts.lock().partitions.remove(name);
+            // The start of the log can be inside the batch.
+            let first = position.last_batch.map(|last| last.base_offset.max(fetched.log.start));
+            match first.filter(|first| *first < position.offset) {
+                Some(first) => unchecked.push((name.clone(), *position, first)),
                 None => _ = self.checked.lock().insert(name.clone(), connection.clone()),
             }
         }
         while !unchecked.is_empty() {
             outcomes.extend(Box::pin(self.compare_last_batches(request, &mut unchecked, &connection)).await?);
         }
+        let doubts = self.doubts.lock();
+        for (name, outcome) in &mut outcomes {
+            if let Some(offsets) = doubts.of(name) {
+                *outcome = Err(Error::stopped(name, offsets, Cause::Doubtful));
+            }
+        }
         Ok(outcomes)
     }
 
     /// Compares the last copied batches of at least the first of these partitions, and removes those from the list.
-    /// Returns the errors.
+    /// Each has the offset at which to find its batch. Returns the errors.
     async fn compare_last_batches(
         &self,
         request: &ReadRequest,
-        unchecked: &mut Vec<(TopicPartition, Position)>,
+        unchecked: &mut Vec<(TopicPartition, Position, i64)>,
         connection: &ConnectionId,
     ) -> Result<Each<Fetched>> {
-        let earlier = unchecked.iter().filter_map(|(name, position)| {
-            Some((
-                name.clone(),
-                Position { offset: position.last_batch?.base_offset, epoch: None, ..*position },
-            ))
+        let earlier = unchecked.iter().map(|(name, position, first)| {
+            (name.clone(), Position { offset: *first, epoch: None, ..*position })
         });
         let request = ReadRequest { positions: earlier.collect(), wait: Duration::ZERO, ..*request };
         let (found, answering) = self.send_fetch(&request, COMPARED_BYTES).await?;
         let (mut errors, mut is_first) = (Each::new(), true);
-        unchecked.retain(|(name, position)| {
+        unchecked.retain(|(name, position, first)| {
             let may_be_cut_off = !std::mem::take(&mut is_first);
             let header = match found.get(name) {
                 Some(Ok(fetched)) if answering == *connection => BatchHeader::parse(&fetched.bytes).ok(),
@@ -134,13 +161,18 @@ impl ClusterSource {
             if header.is_none() && may_be_cut_off {
                 return true;
             }
+            let (now, mut doubts) = (self.job.env().now(), self.doubts.lock());
             match position.last_batch.zip(header.as_ref().and_then(BatchId::of)) {
                 Some((last, found)) if last.is_replaced_by(found) => {
                     let offsets = found.base_offset..position.offset;
                     errors.insert(name.clone(), Err(Error::stopped(name, offsets, Cause::Replaced)));
+                    doubts.rollback = Some(now);
+                    return false;
                 }
-                _ => _ = self.checked.lock().insert(name.clone(), connection.clone()),
+                Some((last, found)) if last.base_offset == found.base_offset => {}
+                _ => _ = doubts.partitions.insert(name.clone(), (now, *first..position.offset)),
             }
+            self.checked.lock().insert(name.clone(), connection.clone());
             false
         });
         Ok(errors)

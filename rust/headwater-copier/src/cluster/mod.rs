@@ -45,6 +45,7 @@ pub(crate) struct ClusterSource {
     early: Mutex<Option<recovery_point::EarlyGroups>>,
     /// The connection on which each partition is known to have the copied history.
     checked: Mutex<BTreeMap<TopicPartition, ConnectionId>>,
+    doubts: Mutex<fetch::Doubts>,
     /// Since when each topic has had a partition without a leader.
     offline: Mutex<BTreeMap<String, Instant>>,
     /// Whether recovery points continue without such topics. A copy that ends must have all.
@@ -55,7 +56,7 @@ impl ClusterSource {
     /// Without a `registry`, the schemas come from the cluster's topic `_schemas`.
     pub(crate) fn new(admin: Admin, registry: Option<Registry>, job: &Job) -> Self {
         let registry = registry.unwrap_or_else(|| Registry::in_cluster(admin.clone()));
-        let (is_headwater, early, checked, offline) = Default::default();
+        let (is_headwater, early, checked, doubts, offline) = Default::default();
         Self {
             admin,
             registry,
@@ -63,6 +64,7 @@ impl ClusterSource {
             is_headwater,
             early,
             checked,
+            doubts,
             offline,
             skips_offline: job.follows(),
         }

@@ -343,7 +343,9 @@ fn with_remedy(stop: &Stop) -> Stopped {
         Cause::Recreated | Cause::Deleted => "delete the copy, or keep it with a forced promotion",
         Cause::Unreadable(_) if stop.is_gap() => "run again with `--on-data-loss warn` to accept the gap",
         Cause::Unreadable(_) => "repair the source, or run again with `--recopy` and a later start",
-        Cause::Truncated | Cause::Replaced => "run again with `--recopy` to replace the partition",
+        Cause::Truncated | Cause::Replaced | Cause::Doubtful => {
+            "run again with `--recopy` to replace the partition"
+        }
         Cause::Removed | Cause::Tombstones => {
             "run again with `--on-data-loss warn` to accept the gap, or with `--recopy` to replace the partition"
         }

@@ -15,7 +15,7 @@ use headwater_record::Uuid;
 
 use super::choice::choose;
 use crate::backup::retention::may_be_compacted;
-use crate::error::{Error, Result, offsets_text};
+use crate::error::{Error, Result, offsets_text, stop_reason};
 use crate::job::Job;
 use crate::options::{Beyond, Options};
 use crate::status::Mirrors;
@@ -181,8 +181,11 @@ fn warn_of_missing(topic: &Topic, job: &Job) {
                 )),
         );
     }
-    for (index, partition) in topic.partitions.iter().enumerate().filter(|(_, one)| one.stopped.is_some()) {
-        job.warn(format!("{name}-{index}: the backup had stopped at offset {}", partition.end));
+    for (index, partition) in topic.partitions.iter().enumerate() {
+        if let Some(stop) = &partition.stopped {
+            let stopped = format!("{name}-{index}: the backup had stopped at offset {}", partition.end);
+            job.warn(format!("{stopped}, because of {}", stop_reason(stop).message()));
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod aborted;
 mod allocation;
+mod batch_id;
 mod batches;
 mod compression;
 mod crc;

@@ -116,3 +116,55 @@ fn a_shorter_retention_frees_a_full_disk() {
         assert_eq!(check_backup(bucket, true, None, &job).await.unwrap().problems, []);
     });
 }
+
+#[test]
+fn a_clock_that_is_behind_does_not_make_records_old() {
+    for is_cluster_wrong_too in [false, true] {
+        sim::run(1, async move |env| {
+            let mut sites = Sites::start(env, 1, &[("retention.ms", "-1")]).await;
+            sites.options.retention = Some(600 * SECOND);
+            sites.source.write("t", 0, 0..5).await;
+            if is_cluster_wrong_too {
+                sites.back_up().await.unwrap();
+            }
+            for skew_ms in [-60 * DAY_MS, 0, 0] {
+                sites.env.set_wall_skew_ms(skew_ms);
+                sites.source.machines[0].set_wall_skew_ms(if is_cluster_wrong_too { skew_ms } else { 0 });
+                sleep(10 * SECOND).await;
+                assert_eq!(sites.back_up().await.unwrap().topics[0].records, 5);
+                sites.source.delete_before("t", 0, 4).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn a_rollback_also_stops_the_partitions_that_compaction_keeps_from_being_compared() {
+    sim::run(1, async |env| {
+        let compacted =
+            [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+        let mut sites = Sites::start(env, 2, &compacted).await;
+        let write = async |sites: &Sites, partition, keys: &[&str]| {
+            let producer = sites.source.producer(&[]);
+            for key in keys {
+                send(&producer, "t", partition, key, Some("value")).await;
+                sleep(SECOND).await;
+            }
+        };
+        write(&sites, 0, &["a"]).await;
+        write(&sites, 1, &["a"]).await;
+        let snapshot = sites.source.snapshot().await;
+        write(&sites, 0, &["undone"]).await;
+        write(&sites, 1, &["undone"]).await;
+        sites.back_up().await.unwrap();
+        sites.source.roll_back(&snapshot).await;
+        write(&sites, 0, &["hot", "hot", "last"]).await;
+        write(&sites, 1, &["new", "last"]).await;
+        until("compaction", async || !sites.source.offsets("t", 0).await.contains(&1)).await;
+        sites.back_up().await.unwrap_err();
+        assert_says(
+            &lines(&sites.check(false).await.problems),
+            "t-0: the source was rolled back in another partition",
+        );
+    });
+}
