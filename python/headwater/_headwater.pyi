@@ -62,6 +62,9 @@ __all__ = [
     "Wakeups",
     "__version__",
     "accept_losses",
+    "canonical_keys",
+    "change_actions",
+    "change_format",
     "connection_settings",
     "deliver_at_exit",
     "deliver_on_sigterm",
@@ -71,6 +74,7 @@ __all__ = [
     "first_rows",
     "forget_inferences",
     "is_backup",
+    "key_columns",
     "manifest_file",
     "manifest_text",
     "mirror_status",
@@ -90,6 +94,7 @@ __all__ = [
     "start_promotion",
     "start_restore",
     "topic_names",
+    "unchanged_fields",
     "unlock_topics",
     "wider_sql_type",
     "write_client_file",
@@ -1183,6 +1188,9 @@ class Recognition:
     @property
     def ambiguity(self) -> Literal["unknown_schema", "mixed_formats", "partial_events", "mixed_events"] | None:
         """Why the user must choose the format or the envelope."""
+    @property
+    def change_format(self) -> str | None:
+        """The name of the format, if the values are change events that cannot be applied to a table."""
 
 @final
 class Plan:
@@ -1456,6 +1464,7 @@ _BadRecord: TypeAlias = tuple[int, int, bytes | None, bytes | None, list[tuple[s
 @final
 class TableRows:
     """A batch of rows. Days are counted from 1970. Internal, for `headwater.lake`."""
+    def __new__(cls, rows: object) -> Self: ...
     @property
     def nbytes(self) -> int: ...
     def convert(self, columns: TableColumns, constant: tuple[str, int | str] | None = None) -> TableRows:
@@ -1469,6 +1478,21 @@ class TableRows:
     def split_by_day(batches: Sequence[TableRows], column: str) -> list[tuple[int | None, TableRows]]: ...
     def __len__(self) -> int: ...
     def __arrow_c_array__(self, _requested_schema: object = None, /) -> tuple[object, object]: ...
+
+def canonical_keys(keys: object, *, has_schemas: bool) -> TableRows:
+    """Returns the column `key` for a table with one column: bytes that are equal for the keys of one row. Internal."""
+
+def key_columns(keys: object, names: list[str], *, is_exact: bool, is_text: bool) -> TableRows:
+    """Returns these fields of the keys in a table with one column, as text. An invalid one is null. Internal."""
+
+def change_actions(rows: object) -> TableRows:
+    """Returns the column `action`: "upsert", "delete", "truncate", or null for an unknown operation. Internal."""
+
+def unchanged_fields(rows: object) -> TableRows | None:
+    """Marks the values that change events have left out, in the columns that have any. Internal."""
+
+def change_format(fields: list[str]) -> str | None:
+    """Returns the format of change events with these fields, whose nested ones are paths like `a.b`. Internal."""
 
 @final
 class Migration:

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any, Literal
 from headwater import _html, _notebook, _rows
 from headwater._extras import require
 from headwater._headwater import InferredSchema, Plan, pinned
-from headwater._sources.formats import recognize, recognized
+from headwater._notebook import note
+from headwater._sources.formats import needs_envelope, recognize, recognized
 from headwater._sources.source import Source, TopicSource
 from headwater._types import ClusterOrFiles, Offsets, Position
 from headwater.errors import HeadwaterError, MisuseError
@@ -217,8 +218,8 @@ def scan(
             the types of the table, such as microseconds. Deleted records between the two count as data loss.
         catalog: the Iceberg catalog of `lake`, or its name.
         current_state: return only the last row of each key, without keys that a tombstone or a change event has
-            deleted. Needs pyarrow, and memory for one row per key. Reading fails if a record has no key, or if a key is
-            in several partitions.
+            deleted. Recognizes change events unless `envelope` is given. Needs pyarrow, and memory for one row per key.
+            Reading fails if a record has no key, or if a key is in several partitions.
 
     Types: `int`, `long` and other integer types accept whole numbers, also written as `11.0`. `double` also accepts
     `NaN` and `Infinity`, as Python writes them. `binary` expects base64. `string` accepts any other value as its JSON
@@ -296,6 +297,9 @@ def _open(
         require("pyarrow", "lake")
         from headwater._scans.state import CurrentState
 
+        if lake is None and (needs_envelope(options) or options["envelope"] == "auto"):
+            report = note if options["envelope"] else lambda _: None
+            options |= recognize(topic, cluster, options | {"current_state": True, "envelope": "auto"}, report).options
         history = _open(topic, cluster, lake=lake, catalog=catalog, **options | {"columns": None})
         return CurrentState(history, options["columns"], options["batch_size"])
     if lake is not None:

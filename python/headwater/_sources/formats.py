@@ -15,6 +15,7 @@ from headwater.errors import MisuseError
 # How many records are searched for a value if those at the ends have none.
 SEARCHED_RECORDS = 10_000
 FORMAT_OPTIONS = ("value_format", "envelope")
+_FORMATS_WITH_FIELDS = ("auto", "json", "avro", "protobuf", "json-schema")
 
 
 class Formats(NamedTuple):
@@ -52,16 +53,35 @@ def recognize(topic: str, cluster: Any, options: Mapping[str, Any], report: Call
     records = Plan(topic, cluster, **only("start", "end", "partitions", "on_data_loss"))
     if all(first == end for first, end in records.ranges.values()):
         records = whole
+    is_for_state = bool(options.get("current_state"))
     must_decode = any(options.get(name) for name in ("value_schema", "bad_rows", "envelope"))
     found = whole.recognize(records, must_decode=must_decode)
     if found.ambiguity:
-        raise _ambiguous(topic, found)
+        raise _ambiguous(topic, found, is_for_state=is_for_state)
+    if found.change_format and is_for_state:
+        raise unknown_changes(topic, found.change_format)
     report(f"reading {topic} as {found.description}")
     value_format = options.get("value_format") or found.value_format
     return Formats({"value_format": value_format, "envelope": found.envelope}, found.has_values)
 
 
-def _ambiguous(topic: str, found: Recognition) -> MisuseError:
+def needs_envelope(options: Mapping[str, Any]) -> bool:
+    """Returns whether the current state must look for change events, although the options have a format."""
+    return options.get("envelope") is None and options.get("value_format") in _FORMATS_WITH_FIELDS
+
+
+def unknown_changes(topic: str, name: str) -> MisuseError:
+    remedy = (
+        '`envelope="debezium"` opens those with rows as objects' if name == "Debezium" else "convert them to Debezium's"
+    )
+    return MisuseError(
+        f"the values of `{topic}` are change events of {name} that cannot be applied, so deleted rows would stay",
+        hint=f'{remedy}; `envelope="connect"` keeps the last event of each key as its row',
+        arguments={"envelope": None},
+    )
+
+
+def _ambiguous(topic: str, found: Recognition, *, is_for_state: bool) -> MisuseError:
     if found.ambiguity == "unknown_schema":
         return MisuseError(
             f"values of `{topic}` seem to name a schema, but the registry does not have it",
@@ -76,8 +96,9 @@ def _ambiguous(topic: str, found: Recognition) -> MisuseError:
         )
     is_partial = found.ambiguity == "partial_events"
     reason = "its values have only some of their fields" if is_partial else "only some of its values are events"
+    as_they_are = 'envelope="connect"' if is_for_state else 'value_format="auto"'
     return MisuseError(
         f"cannot tell whether `{topic}` has Debezium's change events: {reason}",
-        hint='`envelope="debezium"` reads the changed rows, and `value_format="auto"` the values as they are',
+        hint=f'`envelope="debezium"` reads the changed rows, and `{as_they_are}` the values as they are',
         arguments={"envelope": "debezium", "value_format": "auto"},
     )

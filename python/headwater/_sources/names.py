@@ -10,8 +10,9 @@ from headwater._headwater import TableColumns
 # In `columns`, stands for all columns that come from the value.
 ALL_FIELDS = "__fields"
 VALUE_ERRORS, KEY_ERRORS = ("__value_error", "__value_raw"), ("__key_error", "__key_raw")
-# The fields of flattened change events, with the value that marks a deletion.
-DELETIONS = {"__op": "d", "__deleted": "true"}
+OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
+# Either of these fields makes a row a flattened change event.
+MARKERS = (OPERATION, "__deleted")
 
 
 class RecordColumns(NamedTuple):
@@ -34,7 +35,7 @@ class RecordColumns(NamedTuple):
 RAW = RecordColumns(*RecordColumns._fields)
 DECODED = RecordColumns(*(f"__{name}" for name in RAW))
 # A topic has these columns on request.
-OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", "__tombstone", "__schema_id", "__type")
+OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, "__schema_id", "__type")
 
 
 def record_columns(options: Mapping[str, Any]) -> RecordColumns:

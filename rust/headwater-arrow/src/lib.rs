@@ -29,6 +29,8 @@ mod values;
 
 pub use exports::download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use formats::cell::Cell;
+pub use formats::changes;
+pub use formats::debezium::change_format;
 pub use formats::encode::TextEncoder;
 pub use formats::lineage::ExistingColumns;
 pub use formats::options::{Decoding, Definition, Encoding, Envelope, Format, Part};
@@ -49,7 +51,7 @@ pub use scans::kept::Kept;
 pub use scans::peek::{Peek, first_record_type};
 pub use scans::plan::ScanPlan;
 pub use scans::scan::Scan;
-pub use send::import::{ImportedStream, import_array};
+pub use send::import::{ImportedStream, import_array, one_batch};
 pub use send::json::json_texts;
 pub use sources::error::{FilePosition, PartitionError, SourceError};
 pub use sources::topic_state::Needs;

@@ -76,6 +76,10 @@ mod _headwater {
     #[pymodule_export]
     use super::signals::set_stop_check;
     #[pymodule_export]
+    use super::tables::changes::{
+        canonical_keys, change_actions, change_format, key_columns, unchanged_fields,
+    };
+    #[pymodule_export]
     use super::tables::connections::Connections;
     #[pymodule_export]
     use super::tables::engine::forget_inferences;

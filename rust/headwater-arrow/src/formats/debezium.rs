@@ -20,16 +20,44 @@ const DELETED: &str = "__deleted";
 /// Either of these fields marks an event that is already flat.
 pub(super) const MARKERS: [&str; 2] = [OPERATION, DELETED];
 /// The fields that follow the row in a flat event.
-pub(super) const ADDED_FIELDS: [&str; 2] = [OPERATION, TIME];
+pub(crate) const ADDED_FIELDS: [&str; 2] = [OPERATION, TIME];
 const EVENT_FIELDS: [&str; 4] = ["op", "before", "after", "source"];
 const ALL_FIELDS: [&str; 7] = ["op", "before", "after", "source", OPERATION, DELETED, TIME];
 pub(super) const TRUNCATE: &str = "t";
 pub(super) const NO_EVENT: &str = "not a Debezium change event: expected `op`, and a row in `before` or `after`, or a row with `__op` or `__deleted`";
 
+/// Formats of change events that cannot be applied to a table, by the fields that give them away.
+const OTHER_FORMATS: [(&str, &[&str]); 14] = [
+    ("AWS DMS", &["metadata.record-type", "metadata.operation"]),
+    ("Canal", &["isDdl", "data", "type"]),
+    ("CockroachDB", &["after", "updated"]),
+    ("Debezium for MongoDB", &["op", "source.collection"]),
+    ("Debezium", &["op", "source", "after", "ts_ms"]),
+    ("Debezium", &["op", "source", "after", "before"]),
+    ("Debezium", &["payload.op", "payload.source"]),
+    ("an unknown format", &["payload.op", "payload.after"]),
+    ("an unknown format", &["payload.op", "payload.before"]),
+    ("GoldenGate", &["op_type", "op_ts"]),
+    ("Maxwell", &["database", "table", "type", "data"]),
+    ("MongoDB", &["operationType", "documentKey"]),
+    ("wal2json", &["action", "schema", "table", "columns"]),
+    ("wal2json", &["action", "schema", "table", "identity"]),
+];
+
+/// Returns the format of change events that have these fields. `has` takes a name, or a path such as `a.b`.
+pub fn change_format(has: &dyn Fn(&str) -> bool) -> Option<&'static str> {
+    OTHER_FORMATS.iter().find(|(_, fields)| fields.iter().all(|path| has(path))).map(|(name, _)| *name)
+}
+
+/// The number of fields of a value or a schema, and whether it has one with a given path.
+type AllFields<'a> = (usize, &'a dyn Fn(&str) -> bool);
+
 /// How clearly a value is a change event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
     None,
+    /// It is a change event of the format with this name, which is not understood.
+    Other(&'static str),
     /// It is a row with one of the [`MARKERS`].
     Flat,
     /// It has an operation and a row, as an application's own audit log may have.
@@ -88,24 +116,71 @@ impl Field<'_> {
 
 impl Evidence {
     pub(super) fn is_event(self) -> bool {
-        !matches!(self, Evidence::None | Evidence::Partial)
+        matches!(self, Evidence::Flat | Evidence::Complete | Evidence::Declared)
+    }
+
+    /// Rejects a value that is neither a row nor an event that can be applied. Its deletions would become rows.
+    pub(super) fn check(self) -> Result<(), String> {
+        let (what, remedy) = match self {
+            Evidence::Other("Debezium") => (
+                "a change event of Debezium that cannot be applied".to_owned(),
+                "give `before` and `after` the same fields",
+            ),
+            Evidence::Other(name) => {
+                (format!("a change event of {name} that cannot be applied"), "convert it to Debezium's")
+            }
+            Evidence::Partial => ("perhaps a change event".to_owned(), "choose the envelope `debezium`"),
+            _ => return Ok(()),
+        };
+        Err(format!("it is {what}; {remedy}, or choose the envelope `connect` to keep such values as rows"))
     }
 
     /// Examines a value; `None` if it is not a JSON object.
     pub(super) fn of_json(text: &[u8]) -> Option<Evidence> {
-        Some(Evidence::of(members(text, ALL_FIELDS)?.0.map(Field::of_json), None))
+        let (mut json, mut fields) = (Json::new(text), Vec::with_capacity(16));
+        let mut more = json.open_object()?;
+        while more {
+            fields.push((json.name().ok()?.plain(), json.value().ok()?.source()));
+            more = json.more_fields().ok()?;
+        }
+        json.end().ok()?;
+        let field = |name: &str| {
+            fields.iter().rfind(|(own, _)| *own == Some(name.as_bytes())).map(|(_, value)| *value)
+        };
+        let has = |path: &str| match path.split_once('.') {
+            Some((outer, inner)) => field(outer).and_then(|object| members(object, [inner])?.0[0]).is_some(),
+            None => field(path).is_some(),
+        };
+        Some(Evidence::of(ALL_FIELDS.map(field).map(Field::of_json), None, (fields.len(), &has)))
     }
 
     pub(super) fn of_schema(fields: &Objects, record_type: Option<&str>) -> Evidence {
-        Evidence::of(ALL_FIELDS.map(|name| Field::of_shape(fields.0.get(name))), record_type)
+        let has = |path: &str| match path.split_once('.') {
+            Some((outer, inner)) => {
+                fields.0.get(outer).and_then(Shape::inner).is_some_and(|all| all.0.contains_key(inner))
+            }
+            None => fields.0.contains_key(path),
+        };
+        Evidence::of(
+            ALL_FIELDS.map(|name| Field::of_shape(fields.0.get(name))),
+            record_type,
+            (fields.0.len(), &has),
+        )
     }
 
-    fn of(fields: [Field<'_>; 7], record_type: Option<&str>) -> Evidence {
+    fn of(fields: [Field<'_>; 7], record_type: Option<&str>, (count, has): AllFields<'_>) -> Evidence {
         let [operation, before, after, source, flat_operation, deleted, _] = fields;
         let is_flat =
             flat_operation.is_operation() || matches!(deleted, Field::Other(None | Some("true" | "false")));
         match Evidence::of_envelope([operation, before, after, source], record_type) {
             Evidence::None | Evidence::Partial if is_flat => Evidence::Flat,
+            Evidence::None if matches!(flat_operation, Field::Other(_)) => {
+                Evidence::Other("an unknown format")
+            }
+            Evidence::None if after == Field::Object && count == 1 + usize::from(before != Field::Absent) => {
+                Evidence::Other("CockroachDB")
+            }
+            Evidence::None => change_format(has).map_or(Evidence::None, Evidence::Other),
             evidence => evidence,
         }
     }
@@ -137,7 +212,8 @@ impl Evidence {
 /// applied to a table.
 fn uses_before([operation, before, after]: [Field<'_>; 3], is_strict: bool) -> Result<bool, String> {
     match operation {
-        Field::Other(Some("d")) if before == Field::Object => Ok(true),
+        // Without a row, the key of the record says what is deleted.
+        Field::Other(Some("d")) if matches!(before, Field::Object | Field::Null) => Ok(true),
         Field::Other(Some("r" | "c" | "u")) if after == Field::Object => Ok(false),
         _ if !is_strict => Ok(matches!(after, Field::Absent | Field::Null)),
         Field::Other(Some(TRUNCATE)) => Ok(false),
@@ -158,6 +234,13 @@ fn flat_operation([operation, deleted]: [Field<'_>; 2]) -> Result<&'static str, 
         }
         _ => Ok("u"),
     }
+}
+
+/// Like [`flat_operation`], for the text of the two [`MARKERS`]. A row without either one is an update.
+pub(super) fn operation(operation: Option<&str>, deleted: Option<&str>) -> Result<&'static str, String> {
+    flat_operation(
+        [operation, deleted].map(|text| text.map_or(Field::Absent, |text| Field::Other(Some(text)))),
+    )
 }
 
 /// Returns whether a field of an event that is already flat belongs to its row. A sink only needs the operation.
@@ -238,7 +321,7 @@ pub(super) fn flat_datum<'a>(
 pub(super) fn flat_json(event: &[u8], is_strict: bool) -> Result<Vec<u8>, String> {
     let (all, _) = members(event, ALL_FIELDS).ok_or(NO_EVENT)?;
     let [operation, before, after, source, own_operation, deleted, time] = all;
-    if Evidence::of(all.map(Field::of_json), None) == Evidence::Flat {
+    if Evidence::of(all.map(Field::of_json), None, (0, &|_| false)) == Evidence::Flat {
         let operation = format!("\"{}\"", flat_operation([own_operation, deleted].map(Field::of_json))?);
         return Ok(json_event(&json_row(event, is_strict).ok_or(NO_EVENT)?, operation.as_bytes(), time));
     }

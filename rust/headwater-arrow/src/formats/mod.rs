@@ -13,6 +13,7 @@
 pub(crate) mod avro;
 pub(crate) mod avro_values;
 pub(crate) mod cell;
+pub mod changes;
 pub(crate) mod connect;
 pub(crate) mod conversion;
 pub(crate) mod debezium;

@@ -41,7 +41,8 @@ impl Decoding {
 
     /// Returns whether each value may name its own record type. A given schema describes all of them.
     pub fn values_name_types(&self) -> bool {
-        self.value.definition.is_none() && (self.value.format.has_schemas() || self.envelope.is_some())
+        let has_envelope = matches!(self.envelope, Some(Envelope::Connect | Envelope::Debezium));
+        self.value.definition.is_none() && (self.value.format.has_schemas() || has_envelope)
     }
 
     /// Returns whether records may name schemas of a registry.
@@ -168,12 +169,18 @@ pub enum Envelope {
     Connect,
     /// Debezium's change event, which may be inside that of Kafka Connect.
     Debezium,
+    /// For readers that keep a table: opens either one where a value has it, and rejects change events of other formats.
+    Changes,
 }
 
 impl Envelope {
     /// Returns the name in options.
     pub fn name(self) -> &'static str {
-        if self == Envelope::Connect { "connect" } else { "debezium" }
+        match self {
+            Envelope::Connect => "connect",
+            Envelope::Debezium => "debezium",
+            Envelope::Changes => "changes",
+        }
     }
 }
 
@@ -184,6 +191,7 @@ impl FromStr for Envelope {
         match name {
             "connect" => Ok(Envelope::Connect),
             "debezium" => Ok(Envelope::Debezium),
+            "changes" => Ok(Envelope::Changes),
             _ => Err(format!(r#"expects "connect" or "debezium", got {name:?}"#)),
         }
     }

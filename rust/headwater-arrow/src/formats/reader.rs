@@ -120,7 +120,7 @@ impl Reader {
         let reads_plain_json = matches!(encoding.format, Format::Json | Format::JsonSchema | Format::Auto)
             && given.is_none()
             && output.part == Part::Value
-            && !output.flattens;
+            && !(output.flattens || output.detects_events);
         let (schemas, unknown, writers) = Default::default();
         Reader {
             reads_plain_json,

@@ -29,6 +29,8 @@ pub struct Recognized {
     pub envelope: Option<Envelope>,
     /// What they are, for the user.
     pub description: String,
+    /// The name of their format, if they are change events that cannot be applied to a table.
+    pub change_format: Option<&'static str>,
 }
 
 /// Why the user must choose.
@@ -141,13 +143,13 @@ impl Recognizer {
             return match formats.first() {
                 _ if self.kinds.contains(&Kind::UnknownSchema) => Err(Ambiguity::UnknownSchema),
                 Some(format) => Err(Ambiguity::MixedFormats(format)),
-                None => Ok(Recognized { format: None, envelope: None, description }),
+                None => Ok(Recognized { format: None, envelope: None, description, change_format: None }),
             };
         }
         let has_envelopes = evidence.iter().any(|evidence| *evidence >= Evidence::Complete);
         if evidence.contains(&Evidence::Partial) {
             return Err(Ambiguity::PartialEvents);
-        } else if has_envelopes && evidence.contains(&Evidence::None) {
+        } else if has_envelopes && !evidence.iter().all(|evidence| evidence.is_event()) {
             return Err(Ambiguity::MixedEvents);
         }
         // Flat events between other rows need no choice, because both are read as they are.
@@ -157,6 +159,10 @@ impl Recognizer {
         Ok(Recognized {
             // Not the format that we have seen: other records of the topic may have another one.
             format: Some(Format::Auto),
+            change_format: evidence.iter().find_map(|evidence| match evidence {
+                Evidence::Other(name) => Some(*name),
+                _ => None,
+            }),
             envelope: has_events.then_some(Envelope::Debezium),
             description: if has_events { format!("Debezium's change events in {formats}") } else { formats },
         })

@@ -16,7 +16,7 @@ use headwater_schema::prost_reflect::MessageDescriptor;
 use super::conversion::Conversion;
 use super::lineage::{ExistingColumns, Lineage, Lineages, Origin};
 use super::model::Read;
-use super::options::{Decoding, Format, Part};
+use super::options::{Decoding, Envelope, Format, Part};
 use super::reader::{FIELD_BYTES, FROZEN, Reader};
 use super::rows::declared_fields;
 use super::schemas::Version;
@@ -98,7 +98,7 @@ impl Resolver {
             is_fork: false,
             resolved_bytes: 0,
             may_be_numbers: part == Part::Key
-                && decoding.envelope.is_none()
+                && matches!(decoding.envelope, None | Some(Envelope::Changes))
                 && decoding
                     .key
                     .as_ref()

@@ -6,24 +6,19 @@
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use headwater_error::Explanation;
 
 use super::cell::{Cell, apply_database_types, quote_strings};
 use super::conversion::Conversion;
-use super::debezium::{ADDED_FIELDS, Evidence, MARKERS};
+use super::debezium::{ADDED_FIELDS, Evidence};
 use super::lineage::ExistingColumns;
 use super::model::Progress;
-use super::options::{Decoding, Envelope, Part};
+use super::options::{Decoding, Envelope, Format, Part};
 use super::reader::Reader;
 use super::resolver::Resolver;
 use super::sql_types::{SqlField, sql_fields, sql_type};
 use super::writer::{Content, Output, Writer};
-use super::{connect, debezium};
-
-/// What Debezium writes in place of a large value that an update has not changed.
-const UNAVAILABLE: &str = "__debezium_unavailable_value";
+use super::{changes, connect, debezium};
 
 /// The names of the fields that a schema declares, each with the name of its type in PostgreSQL.
 pub type SqlTypes = Arc<[(String, String)]>;
@@ -67,6 +62,8 @@ pub struct RowDecoder {
     reader: Reader,
     resolver: Resolver,
     output: Output,
+    /// Whether a key that is a JSON string stands for its text.
+    unquotes: bool,
     /// The writer of the last row that had one, and its types.
     last: Option<(Arc<Writer>, SqlTypes)>,
     no_types: SqlTypes,
@@ -81,6 +78,7 @@ impl RowDecoder {
             reader: Reader::with_output(decoding, output),
             resolver: Resolver::for_sink(decoding, &topic.into(), output),
             output,
+            unquotes: part == Part::Key && decoding.encoding(part).format == Format::Auto,
             last: None,
             no_types: SqlTypes::default(),
         }
@@ -123,10 +121,16 @@ impl RowDecoder {
     }
 
     fn read(&mut self, bytes: &[u8], header: Option<&[u8]>, may_block: bool) -> Result<DecodedRow, RowError> {
-        let RowDecoder { reader, resolver, output, last, no_types } = self;
+        let RowDecoder { reader, resolver, output, unquotes, last, no_types } = self;
+        if let Some(text) = (*unquotes && header.is_none()).then(|| changes::unquoted(bytes)).flatten() {
+            return Ok(DecodedRow {
+                fields: vec![(String::new(), Cell::Text(text))],
+                ..DecodedRow::default()
+            });
+        }
         let (content, writer) = reader.read(bytes, header)?;
         let mut is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
-        let reports_envelope = output.detects_events && !is_event;
+        let reports_envelope = output.detects_events && !output.keeps_table && !is_event;
         let mut row = DecodedRow { types: no_types.clone(), ..DecodedRow::default() };
         row.record_type = writer.and_then(|writer| writer.record_type(&content)).map(str::to_owned);
         let progress = &mut Progress::within(output.limit);
@@ -135,14 +139,10 @@ impl RowDecoder {
                 let cell = Cell::of_json(&text, progress).map_err(|reason| {
                     if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
                 })?;
-                if reports_envelope && is_flat_event(&text, &cell) {
-                    is_event = true;
-                    drop(cell);
-                    Cell::of_json(&debezium::flat_json(&text, true)?, &mut Progress::within(output.limit))?
-                } else {
-                    row.unopened_envelope = reports_envelope.then(|| envelope_of(&text, &cell)).flatten();
-                    cell
-                }
+                is_event |= output.detects_events && is_flattened(&cell);
+                row.unopened_envelope =
+                    (reports_envelope && !is_event).then(|| envelope_of(&text, &cell)).flatten();
+                cell
             }
             (Content::Datum { mut datum, .. }, Some(writer)) => {
                 if !may_block && resolver.find(writer).is_none() {
@@ -166,12 +166,18 @@ impl RowDecoder {
             let record = writer.and_then(|writer| writer.model.fields(&writer.row));
             row.finish_event(record.map_or(row.fields.len(), |record| record.names.len()))?;
         }
+        if is_event || output.keeps_table {
+            for (name, value) in row.fields.iter_mut().filter(|(_, value)| changes::is_unchanged(value)) {
+                *value = Cell::Null;
+                row.unchanged.push(name.clone());
+            }
+        }
         Ok(row)
     }
 }
 
 impl DecodedRow {
-    /// Takes the operation and the placeholders out of a flat event. Defaults follow its first `own_count` fields.
+    /// Takes the operation out of a flat event. Defaults follow its first `own_count` fields.
     fn finish_event(&mut self, own_count: usize) -> Result<(), RowError> {
         let added = own_count.saturating_sub(ADDED_FIELDS.len())..own_count;
         self.fields.get(added.clone()).ok_or(debezium::NO_EVENT)?;
@@ -181,10 +187,6 @@ impl DecodedRow {
             self.fields.clear();
         }
         self.operation = Some(operation);
-        for (name, value) in self.fields.iter_mut().filter(|(_, value)| is_placeholder(value)) {
-            *value = Cell::Null;
-            self.unchanged.push(name.clone());
-        }
         Ok(())
     }
 }
@@ -228,23 +230,9 @@ fn envelope_of(text: &[u8], cell: &Cell) -> Option<Envelope> {
     }
 }
 
-fn is_flat_event(text: &[u8], cell: &Cell) -> bool {
-    matches!(cell, Cell::Object(fields) if fields.iter().any(|(name, _)| MARKERS.contains(&name.as_str())))
-        && Evidence::of_json(text) == Some(Evidence::Flat)
-}
-
-fn is_placeholder(cell: &Cell) -> bool {
-    match cell {
-        // Without a schema, bytes are base64.
-        Cell::Text(text) => {
-            text == UNAVAILABLE || text.starts_with("X19k") && *text == STANDARD.encode(UNAVAILABLE)
-        }
-        Cell::Bytes(bytes) => bytes == UNAVAILABLE.as_bytes(),
-        Cell::List(items) if items.len() == 1 => is_placeholder(&items[0]),
-        Cell::List(items) => {
-            let is_byte = |(item, byte): (&Cell, u8)| *item == Cell::Integer(byte.into());
-            items.len() == UNAVAILABLE.len() && items.iter().zip(UNAVAILABLE.bytes()).all(is_byte)
-        }
-        _ => false,
-    }
+fn is_flattened(cell: &Cell) -> bool {
+    let Cell::Object(fields) = cell else { return false };
+    fields
+        .last_chunk::<2>()
+        .is_some_and(|last| last.each_ref().map(|(name, _)| name.as_str()) == ADDED_FIELDS)
 }

@@ -31,8 +31,10 @@ pub(super) struct Output {
     pub(super) part: Part,
     /// Whether change events are flattened.
     pub(super) flattens: bool,
-    /// Whether they are also flattened if their schema declares them, because the user has chosen no envelope.
+    /// Whether they are also flattened if a value or its schema declares them, because the user has chosen no envelope.
     pub(super) detects_events: bool,
+    /// Whether the reader keeps a table: see [`Envelope::Changes`].
+    pub(super) keeps_table: bool,
     /// Whether the rows become cells. Such a change event must have the row that its operation needs.
     pub(super) is_for_sink: bool,
     /// Whether contents must have fields. A key, or a value that is not a record, then becomes one field.
@@ -42,10 +44,12 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Output {
+        let keeps_table = part == Part::Value && decoding.envelope == Some(Envelope::Changes);
         Output {
             part,
             flattens: part == Part::Value && decoding.envelope == Some(Envelope::Debezium),
-            detects_events: false,
+            detects_events: keeps_table,
+            keeps_table,
             is_for_sink: false,
             is_row,
             limit: decoding.limit,
@@ -53,12 +57,20 @@ impl Output {
     }
 
     pub(super) fn for_sink(decoding: &Decoding, part: Part) -> Output {
-        let detects_events = part == Part::Value && decoding.envelope.is_none();
+        let detects_events =
+            part == Part::Value && matches!(decoding.envelope, None | Some(Envelope::Changes));
         Output { detects_events, is_for_sink: true, ..Output::new(decoding, part, true) }
     }
 
+    /// Returns whether values with this evidence are flattened, although the user has not asked for it.
+    fn detects(self, evidence: Evidence) -> bool {
+        self.detects_events && evidence.is_event() && (self.keeps_table || evidence != Evidence::Complete)
+    }
+
     pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {
-        Ok(Content::Json(if self.flattens {
+        let evidence = self.detects_events.then(|| Evidence::of_json(text)).flatten();
+        evidence.filter(|_| self.keeps_table).map_or(Ok(()), Evidence::check)?;
+        Ok(Content::Json(if self.flattens || evidence.is_some_and(|evidence| self.detects(evidence)) {
             debezium::flat_json(text, self.is_for_sink)?.into()
         } else if wraps && self.is_row {
             let mut json = Json::new(text);
@@ -159,10 +171,11 @@ impl Writer {
         };
         let is_for_sink = output.is_for_sink;
         let flat_record = || debezium::flat_record(&model, evidence, is_for_sink);
-        output.flattens |= output.detects_events
-            && matches!(evidence, Evidence::Declared | Evidence::Flat)
-            && flat_record().is_some();
+        output.flattens |= output.detects(evidence) && flat_record().is_some();
         let (mut row, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
+        if output.keeps_table && !output.flattens && !is_json {
+            if evidence.is_event() { Evidence::Other("Debezium") } else { evidence }.check()?;
+        }
         if output.flattens {
             shape = shape.map(|shape| debezium::flat_shape(shape, evidence, is_for_sink));
             row = if is_json { None } else { Some(flat_record().ok_or(debezium::NO_EVENT)?) };

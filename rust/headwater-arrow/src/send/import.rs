@@ -112,6 +112,14 @@ fn failed(reason: &str) -> ArrowError {
     ArrowError::CDataInterface(reason.to_owned())
 }
 
+/// Reads all rows into one batch.
+///
+/// # Errors
+/// Those of the reader, or a column is too large for one array.
+pub fn one_batch(reader: Box<dyn RecordBatchReader + Send>) -> Result<RecordBatch, ArrowError> {
+    arrow_select::concat::concat_batches(&reader.schema(), &reader.collect::<Result<Vec<_>, _>>()?)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -13,7 +13,8 @@ use super::fields::fast_path::FastPath;
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
 use super::{BadRows, TypedValues};
-use crate::formats::options::{Decoding, Part};
+use crate::formats::debezium::ADDED_FIELDS;
+use crate::formats::options::{Decoding, Envelope, Part};
 use crate::formats::reader::{Reader, framing_hint};
 use crate::formats::resolver::Resolver;
 use crate::formats::writer::Content;
@@ -348,7 +349,10 @@ impl RowsInProgress<'_> {
     fn check_spelling(&mut self, columns: &[ArrayRef], rows: Range<usize>) {
         let ValueDecoder { typed, reader, resolver, part, .. } = &mut *self.decoder;
         let mut suspects = typed.decoding.warnings.suspects(&typed.fields, columns, &[]);
-        suspects.retain(|(path, _)| !resolver.has_column(path));
+        let may_lack_events = typed.decoding.envelope == Some(Envelope::Changes);
+        suspects.retain(|(path, _)| {
+            !(resolver.has_column(path) || may_lack_events && ADDED_FIELDS.contains(&path[0]))
+        });
         if suspects.is_empty() {
             return;
         }

@@ -27,7 +27,7 @@ fn recognizer(values: &[&[u8]]) -> Recognizer {
 
 /// Also checks that a scan with the result decodes all values, of which the first has the id 1.
 fn recognized(values: &[&[u8]], expected: &str) {
-    let Recognized { format, envelope, description } = recognizer(values).finish(false).unwrap();
+    let Recognized { format, envelope, description, .. } = recognizer(values).finish(false).unwrap();
     assert_eq!(description, expected);
     let decoding = Decoding { value: format.unwrap().into(), envelope, ..registry() };
     let values = Vec::from_iter(values.iter().map(|value| Some(value.to_vec())));

@@ -168,7 +168,7 @@ fn a_sink_rejects_the_events_that_it_cannot_apply() {
     let decoding = decoding(Avro, &[envelope("shop.Envelope", json!([]))]);
     let mut decoder = sink(&Decoding { envelope: Some(Envelope::Debezium), ..decoding });
     for value in
-        [&framed(Avro, 1, b"\0\0\x02d")[..], br#"{"op": "u", "before": {}}"#, br#"{"op": "m", "after": {}}"#]
+        [&framed(Avro, 1, b"\0\0\x02u")[..], br#"{"op": "u", "before": {}}"#, br#"{"op": "m", "after": {}}"#]
     {
         assert!(matches!(decoder.decode(value, None), Err(RowError::Bad(_))));
     }

@@ -1,4 +1,4 @@
-//! The columns, rows and files that `headwater.lake` works with. Python passes rows on without looking into them.
+//! The columns, rows and files that `headwater.lake` works with.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -98,7 +98,7 @@ impl TableColumns {
 
 /// A batch of rows.
 #[pyclass(frozen, module = "headwater._headwater")]
-pub(crate) struct TableRows(RecordBatch);
+pub(crate) struct TableRows(pub(super) RecordBatch);
 
 /// The value of a column that is stored in the name of a folder.
 #[derive(FromPyObject)]
@@ -109,6 +109,13 @@ enum Constant {
 
 #[pymethods]
 impl TableRows {
+    #[new]
+    pub(super) fn new(rows: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let reader = capsule::reader(rows)?;
+        let batch = without_gil(rows.py(), || headwater_arrow::one_batch(reader));
+        batch.map(Self).map_err(|error| misuse(rows.py(), &error.to_string()))
+    }
+
     fn __len__(&self) -> usize {
         self.0.num_rows()
     }

@@ -66,6 +66,7 @@ pub(crate) struct Recognition {
     description: String,
     has_values: bool,
     ambiguity: Option<&'static str>,
+    change_format: Option<&'static str>,
 }
 
 impl Recognition {
@@ -75,7 +76,13 @@ impl Recognition {
             Ok(found) => {
                 let (value_format, envelope) =
                     (found.format.map(Format::name), found.envelope.map(Envelope::name));
-                return Recognition { value_format, envelope, description: found.description, ..unknown };
+                return Recognition {
+                    value_format,
+                    envelope,
+                    description: found.description,
+                    change_format: found.change_format,
+                    ..unknown
+                };
             }
             Err(Ambiguity::UnknownSchema) => ("unknown_schema", ""),
             Err(Ambiguity::MixedFormats(description)) => ("mixed_formats", description),

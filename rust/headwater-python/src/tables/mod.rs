@@ -1,6 +1,7 @@
 //! Topics as tables: scans, exports and their arguments.
 
 pub(crate) mod capsule;
+pub(crate) mod changes;
 pub(crate) mod connections;
 pub(crate) mod engine;
 pub(crate) mod export;
