@@ -83,7 +83,7 @@ def test_other_transformations() -> None:
     twice = source.with_columns(v=pl.concat_list(v, v)).explode("v")
     sizes = source.key_by("k").agg(n=streams.count()).key_by("n").agg(len=streams.count())
     for result, expected in [
-        (source.to_stream(), rows),
+        (source, rows),
         (source.select(v * 2), rows.select(v * 2)),
         (twice.key_by().agg(v=streams.sum("v")), rows.select(v.sum() * 2)),
         (source.key_by().top(3, by="id"), rows.top_k(3, by="id")),
@@ -114,7 +114,7 @@ def test_an_overflow_stops_the_job() -> None:
 
 def test_events_that_are_merged_with_a_table_stay() -> None:
     job = streams.Job("job", batch_size=1)
-    total = table(job).to_stream().merge(job.stream("two", ROW)).key_by("k").agg(v=streams.sum("v"))
+    total = table(job).merge(job.stream("two", ROW)).key_by("k").agg(v=streams.sum("v"))
     data = {"one": changes(("c", 1, "a", 1), ("d", 1, None, None)), "two": changes(*[("c", 1, "a", 10)] * 2)}
     assert total.test(data, current=True).rows() == [("a", 20)]
 
@@ -140,11 +140,10 @@ def test_definitions_that_would_give_wrong_results() -> None:
         (lambda: job.stream("two", f"{ROW}, __op string", envelope="debezium"), "job.table"),
         (lambda: job.stream("two", ROW, envelope="debezium", changes="updates"), "`inserts` or `all`"),
         (lambda: job.stream("two", ROW, changes="all"), "needs `envelope"),
-        (lambda: job.table("two", ROW, key="id", envelope="auto"), "fixed envelope"),
+        (lambda: job.stream("two", ROW, envelope="auto"), "fixed envelope"),
         (lambda: job.stream("one", ROW), "already reads `one`"),
         (lambda: groups.window("1d"), "group them by time"),
         (lambda: groups.deduplicate(within=None), "needs events"),
-        (lambda: groups.join_table(table(job, "two")), "two tables"),
     ]:
         with pytest.raises(MisuseError, match=message):
             mistake()
@@ -244,6 +243,10 @@ def test_changes_without_their_envelope(broker: Broker, method: str, value_forma
     send(broker, "one", pl.DataFrame([event]), key="key", value_format=value_format)
     job = streams.Job("job", broker)
     getattr(job, method)("one", ROW, key="id", value_format=value_format).key_by("k").agg(n=streams.count()).to("out")
+    if method == "table":
+        job.catch_up()
+        assert read_current(broker, "out", "k string, n long").rows() == [("a", 1)]
+        return
     with pytest.raises(MisuseError, match='envelope="debezium"'):
         job.catch_up()
 

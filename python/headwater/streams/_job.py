@@ -14,18 +14,18 @@ from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
 from headwater._scans.scan import scan, source_of
+from headwater._sources.names import OPERATION
 from headwater._types import ClusterLike, Position
 from headwater.errors import MisuseError
 from headwater.streams._mistakes import warn_of_unwritten_input
-from headwater.streams._operators.inputs import OPERATION, Source, TableSource
-from headwater.streams._operators.keys import is_key_type
+from headwater.streams._operators.inputs import Source, TableSource, is_key_type
 from headwater.streams._operators.node import Node
 from headwater.streams._operators.rows import column_names
 from headwater.streams._picture import draw
 from headwater.streams._runner.instance import ClosingGoal, Instance
 from headwater.streams._runner.progress import Progress
 from headwater.streams._runner.topics import Settings, delete_state
-from headwater.streams._stream import Stream, Table
+from headwater.streams._stream import Stream, Table, TopicTable
 
 _BATCH_SIZE_MAX = 65_536
 
@@ -147,8 +147,9 @@ class Job(Runnable[Instance, Progress]):
     def table(self, topic: str, schema: Any, *, key: str | Sequence[str], **decoding: Any) -> Table:
         """Reads a compacted topic as the latest value of each key. A tombstone deletes a key.
 
-        You can filter, project and aggregate the table, or look up its rows with `Stream.join_table`. With
-        `envelope="debezium"`, it follows the inserts, updates and deletions of a database table. Arguments as in
+        You can filter, project, aggregate and join the table, or look up its rows with `Stream.join_table`. Debezium's
+        change events are recognized, so it follows the inserts, updates and deletions of a database table. Change
+        events of other formats are invalid records, unless `envelope="connect"` makes them rows. Arguments as in
         `stream`.
 
         Args:
@@ -157,8 +158,10 @@ class Job(Runnable[Instance, Progress]):
         if not key:
             raise MisuseError("a table needs a `key`")
         key = column_names(key)
+        if decoding.get("envelope") in (None, "auto"):
+            decoding["envelope"] = "changes"
         fields, decoding = self._fields(topic, schema, key, decoding)
-        return Table(self, TableSource(f"table {topic}", topic, fields, decoding, key=key))
+        return TopicTable(self, TableSource(f"table {topic}", topic, fields, decoding, key=key))
 
     def catch_up(
         self,
@@ -263,7 +266,7 @@ class Job(Runnable[Instance, Progress]):
                     f"the key `{name}` must be a string, an integer, a boolean, a date or a timestamp",
                     hint="`key_by` accepts more types",
                 )
-        if decoding.get("envelope") == "debezium" and OPERATION not in fields:
+        if decoding.get("envelope") in ("debezium", "changes") and OPERATION not in fields:
             # The text of the schema has encodings, such as `[base64]`, which the types of Polars lack.
             columns = f"{parsed}, {OPERATION} string"
             options["value_schema"] = (schema[0], columns) if isinstance(schema, tuple) else columns

@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Literal
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, Self, cast
 
 import polars as pl
 
@@ -19,11 +20,12 @@ from headwater.streams._operators.aggregates import Aggregate, condition_column,
 from headwater.streams._operators.deduplication import Deduplication
 from headwater.streams._operators.groups import Aggregation, Grouping, Reaggregation, Sessions, Subtraction
 from headwater.streams._operators.inputs import Repartition, TableSource
-from headwater.streams._operators.joins import TableJoin, UnlimitedJoin, WindowJoin
+from headwater.streams._operators.joins import Lookup, UnlimitedJoin, WindowJoin, check_join
 from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.rows import HIDDEN, column_names, require_columns, require_sortable
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.summaries import Aggregates, Top
+from headwater.streams._operators.table_joins import Responses, Subscriptions, TableJoin
 from headwater.streams._operators.tables import ChangeRepartition, ChangeSource, TableRows
 from headwater.streams._operators.transforms import (
     BatchFunction,
@@ -45,9 +47,9 @@ _Columns = str | pl.Expr | Sequence[str | pl.Expr]
 
 
 class Stream:
-    """Rows with typed columns, from `Job.stream` or a `Table`.
+    """Events with typed columns, from `Job.stream`.
 
-    Methods return a new stream, and a stream can be used several times.
+    Methods return a new stream, and a stream can be used several times. One whose results change is a `Table`.
 
     Expressions must work row by row. Durations are seconds, a `timedelta`, or text like `500ms` or `1h30m`. Invalid
     arguments raise a `MisuseError` or an error of Polars at once, not when the job runs.
@@ -59,7 +61,7 @@ class Stream:
         job._add(node)
 
     def __repr__(self) -> str:
-        return f"Stream({dict(self.schema)}, key={self.key})"
+        return f"{'Table' if isinstance(self, Table) else 'Stream'}({dict(self.schema)}, key={self.key})"
 
     @property
     def schema(self) -> pl.Schema:
@@ -71,29 +73,29 @@ class Stream:
         """The columns by which the stream is partitioned. It loses its key if you replace or drop one of them."""
         return self._node.key
 
-    def filter(self, *conditions: pl.Expr) -> Stream:
+    def filter(self, *conditions: pl.Expr) -> Self:
         """Keeps the rows for which all conditions are true. An update that fails them deletes its result."""
         require_row_wise(self.schema, conditions)
         keep = pl.all_horizontal(*conditions)
         return self._transform("filter", lambda rows: rows.filter(rows.drop(*HIDDEN).select(keep).to_series()))
 
-    def select(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
+    def select(self, *columns: _Columns, **named: pl.Expr | str) -> Self:
         """Keeps or computes these columns, as in Polars. Rows keep their event time even without its column."""
         computed = self._computed(columns, named)
         names = pl.DataFrame(schema=self.schema).select(*columns, **named).columns
         return self._transform("select", on_visible(lambda rows: rows.with_columns(*columns, **named)[names]), computed)
 
-    def with_columns(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
+    def with_columns(self, *columns: _Columns, **named: pl.Expr | str) -> Self:
         """Adds or replaces columns, as in Polars."""
         computed = self._computed(columns, named)
         return self._transform("with columns", on_visible(lambda rows: rows.with_columns(*columns, **named)), computed)
 
-    def explode(self, *columns: str) -> Stream:
+    def explode(self, *columns: str) -> Self:
         """Makes a row of each element of these lists. An empty or null list gives no row."""
         require_columns(self.schema, columns)
         return self._transform("explode", lambda rows: rows.explode(columns, empty_as_null=False, keep_nulls=False))
 
-    def map_batches(self, function: Callable[[pl.DataFrame], Any], schema: Mapping[str, Any] | None = None) -> Stream:
+    def map_batches(self, function: Callable[[pl.DataFrame], Any], schema: Mapping[str, Any] | None = None) -> Self:
         """Calls any function for each batch. It may drop, repeat and reorder rows, but not change the key.
 
         Args:
@@ -104,21 +106,21 @@ class Stream:
         declared = None if schema is None else pl.Schema(schema)
         return self._transform(getattr(function, "__name__", "function"), on_numbered(function, self.key, declared))
 
-    def branch(self, *conditions: pl.Expr) -> tuple[Stream, ...]:
+    def branch(self, *conditions: pl.Expr) -> tuple[Self, ...]:
         """Returns a stream for each condition and one for the other rows. A row goes to the first that fits."""
         tests = [condition.fill_null(False) for condition in conditions]
         branches = [self.filter(test, *(~earlier for earlier in tests[:n])) for n, test in enumerate(tests)]
         return (*branches, self.filter(*(~test for test in tests)))
 
-    def merge(self, *others: Stream) -> Stream:
+    def merge(self, *others: Stream) -> Self:
         """Combines streams with the same columns. The result has a key if they all have the same one."""
         for other in others:
             if dict(other.schema) != dict(self.schema):
                 raise MisuseError(f"cannot merge {self} and {other}", hint="give them the same columns with `select`")
         key = self.key if all(other.key == self.key for other in others) else ()
-        return Stream(self._job, Node("merge", [self._node, *(other._node for other in others)], self.schema, key))
+        return self._then(Node("merge", [self._node, *(other._node for other in others)], self.schema, key))
 
-    def key_by(self, *columns: str) -> Stream:
+    def key_by(self, *columns: str) -> Self:
         """Makes these columns the key, and moves the rows through a repartition topic. Null is a key like any other.
 
         Without columns, all rows form one group, which one instance processes.
@@ -128,8 +130,9 @@ class Stream:
         for each in key:
             if self.schema[each].is_nested() or self.schema[each] in (pl.Binary, pl.Duration):
                 raise MisuseError(f"the key `{each}` cannot have the type {self.schema[each]}", hint="make it a string")
-        name = self._job._next_name("repartition")
-        return Stream(self._job, Repartition(name, f"{self._job.name}-{name}", self._node, key))
+        # The first use of a table's node adds a repartition too.
+        parent = self._node
+        return self._then(Repartition(*self._next_repartition(), parent, key))
 
     def deduplicate(self, *columns: str, within: Duration | None) -> Stream:
         """Keeps only the first to arrive of the rows with the same key and the same values in `columns`.
@@ -141,15 +144,15 @@ class Stream:
         self._require_keyed_events("deduplicate")
         require_columns(self.schema, columns)
         within_ms = None if within is None else milliseconds("within", within, 1)
-        return Stream(self._job, Deduplication(self._job._next_name("deduplicate"), self._node, columns, within_ms))
+        return self._then(Deduplication(self._job._next_name("deduplicate"), self._node, columns, within_ms))
 
-    def agg(self, **aggregates: Aggregate) -> Stream:
+    def agg(self, **aggregates: Aggregate) -> Table:
         """Aggregates all rows of each key, as in `agg(total=streams.sum("price"))`.
 
         The result has one update for each key that a batch changes. If this stream has updates itself, only the
         current row of each of its results counts.
         """
-        return self._aggregate(aggregates, None)
+        return cast(Table, self._aggregate(aggregates, None))
 
     def top(
         self,
@@ -159,7 +162,7 @@ class Stream:
         descending: bool | Sequence[bool] = True,
         ties: bool = False,
         rank: str = "rank",
-    ) -> Stream:
+    ) -> Table:
         """Keeps the `n` rows of each key with the largest values. The result has an update for each rank that changes.
 
         Of rows with equal values, the earliest comes first. Nulls come last. If this stream has updates itself, only
@@ -171,7 +174,7 @@ class Stream:
             ties: also keep the rows with the same values as row `n`.
             rank: the name of a new column that numbers the rows from 1, also equal ones. It is part of the record key.
         """
-        return self._top(None, n, by=by, descending=descending, ties=ties, rank=rank)
+        return cast(Table, self._top(None, n, by=by, descending=descending, ties=ties, rank=rank))
 
     def window(
         self,
@@ -281,7 +284,7 @@ class Stream:
             late: a topic for the rows of both streams that are further behind. They are counted in any case.
             suffix: added to the names of columns of `other` that this stream has too.
         """
-        if not isinstance(other, Stream):
+        if not isinstance(other, Stream) or isinstance(other, TopicTable):
             raise MisuseError("`join` expects a stream", hint="use `join_table` for a table")
         self._require_keyed_events("join")
         other._require_keyed_events("join")
@@ -294,14 +297,14 @@ class Stream:
                 )
             if grace is not None or late is not None:
                 raise MisuseError("a join without a time limit has no late rows", hint="omit `grace` and `late`")
-            return Stream(self._job, UnlimitedJoin(name, self._node, other._node, suffix))
+            return self._then(UnlimitedJoin(name, self._node, other._node, suffix))
         earlier, later = within if isinstance(within, tuple) else (within, within)
         within_ms = milliseconds("within", earlier), milliseconds("within", later)
         grace_ms = max(within_ms) if grace is None else milliseconds("grace", grace)
         node = WindowJoin(
             name, self._node, other._node, how=how, suffix=suffix, within_ms=within_ms, grace_ms=grace_ms, late=late
         )
-        return Stream(self._job, node)
+        return self._then(node)
 
     def join_table(
         self,
@@ -310,8 +313,8 @@ class Stream:
         on: str | Sequence[str] | None = None,
         how: Literal["inner", "left"] = "inner",
         suffix: str = "_right",
-    ) -> Stream:
-        """Adds the columns of the table's current row. The table is read to its end before each batch.
+    ) -> Self:
+        """Adds the columns of the table's current row to each event. The table is read to its end before each batch.
 
         Each instance holds the whole table, so its partitions need not match the stream's.
 
@@ -320,22 +323,19 @@ class Stream:
             how: "left" also keeps the rows that the table has no row for.
             suffix: added to the names of columns of the table that this stream has too.
         """
-        if not isinstance(table, Table):
+        if not isinstance(table, TopicTable):
             raise MisuseError(
-                "`join_table` expects the result of `job.table`",
-                hint="filter and select after the join, or use `join` for a stream",
+                "a stream can only look up rows in the result of `job.table`",
+                hint="filter and select after the join, or write the table to a topic and read that with `job.table`"
+                if isinstance(table, Table)
+                else "use `join` for a stream",
             )
-        if self._is_from_table:
-            raise MisuseError(
-                f"cannot join two tables, because a change of `{table._node.topic}` would not correct earlier results",
-                hint="write both to a database and join them there, or map fixed values with `replace_strict`",
-            )
-        columns = column_names(on) or table._node.key
+        columns = column_names(on) or table.key
         require_columns(self.schema, columns)
-        node = TableJoin(self._node, table._node, columns, how, suffix)
-        if table._job is self._job and table._node not in self._job._nodes:
-            self._job._add(table._node)
-        return Stream(self._job, node)
+        node = Lookup(self._node, table._source, columns, how, suffix)
+        if table._job is self._job and table._source not in self._job._nodes:
+            self._job._add(table._source)
+        return self._then(node)
 
     def to(
         self,
@@ -390,11 +390,14 @@ class Stream:
         """Returns the committed state of all instances, which it reads from the changelog. The job need not run.
 
         That is the current results of `agg` or `top` (with windows: of the open ones), the rows of both sides that a
-        `join` keeps, or the rows that `deduplicate` remembers. Each partition is shown as of one commit.
+        `join` keeps, the rows of joined tables, or the rows that `deduplicate` remembers.
+        Each partition is shown as of one commit.
         """
         node, settings = self._node, self._job._settings
         if not node.stores or isinstance(node, Repartition):
-            raise MisuseError("only the streams that `agg`, `top`, `join` and `deduplicate` return have a state")
+            raise MisuseError(
+                "only the results of `agg`, `top`, `join`, `deduplicate` and a join of tables have a state"
+            )
         with settings.clients.admin() as admin:
             if settings.changelog not in admin.list_topics():
                 return node.state({name: Store(schema) for name, schema in node.stores.items()})
@@ -423,9 +426,18 @@ class Stream:
     def _is_from_table(self) -> bool:
         return any(isinstance(node, TableRows) for node in self._node.lineage())
 
-    def _transform(self, label: str, function: BatchFunction, computed: Sequence[str] | None = None) -> Stream:
+    def _then(self, node: Node) -> Self:
+        # Only `merge`, `agg` and `top` can turn a stream into a table, which is a stream too.
+        return cast(Self, (Table if node.updaters else Stream)(self._job, node))
+
+    def _transform(self, label: str, function: BatchFunction, computed: Sequence[str] | None = None) -> Self:
         """Adds a function that either keeps all rows and changes the `computed` columns, or may drop rows."""
-        return Stream(self._job, Transform(label, self._node, function, computed or (), drops_rows=computed is None))
+        return self._then(Transform(label, self._node, function, computed or (), drops_rows=computed is None))
+
+    def _next_repartition(self) -> tuple[str, str]:
+        """Returns the name and the topic of a new repartition."""
+        name = self._job._next_name("repartition")
+        return name, f"{self._job.name}-{name}"
 
     def _computed(self, columns: Sequence[_Columns], named: Mapping[str, pl.Expr | str]) -> list[str]:
         """Checks expressions, and returns the names of those that do more than select a column."""
@@ -452,7 +464,7 @@ class Stream:
         if kind is Reaggregation and all(is_subtractable(each, self.schema) for each in aggregates.values()):
             kind = Subtraction
         parent = self.with_columns(**conditions) if conditions else self
-        return Stream(self._job, kind(self._job._next_name("agg"), parent._node, summary, window))
+        return self._then(kind(self._job._next_name("agg"), parent._node, summary, window))
 
     def _top(
         self,
@@ -476,7 +488,7 @@ class Stream:
         group = [*self.key, *BOUNDS] if isinstance(window, SameWindow) else self.key
         shown = [name for name in self.schema if name not in group]
         summary = Top(n, dict(zip(names, directions, strict=True)), shown, ties=ties, rank=rank)
-        return Stream(self._job, kind(self._job._next_name("top"), self._node, summary, window))
+        return self._then(kind(self._job._next_name("top"), self._node, summary, window))
 
     def _grouping(self, method: str, window: Window | None) -> type[Grouping]:
         """Checks the key, and returns the operator for these rows and windows."""
@@ -553,7 +565,7 @@ class Windows:
         self._stream, self._window = stream, window
 
     def agg(self, **aggregates: Aggregate) -> Stream:
-        """Returns a stream with the key, `window_start`, `window_end` and the aggregates.
+        """Returns the key, `window_start`, `window_end` and the aggregates. With `emit="updates"`, this is a `Table`.
 
         The event time of a result is the last millisecond of its window.
         """
@@ -572,54 +584,104 @@ class Windows:
         return self._stream._top(self._window, n, by=by, descending=descending, ties=ties, rank=rank)
 
 
-class Table:
-    """The latest value of each key of a topic, from `Job.table`.
+class Table(Stream):
+    """Rows that change: the latest value of each key of a topic, or results that are updated, such as those of `agg`.
 
-    Its transformations return streams of updates, whose results follow the table: a new version of a row replaces the
-    old one, also in another group, and a deletion removes it. No change is late.
+    A table has the methods of a `Stream`, except those that need events: `window`, `session`, `deduplicate` and `join`.
+    Their results are tables that follow it. A new version of a row replaces the old one, also in another group, and a
+    deletion removes it. No change is late.
     """
 
-    def __init__(self, job: Job, node: TableSource) -> None:
-        self._job, self._settings, self._node = job, job._settings, node
-        self._updates: Stream | None = None
+    def join_table(
+        self,
+        table: Table,
+        *,
+        on: str | Sequence[str] | None = None,
+        how: Literal["inner", "left"] = "inner",
+        suffix: str = "_right",
+    ) -> Self:
+        """Adds the columns of the rows of another table, and corrects the result whenever either table changes.
 
-    def filter(self, *conditions: pl.Expr) -> Stream:
-        """Keeps each row for as long as all conditions are true."""
-        return self.to_stream().filter(*conditions)
+        This is a join by key or by a foreign key, as in Kafka Streams (KIP-213). The result has the key of this table.
+        Once the job has caught up, it does not depend on the order in which the changes arrived. Both tables are part
+        of the job's state.
 
-    def select(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
-        """Keeps or computes these columns, as in Polars. Rows keep their identity even without the key columns."""
-        return self.to_stream().select(*columns, **named)
+        Args:
+            table: any table with a key, such as the result of `job.table`, `agg` or another join.
+            on: the columns of this table that hold the other one's key, in its order; default: those with the same
+                names. A null has no partner.
+            how: "left" also keeps the rows without a partner.
+            suffix: added to the names of columns of `table` that this table has too.
+        """
+        if not isinstance(table, Table):
+            raise MisuseError("`join_table` expects a table", hint="aggregate the stream, or read it with `job.table`")
+        if table._job is not self._job:
+            raise MisuseError("cannot combine streams of different jobs")
+        if not table.key:
+            raise MisuseError("the other table has no key", hint="keep its key columns, or choose some with `key_by`")
+        columns = column_names(on) or table.key
+        require_columns(self.schema, columns)
+        check_join(self._node, table._node, columns, how, suffix)
+        left, right = self._node, table._partitioned()._node
+        name = self._job._next_name("table-join")
+        if columns == self.key and _is_partitioned(left):
+            return self._then(TableJoin(name, left, right, on=columns, how=how, suffix=suffix))
+        subscriptions = self._then(Subscriptions(name, left, columns, right.key)).key_by(*right.key)
+        found = self._then(
+            TableJoin(f"{name}-remote", subscriptions._node, right, on=right.key, how=how, suffix=suffix)
+        )
+        responses = self._then(Responses(*self._next_repartition(), found._node))
+        return self._then(TableJoin(name, left, responses._node, on=columns, how=how, suffix=suffix, is_remote=True))
 
-    def with_columns(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
-        """Adds or replaces columns, as in Polars."""
-        return self.to_stream().with_columns(*columns, **named)
+    def join(self, *_: Any, **__: Any) -> NoReturn:
+        """Raises a `MisuseError`, because `join` pairs events. Use `join_table`."""
+        raise MisuseError(
+            "`join` needs events, but the rows of a table can change at any time",
+            hint="join two tables with `table.join_table(other, on=...)`, or a stream with `stream.join_table(table)`",
+        )
 
-    def key_by(self, *columns: str) -> Stream:
-        """Groups the rows for `agg` or `top`, like `GROUP BY`. A group that loses its last row gets a tombstone."""
-        return self.to_stream().key_by(*columns)
+    def _partitioned(self) -> Table:
+        return self if _is_partitioned(self._node) else self.key_by(*self.key)
 
-    def to_stream(self) -> Stream:
-        """Returns the rows as updates, for the other methods of `Stream`, such as `explode` and `to`."""
-        if self._updates is None:
-            job, source = self._job, ChangeSource(self._node)
-            name = job._next_name("repartition")
-            moved = ChangeRepartition(name, f"{job.name}-{name}", source, source.key)
-            job._add(source)
-            job._add(moved)
-            self._updates = Stream(job, TableRows(job._next_name("table-rows"), moved, source))
-        return self._updates
+
+def _is_partitioned(node: Node) -> bool:
+    """Returns whether the job itself has put each key in its task."""
+    return all(isinstance(each, Repartition) for each in node.inputs())
+
+
+class TopicTable(Table):
+    """The result of `Job.table`. A table that is only used for lookups needs no nodes for its updates."""
+
+    def __init__(self, job: Job, source: TableSource) -> None:
+        self._job, self._settings, self._source, self._outputs = job, job._settings, source, []
+
+    @property
+    def schema(self) -> pl.Schema:
+        return pl.Schema(self._source.schema)
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        return self._source.key
+
+    @cached_property
+    def _node(self) -> Node:  # type: ignore[override]
+        source = ChangeSource(self._source)
+        moved = ChangeRepartition(*self._next_repartition(), source, source.key)
+        rows = TableRows(self._job._next_name("table-rows"), moved, source)
+        for node in (source, moved, rows):
+            self._job._add(node)
+        return rows
 
     def state(self) -> pl.DataFrame:
         """Reads the topic, and returns its current rows in the order of their keys."""
         output, waits = Output(self._settings.dead_letters), self._settings.waits()
         with self._settings.clients.admin() as admin:
-            reader = TableReader(self._settings, self._node, admin)
+            reader = TableReader(self._settings, self._source, admin)
             with reader.consumer:
                 for obstacle in reader.load(admin, output):
                     waits.note(obstacle)
         if output.counts["dead_letters"]:
-            output.warnings.add(f"skipped bad records of `{self._node.topic}`: {output.counts['dead_letters']:,}")
+            output.warnings.add(f"skipped bad records of `{self._source.topic}`: {output.counts['dead_letters']:,}")
         for warning in sorted(output.warnings):
             log.warning("job %s: %s", self._settings.name, warning)
-        return reader.store.rows()[self._node.schema.names()].sort(self._node.key)
+        return reader.store.rows()[self._source.schema.names()].sort(self._source.key)

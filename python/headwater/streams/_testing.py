@@ -7,12 +7,14 @@ from itertools import zip_longest
 
 import polars as pl
 
+from headwater._sources.names import OPERATION
 from headwater.errors import MisuseError
 from headwater.streams._errors import log
-from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
+from headwater.streams._operators.inputs import TOMBSTONE, Source
 from headwater.streams._operators.node import REASON, Node, Output
 from headwater.streams._operators.rows import KEY, RESULT, TIME, record_key, require_columns
 from headwater.streams._operators.store import Store
+from headwater.streams._operators.tables import ChangeSource
 from headwater.streams._operators.task import JobPlan, Task
 from headwater.streams._runner.topics import Settings
 
@@ -64,7 +66,7 @@ def run(
 
 def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: JobPlan) -> pl.DataFrame:
     rows = pl.DataFrame(frames[source.topic])
-    needs_timestamp = source in plan.peers and not source.time_name
+    needs_timestamp = source in plan.peers and not (source.time_name or isinstance(source, ChangeSource))
     require_columns(rows.schema, [*source.key, *source.fields, *(["__timestamp"] if needs_timestamp else [])])
     has_timestamp = "__timestamp" in rows
     if source.has_changes and OPERATION not in rows:

@@ -8,9 +8,9 @@ from typing import Any
 
 import polars as pl
 
-from headwater._sources.names import DELETIONS
+from headwater._headwater import change_actions, key_columns, unchanged_fields
+from headwater._sources.names import MARKERS, OPERATION
 from headwater.errors import MisuseError
-from headwater.streams._operators.keys import read_keys
 from headwater.streams._operators.node import REASON, Node, Output, Step
 from headwater.streams._operators.rows import (
     CLOCK,
@@ -33,15 +33,12 @@ from headwater.streams._operators.transforms import apply_or_reject, require_row
 from headwater.streams._operators.updates import destinations, exchange_destinations
 
 TOMBSTONE = "@@tombstone"
-OPERATION = "__op"
 # The column that says what a record does to its table, and its values.
 ACTION = "__action on table"
-UPSERT, DELETE, TRUNCATE = "upsert", "delete", "truncate"
-_EVENT_TIME, _IS_REMOVAL = "@@event time", "@@is removal"
+UPSERT, TRUNCATE = "upsert", "truncate"
+_EVENT_TIME, _IS_REMOVAL, _ROW = "@@event time", "@@is removal", "@@row"
 _CHUNK_BYTES_MAX = 512 << 10
 _YEARS_1_TO_9999_MS = -62_135_596_800_000, 253_402_300_799_999
-# Stands for a large value that an update of a PostgreSQL row has not changed.
-_UNCHANGED = "__debezium_unavailable_value"
 
 
 def _field(schema: pl.Schema, path: str) -> pl.Expr:
@@ -71,6 +68,26 @@ def _event_time(schema: pl.Schema, time: str | pl.Expr) -> tuple[pl.Expr, str]:
             hint="declare the field as `timestamp` in the schema, or convert it with an expression",
         )
     return value, name
+
+
+def is_key_type(dtype: Any) -> bool:
+    """Returns whether a column of this type can be read from the keys of records."""
+    return bool(dtype.is_integer() or dtype in (pl.String, pl.Boolean, pl.Date, pl.Datetime))
+
+
+def _from_text(text: pl.Series, dtype: Any) -> pl.Expr:
+    """Converts a field of keys. Invalid values become null."""
+    value = pl.lit(text)
+    if dtype == pl.Boolean:
+        value = value.replace_strict({"true": True, "false": False}, default=None)
+    elif dtype == pl.Date:
+        # Debezium writes the days since 1970.
+        value = pl.coalesce(value.str.to_date("%F", strict=False), value.cast(pl.Int32, strict=False).cast(pl.Date))
+    elif dtype == pl.Datetime:
+        forms = ("%FT%T%.f%#z", "%FT%T%.f")
+        times = (value.str.to_datetime(form, time_unit=dtype.time_unit, strict=False) for form in forms)
+        value = pl.coalesce(time.cast(pl.Int64) for time in times)
+    return pl.lit(pl.select(value.cast(dtype, strict=False)).to_series())
 
 
 def _listed(values: Sequence[object]) -> str:
@@ -110,7 +127,7 @@ class Source(Node):
             self.time, self.time_name = _event_time(schema, time)
         self.name, self.topic, self.fields, self.decoding = name, topic, fields, decoding
         self.start, self._future_ms, self._only_inserts = start, future_ms, only_inserts
-        self.has_changes = decoding.get("envelope") == "debezium"
+        self.has_changes = decoding.get("envelope") in ("debezium", "changes")
         # A job always decodes the operation of a change, but only shows it if the schema has it.
         self.decoded_columns = [*fields, OPERATION] if self.has_changes and OPERATION not in fields else [*fields]
         self.definition = f"key {key}, time {self.time_name}"
@@ -189,10 +206,9 @@ class Source(Node):
     def _with_keys(self, records: pl.DataFrame) -> pl.DataFrame:
         """Adds the topic and the key columns, and a `REASON` to the records with a bad key."""
         columns, checks = [pl.lit(self.topic).alias("@@topic")], []
-        types = {name: self.schema[name] for name in self.key}
-        keys = read_keys(records[KEY], types, is_exact=self._HAS_EXACT_KEY) if types else {}
-        for name, values in keys.items():
-            key = pl.lit(values)
+        rules = {"is_exact": self._HAS_EXACT_KEY, "is_text": self.decoding.get("key_format") == "string"}
+        for text in pl.DataFrame(key_columns(records[[KEY]], list(self.key), **rules)) if self.key else ():
+            name, key = text.name, _from_text(text, self.schema[text.name])
             is_wrong = key.is_null() | (key != pl.col(name)) if name in self.fields else key.is_null()
             reason = f"the record's key is missing or is not its `{name}`; {self._KEY_ADVICE}"
             # Avro and big-endian numbers are often valid UTF-8, but would never equal the same key as text.
@@ -235,12 +251,10 @@ class TableSource(Source):
 
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Returns the valid records, with their key columns and `ACTION`. A truncation needs no key."""
-        is_truncation, is_deletion = self.is_operation("t"), pl.col(TOMBSTONE) | self.is_operation("d")
-        for name, text in DELETIONS.items():
-            if not self.has_changes and self.fields.get(name) in (pl.String(), pl.Boolean()):
-                is_deletion |= pl.col(name).cast(pl.String).eq_missing(text)
-        action = pl.when(is_truncation).then(pl.lit(TRUNCATE)).when(is_deletion).then(pl.lit(DELETE))
-        columns = action.otherwise(pl.lit(UPSERT)).alias(ACTION), pl.when(~is_truncation).then(REASON)
+        markers = records.select(*(name for name in MARKERS if name in records), __tombstone=TOMBSTONE)
+        action = pl.lit(pl.DataFrame(change_actions(markers)).to_series())
+        reason = pl.when(action.is_null()).then(pl.lit(f"its `{OPERATION}` is unknown")).when(action != TRUNCATE)
+        columns = action.alias(ACTION), reason.then(REASON).alias(REASON)
         return self._valid(self._with_keys(records).with_columns(columns), output)
 
     def latest(
@@ -260,23 +274,30 @@ class TableSource(Source):
         changes = changes.with_columns(identity(self.schema, self.key).alias(ID), until)
         if partition_count > 1:
             self._require_one_partition_per_key(changes, store)
-        if self.has_changes:
-            changes = changes.with_columns(self._with_unchanged_values(changes[store.schema.names()], store, output))
+        if marks := unchanged_fields(changes[[name for name in self.fields if name not in self.key]]):
+            changes = self._with_unchanged_values(
+                changes, pl.DataFrame(marks), None if len(truncations) else store, output
+            )
         return changes.filter(pl.col(ID).is_last_distinct()), len(truncations) > 0
 
-    def _with_unchanged_values(self, changes: pl.DataFrame, store: Store, output: Output) -> pl.DataFrame:
-        """Replaces the placeholders of large values with the previous value of their key."""
-        for name, dtype in self.schema.items():
-            is_missing = pl.col(name).cast(pl.Binary).eq_missing(_UNCHANGED.encode())
-            if dtype in (pl.String, pl.Binary) and len(incomplete := changes.filter(is_missing)):
-                known = pl.when(~is_missing).then(name).forward_fill().over(ID)
-                history = pl.concat([store.find(incomplete[ID]), changes])
-                filled = history.with_columns(pl.when(is_missing).then(pl.coalesce(known, name)).otherwise(name))
-                changes = filled.tail(len(changes))
-                if len(changes.filter(is_missing)):
-                    output.warnings.add(
-                        f"the table `{self.topic}` lacks large values of `{name}`; use REPLICA IDENTITY FULL"
-                    )
+    def _with_unchanged_values(
+        self, changes: pl.DataFrame, marks: pl.DataFrame, store: Store | None, output: Output
+    ) -> pl.DataFrame:
+        """Replaces the marked values with the previous value of their key, or else with null."""
+        stored = changes[:0] if store is None else store.find(changes.filter(marks.max_horizontal())[ID])
+        for is_marked in marks:
+            name = is_marked.name
+            history = pl.concat(rows[[ID, UNTIL, name]] for rows in (stored, changes)).with_row_index(_ROW)
+            is_known = pl.concat([pl.repeat(True, len(stored), eager=True), ~is_marked | changes[UNTIL].is_null()])
+            # A deletion is known too, and has no value for the rows after it.
+            history = history.with_columns(pl.when(is_known).then(_ROW))
+            last = history.select(pl.col(_ROW).forward_fill().over(ID)).to_series().tail(len(changes))
+            has_value = history[UNTIL].gather(last).is_not_null()
+            changes = changes.with_columns(pl.when(has_value).then(history[name].gather(last)).alias(name))
+            if len(changes.filter(~has_value, pl.col(UNTIL).is_not_null(), pl.col(ID).is_last_distinct())):
+                output.warnings.add(
+                    f"the table `{self.topic}` lacks large values of `{name}`; use REPLICA IDENTITY FULL"
+                )
         return changes
 
     def _require_one_partition_per_key(self, changes: pl.DataFrame, store: Store) -> None:
@@ -334,9 +355,9 @@ class Repartition(Node):
         if _IS_REMOVAL not in rows:
             return rows
         step.replaced[self] = rows.filter(_IS_REMOVAL)[[RESULT, *self.key]]
-        numbered = rows.with_row_index("@@row", 1)
-        removed_at = pl.when(_IS_REMOVAL).then("@@row").otherwise(0).max().over(RESULT)
-        return numbered.filter(pl.col("@@row") > removed_at)[self.empty.columns]
+        numbered = rows.with_row_index(_ROW, 1)
+        removed_at = pl.when(_IS_REMOVAL).then(_ROW).otherwise(0).max().over(RESULT)
+        return numbered.filter(pl.col(_ROW) > removed_at)[self.empty.columns]
 
 
 def _encoded(rows: pl.DataFrame) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""Joins of a stream with a table, and of two streams with or without a time limit."""
+"""Joins of a stream with a table, and of two streams with or without a time limit. See also `table_joins.py`."""
 
 from __future__ import annotations
 
@@ -17,38 +17,47 @@ _RIGHT_CLOCK = {name: f"{name} of right" for name in (CLOCK, CLOCK_OFFSET, *ORIG
 _CELL_BYTES = 8
 
 
+def check_join(
+    left: Node, right: Node, on: Sequence[str], how: str, suffix: str, *, right_on: Sequence[str] | None = None
+) -> list[pl.Expr]:
+    """Returns the columns that `right` adds. `right_on` is the joined part of its key; default: all of it."""
+    if how not in ("inner", "left"):
+        raise MisuseError(f"`how` expects `inner` or `left`, got {how!r}")
+    right_on = right_on or right.key
+    ours, theirs = [left.schema[name] for name in on], [right.schema[name] for name in right_on]
+    if len(ours) != len(theirs) or not all(
+        a == b or (a.is_integer() and b.is_integer()) for a, b in zip(ours, theirs, strict=True)
+    ):
+        raise MisuseError(
+            f"cannot join {list(on)} of the types {ours} with {list(right_on)} of the types {theirs}",
+            hint="give the keys the same types in the schemas, or cast one with `with_columns`",
+        )
+    added = {name: name + suffix if name in left.schema else name for name in right.schema if name not in right.key}
+    if twice := [name for name in added.values() if name in left.schema]:
+        raise MisuseError(f"the join would have two columns `{twice[0]}`", hint="pass another `suffix`")
+    return [pl.col(name).alias(renamed) for name, renamed in added.items()]
+
+
 class _Join(Node):
-    def __init__(self, left: Node, right: Node, on: Sequence[str], how: Literal["inner", "left"], suffix: str) -> None:
-        if how not in ("inner", "left"):
-            raise MisuseError(f"`how` expects `inner` or `left`, got {how!r}")
-        ours, theirs = [left.schema[name] for name in on], [right.schema[name] for name in right.key]
-        if len(ours) != len(theirs) or not all(
-            a == b or (a.is_integer() and b.is_integer()) for a, b in zip(ours, theirs, strict=True)
-        ):
-            raise MisuseError(
-                f"cannot join {list(on)} of the types {ours} with {list(right.key)} of the types {theirs}",
-                hint="give the keys the same types in the schemas, or cast one with `with_columns`",
-            )
+    def __init__(
+        self,
+        left: Node,
+        right: Node,
+        on: Sequence[str],
+        how: Literal["inner", "left"],
+        suffix: str,
+        *,
+        right_on: Sequence[str] | None = None,
+    ) -> None:
         self._on, self._how = on, how
-        self._right_columns = [
-            pl.col(name).alias(name + suffix if name in left.schema else name)
-            for name in right.schema
-            if name not in right.key
-        ]
+        self._right_columns = check_join(left, right, on, how, suffix, right_on=right_on)
         added = right.empty.select(self._right_columns).schema
-        if twice := [name for name in added if name in left.schema]:
-            raise MisuseError(f"the join would have two columns `{twice[0]}`", hint="pass another `suffix`")
         super().__init__(f"{how} join", [left, right], pl.Schema({**left.schema, **added}), left.key)
         self.is_windowed, self.is_gathered = left.is_windowed, left.is_gathered
 
 
-class TableJoin(_Join):
+class Lookup(_Join):
     """Looks rows up in a table, which all partitions of an instance share."""
-
-    def __init__(self, left: Node, right: Node, on: Sequence[str], how: Literal["inner", "left"], suffix: str) -> None:
-        super().__init__(left, right, on, how, suffix)
-        self.result_key = left.result_key
-        self.has_deletions |= how == "inner"
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         rows = batches[0].with_columns(identity(self.schema, self._on).alias(ID))
@@ -56,9 +65,17 @@ class TableJoin(_Join):
         return rows.join(found, on=ID, how=self._how, maintain_order="left")[self.empty.columns]
 
 
-class _StreamJoin(_Join):
+class StatefulJoin(_Join):
+    """A join that stores both sides."""
+
+    _REMEDY = "use a shorter `within` or a finer key"
+
     def _candidates(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
-        """Returns the pairs with the same bucket, unless they exceed the memory limit."""
+        """Returns the pairs with the same bucket."""
+        self._require_memory(step, lefts, rights)
+        return lefts.join(rights, on=BUCKET)
+
+    def _require_memory(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> None:
         pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
         if len(lefts) * len(rights) * pair_bytes > step.state_bytes_max:
             sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY)).join(rights.group_by(BUCKET).len(), on=BUCKET)
@@ -66,8 +83,7 @@ class _StreamJoin(_Join):
             if len(sizes):
                 most, key = sizes.top_k(1, by="len").row(0)
                 what = f"one batch of `{self.name}`, with {most:,} pairs of the key {key!r}"
-                step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, "use a shorter `within` or a finer key")
-        return lefts.join(rights, on=BUCKET)
+                step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, self._REMEDY)
 
     def _right_key(self) -> list[pl.Expr]:
         """Returns the key of the right side with the names and types of the left one, for `state`."""
@@ -75,7 +91,7 @@ class _StreamJoin(_Join):
         return [pl.col(theirs).cast(self.schema[ours], strict=False).alias(ours) for ours, theirs in names]
 
 
-class UnlimitedJoin(_StreamJoin):
+class UnlimitedJoin(StatefulJoin):
     """Keeps the rows of both sides forever.
 
     A result has the later event time of its two rows, and the clock and the origin of the row with the later clock. If
@@ -114,7 +130,7 @@ class UnlimitedJoin(_StreamJoin):
         return stored.select(*self._right_columns, *self._right_key(), *hidden, BUCKET, ID, UNTIL)
 
 
-class WindowJoin(_StreamJoin):
+class WindowJoin(StatefulJoin):
     """Keeps the rows of both sides until no partner can arrive. A result has the time and origin of its left row.
 
     Rows are in buckets of one key and one period as long as the window. The partners of a row are thus in two buckets,

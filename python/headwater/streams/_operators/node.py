@@ -149,6 +149,10 @@ class Node:
         """Returns the output for one batch of each parent."""
         return pl.concat(batch[self.empty.columns] for batch in batches)
 
+    def watermark(self, lowest: int) -> int:
+        """Returns the watermark of the output, for the lowest one of the inputs."""
+        return lowest - self.delay_ms
+
     def state(self, stores: Mapping[str, Store]) -> pl.DataFrame:
         """Returns the state as the user sees it."""
         rows = pl.concat((stores[name].rows() for name in self.stores), how="diagonal")

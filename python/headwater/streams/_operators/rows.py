@@ -175,6 +175,12 @@ def record_key(schema: pl.Schema, columns: Sequence[str], *, is_result: bool = F
     text = pl.struct(parts).struct.json_encode()
     if len(parts) == 1:
         text = parts[0].cast(pl.String)
+        if storable(schema[columns[0]]) == pl.String:
+            # Readers would take these quotes for those of a JSON string.
+            in_quotes = pl.when(text.str.starts_with('"')).then(text).str.extract(r'^("[^\x00-\x1f]*")$')
+            text = pl.coalesce(
+                pl.concat_str(pl.lit('"'), in_quotes.str.replace_all(r'["\\]', r"\$0"), pl.lit('"')), text
+            )
         text = text.fill_null(json.dumps({columns[0]: None}, separators=(",", ":"))) if is_result else text
     elif floats := [name for name in columns if schema[name].is_float()]:
         # As numbers, NaN and the infinities would all become null.

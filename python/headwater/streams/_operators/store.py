@@ -83,6 +83,12 @@ class Store:
         hashes = values.hash().unique().sort()
         return pl.concat([self._empty, *(run.rows[run.positions(hashes)] for run in self._runs)])
 
+    def where(self, column: str, values: pl.Series) -> pl.DataFrame:
+        """Returns the rows with one of these values. Unlike `find`, this reads the column of all rows."""
+        runs = self._runs if len(values) else []
+        found = (run.rows.filter(run.live & run.rows[column].is_in(values.implode())) for run in runs)
+        return pl.concat([self._empty, *found])
+
     def take(self, rows: pl.DataFrame) -> pl.DataFrame:
         """Removes and returns the stored versions of `rows`. `changes` omits this, so callers must `add` new ones."""
         hashes, ids = rows[self._index].hash().unique().sort(), rows[ID].implode()

@@ -174,7 +174,7 @@ class Task:
                 watermarks[node] = min(self.checkpoint.received.get(node.name, [START]))
             else:
                 rows[node] = node.process(step, batches) if node.stores or any(map(len, batches)) else node.empty
-                watermarks[node] = step.watermark - node.delay_ms
+                watermarks[node] = node.watermark(step.watermark)
         return step
 
     def _read(self, source: Source, records: pl.DataFrame, output: Output) -> pl.DataFrame:

@@ -1,4 +1,4 @@
-"""Stops a job that reads database changes as ordinary records, where it would miss its fields or the deletions."""
+"""Stops a stream that reads database changes as ordinary records, where it would miss its fields or the deletions."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from contextlib import suppress
 
 import polars as pl
 
-from headwater._sources.names import DELETIONS
+from headwater._sources.names import MARKERS, OPERATION
 from headwater.errors import HeadwaterError, MisuseError
-from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
+from headwater.streams._operators.inputs import TOMBSTONE, Source, TableSource
+from headwater.streams._operators.tables import ChangeSource
 from headwater.streams._runner.topics import Settings
 
 # A schema with one of these fields reads the envelope itself.
@@ -25,7 +26,11 @@ class EnvelopeCheck:
 
     def __init__(self, settings: Settings, source: Source) -> None:
         self._settings, self._source = settings, source
-        self._is_done = source.has_changes or not _ENVELOPE_FIELDS.isdisjoint(source.fields)
+        self._is_done = (
+            isinstance(source, TableSource | ChangeSource)
+            or source.has_changes
+            or not _ENVELOPE_FIELDS.isdisjoint(source.fields)
+        )
 
     def add(self, records: pl.DataFrame) -> None:
         """Checks decoded records."""
@@ -34,12 +39,12 @@ class EnvelopeCheck:
         self._is_done = True
         fields = self._source.fields
         found = {name for name in fields if values[name][:1].count()}
-        is_expected = found and (found <= _EVENT_FIELDS or DELETIONS.keys() & fields.keys())
+        is_expected = found and (found <= _EVENT_FIELDS or fields.keys() & MARKERS)
         if not is_expected and self._are_changes(values):
             problem = "whose deletions would count as rows" if found else "whose columns are inside an envelope"
             raise MisuseError(
                 f"`{self._source.topic}` has the changes of a database table, {problem}",
-                hint='read it with `job.table(..., envelope="debezium")`',
+                hint='read it with `job.table`, or its events with `envelope="debezium"`',
                 arguments={"envelope": "debezium"},
             )
 

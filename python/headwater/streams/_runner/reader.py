@@ -90,7 +90,7 @@ class Reader:
 
     def last_batch(self, partition: int, offset: int) -> str | None:
         """Returns the last batch of a checkpoint with this offset."""
-        return self._history and self._history.before(partition, offset)
+        return self._history.before(partition, offset) if self._history else None
 
     def _position(self, task: Task, start: Start | None) -> tuple[str | None, int]:
         """Returns the topic id and the offset at which a task continues. The id is None for the oldest record."""
