@@ -62,6 +62,8 @@ def main(
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
     options |= {"value_format": None} if raw else {}
+    # Without the flag, an existing table keeps its kind.
+    options["current_state"] = options.get("current_state") or None
     exporter = Exporter(cluster=cluster_to_read(cluster, data, backup, at), config=config, **options)
     try:
         if follow:

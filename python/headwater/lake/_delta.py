@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import date, datetime, timedelta
+from posixpath import basename, dirname
 from typing import IO, Any
 from urllib.parse import unquote
 
@@ -31,7 +33,7 @@ from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._arrow import bounds, table_schema
 from headwater.lake._store import LocalStore, S3Store, Store, scratch_directory
-from headwater.lake._table import SLOW_SECONDS, STATE_PROPERTY, DataFile, NewFile, State, Table
+from headwater.lake._table import KEPT_SECONDS, OWN_NAME, SLOW_SECONDS, STATE_PROPERTY, DataFile, NewFile, State, Table
 
 deltalake = require("deltalake", "delta")
 
@@ -183,20 +185,31 @@ class DeltaTable(Table):
         return [file for file in files if unquote(file.path) not in paths and ":/" not in unquote(file.path)]
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
-        if self._metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
+        self.commit(state, [], files)
+
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        if removed and self._metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
             raise MisuseError(
-                f"cannot remove expired or missing files from the append-only table `{self.name}`",
+                f"cannot remove files from the append-only table `{self.name}`",
                 hint="unset its property `delta.appendOnly`",
             )
-        self._commit(state, [], files)
+        unused = self._unused_files() if state.is_current and self.state else []
+        self._commit(state, files, removed)
+        # An exporter that had uploaded one of these before this commit can no longer commit it.
+        for path in unused:
+            self._store.delete(path)
+            self._store.delete_if_empty(dirname(path))
 
-    def commit(self, state: State, files: Sequence[NewFile]) -> None:
-        self._commit(state, files, [])
+    def _unused_files(self) -> list[str]:
+        """Returns our files that no version has listed during `delta.deletedFileRetentionDuration`."""
+        with self._loaded(self._version) as table:
+            paths = map(unquote, table.vacuum(dry_run=True, full=True))
+            return [path for path in paths if re.fullmatch(OWN_NAME, basename(path))]
 
     def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         self._store.claim(self.format)
         now_ms, is_merge = time.time_ns() // 1_000_000, state == self.state
-        operation = "DELETE" if removed else "OPTIMIZE" if is_merge else "STREAMING UPDATE"
+        operation = ("MERGE" if files else "DELETE") if removed else "OPTIMIZE" if is_merge else "STREAMING UPDATE"
         about = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
         actions: list[Action] = [{"commitInfo": about | {"operationParameters": {}}}]
         metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "configuration": {}}
@@ -208,7 +221,12 @@ class DeltaTable(Table):
             )
             # The columns of a provisional table can still be dropped.
             skipping = {} if state.is_provisional else skipping
-            metadata = metadata | {"configuration": skipping | metadata["configuration"] | {STATE_PROPERTY: stored}}
+            kept = (
+                {"delta.deletedFileRetentionDuration": f"interval {KEPT_SECONDS} seconds"} if state.is_current else {}
+            )
+            metadata = metadata | {
+                "configuration": skipping | kept | metadata["configuration"] | {STATE_PROPERTY: stored}
+            }
             actions += _definition(state, metadata)
         for at, end in state.offsets.items():
             versions = {"": end, ":batch": _packed(state.last_batches.get(at), end)}

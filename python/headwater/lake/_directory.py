@@ -31,10 +31,10 @@ from headwater._durable import sync
 from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, scratch_directory
-from headwater.lake._table import ConflictError, DataFile, NewFile, State, Table, warn
+from headwater.lake._table import OWN_NAME, ConflictError, DataFile, NewFile, State, Table, warn
 
 MANIFEST = "table.parquet"
-OWN_FILE = re.compile(r"[^/]+=[^/]+/part-\d+-[0-9a-f]{12}\.parquet")
+OWN_FILE = re.compile(f"[^/]+=[^/]+/{OWN_NAME}")
 STAGED = f"{OWN_FOLDER}/staged"
 
 
@@ -87,12 +87,9 @@ class ParquetDirectory(Table):
         return [file for file in files if file.path not in paths]
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
-        self._commit(state, [], files)
+        self.commit(state, [], files)
 
-    def commit(self, state: State, files: Sequence[NewFile]) -> None:
-        self._commit(state, files, [])
-
-    def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         self._store.claim(self.format)
         if self._stored is None:
             self._reserve(_manifest_folder(state))
@@ -110,7 +107,7 @@ class ParquetDirectory(Table):
                 staged[path] = f"{STAGED}/{number}-{file.local.name}"
                 self._store.upload(file.local, staged[path])
             manifest = {"commit": number, "state": state.to_json(), "files": listed}
-            manifest |= {"staged": staged, "replaced": sorted(replaced)}
+            manifest |= {"staged": staged, "replaced": sorted(dropped if state.is_current else replaced)}
             content = manifest_file(self.begin(state), json.dumps(manifest))
             self._store.write_if(_manifest_folder(state) + MANIFEST, content, self._stored)
         self.refresh()
@@ -143,14 +140,18 @@ class ParquetDirectory(Table):
             folders: dict[str, dict[str, str]] = defaultdict(dict)
             added: dict[str, str] = {}
             old = set(self._manifest["replaced"])
-            is_merge = not old <= self._manifest["files"].keys()
+            gone = old - self._manifest["files"].keys()
             for path, staged in self._manifest["staged"].items():
                 if staged in left:
-                    (folders[dirname(path)] if is_merge or path in old else added)[path] = staged
+                    (folders[dirname(path)] if gone or path in old else added)[path] = staged
+            for folder in {dirname(path) for path in old} if self.state.is_current else ():
+                if any(f"{folder}/{name}" in gone for name in self._store.names(folder)):
+                    folders.setdefault(folder, {})
             # Readers take the columns from the first file, so replace that file last. Add new records after it,
             # because otherwise DuckDB would round their values to the old types.
             for folder in sorted(folders, reverse=True):
                 self._publish(folder, folders[folder])
+                self._store.delete_if_empty(folder)
             for path, staged in added.items():
                 self._store.move(staged, path)
             for staged in left:
@@ -159,7 +160,7 @@ class ParquetDirectory(Table):
     def _publish(self, folder: str, staged: dict[str, str]) -> None:
         replaced = {path for path in self._manifest["replaced"] if dirname(path) == folder}
         removed = {path for path in replaced if path not in self._manifest["files"]}
-        if isinstance(self._store, LocalStore):
+        if isinstance(self._store, LocalStore) and replaced:
             try:
                 _exchange_folder(self._store, folder, staged, removed)
                 return

@@ -51,8 +51,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     A stored value never changes. If a new one fits no wider type of its column, its field is null, `__value_raw` has
     the record, and `Progress.bad_rows` counts it.
 
-    The table stores `format`, `partition_by` and the options that choose records and columns, so later exporters need
-    not repeat them. It does not store `config`, `schema_registry` and `dead_letters`, so pass them each time.
+    The table stores `format`, `partition_by`, `current_state` and the options that choose records and columns, so later
+    exporters need not repeat them. It does not store `config`, `schema_registry` and `dead_letters`, so pass them
+    each time.
 
     Args:
         cluster: a `Broker`, the address of any Kafka-compatible cluster, a stopped broker's directory as a `Path`, or a
@@ -63,6 +64,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         partition_by: a column with timestamps, dates or ISO 8601 text, or with milliseconds since 1970 if its name ends
             in `_ms`; the time of the record is "__timestamp", or "timestamp" in a raw table. The table is partitioned
             by a new column `NAME_day` with the day in UTC, which begins with `record_` instead of `__`.
+        current_state: keep only the last row of each key, and remove the keys that a tombstone or a change event
+            deletes. A commit replaces the files with changed keys. Iceberg and Delta delete the replaced files after 10
+            minutes. Needs pyarrow. Excludes `retention`, and times as `start` or `end`.
         start, end: positions as in `scan`. Offsets say where a new table starts and where this run ends. Times are
             the period of the table, so later runs must repeat an end time. `end` works only with `catch_up`.
         overwrite: the first run replaces a local Parquet export instead of continuing it.
@@ -98,6 +102,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         format: Format | None = None,
         catalog: Any = None,
         partition_by: str | None = None,
+        current_state: bool | None = None,
         start: Position | None = None,
         end: Position | None = None,
         overwrite: bool = False,
@@ -124,6 +129,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             ("partition_by", not isinstance(partition_by, str | None), "must be the name of one column with times"),
             ("zstd_level", zstd_level not in range(1, 23), "must be a number from 1 to 22"),
             ("bad_rows", dead_letters and options.get("bad_rows"), "does not apply together with `dead_letters`"),
+            ("current_state", not isinstance(current_state, bool | None), "must be True or False"),
             ("dead_letters", dead_letters in (topic, ""), "must name another topic than the exported one"),
             ("dead_letters", dead_letters and is_offline, "needs a running broker"),
         ]:
@@ -132,7 +138,9 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         self._clients = Clients(cluster, config)  # type: ignore[arg-type]
         self._can_follow = end is None and not is_offline
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
-        feed = Feed(topic, cluster, on_data_loss, options | {"config": self._clients.for_scans})
+        feed = Feed(
+            topic, cluster, on_data_loss, options | {"config": self._clients.for_scans, "current_state": current_state}
+        )
         kept = None if retention is None else seconds("retention", retention, DAY_SECONDS)
         encoding = Encoding(zstd_level, options.get("threads"))
         self._settings = Settings(
@@ -173,7 +181,7 @@ def _check_names(options: dict[str, Any]) -> None:
         name = min(unknown)
         if name == "follow":
             hint = "`lake.Exporter(...).run()` follows a topic"
-        elif name in ("current_state", "lake", "sample"):
+        elif name in ("lake", "sample"):
             hint = "it only applies to a scan"
         elif similar := get_close_matches(name, known, 1):
             hint = f"did you mean `{similar[0]}`?"

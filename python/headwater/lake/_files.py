@@ -20,6 +20,8 @@ from headwater.lake._store import scratch_directory
 from headwater.lake._table import EPOCH, ConflictError, DataFile, MissingFileError, NewFile, State, Table
 
 FILE_BYTES_MAX = 256 << 20
+# Smaller files are merged. The current state has files of this size, because one changed row replaces its file.
+SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
 # Rows are collected up to this size and then sorted by day, so that only one file at a time has an open row group.
 SORT_BYTES_MAX = 64 << 20
 OPEN_FILES_MAX = 400
@@ -50,6 +52,18 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
                 yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
             raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
+
+
+def read_listed(table: Table, file: DataFile, columns: TableColumns, after: State) -> Iterator[TableRows]:
+    """Like `read`, for a commit. Tells a missing file from one that another writer has replaced."""
+    assert table.state is not None
+    try:
+        yield from read(table, file, columns, table.state, after)
+    except FileNotFoundError:
+        table.refresh()
+        if file not in table.files():
+            raise ConflictError from None
+        raise MissingFileError(f"the table `{table.name}` lacks its file `{file.path}`") from None
 
 
 def inexact_columns(table: Table, before: State, after: State) -> list[str]:
@@ -90,6 +104,8 @@ class Commit:
 
     def __init__(self, table: Table, state: State, directory: Path, encoding: Encoding, first_day: date) -> None:
         self.files: list[NewFile] = []
+        # The files with rows that were changed or deleted.
+        self.removed: list[DataFile] = []
         # The number of new rows that were left out, because their day is before `first_day`.
         self.expired_rows = 0
         # The number of new rows with a bad key or value.
@@ -101,36 +117,33 @@ class Commit:
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
         """Replaces files of the same day with a single one that has the current columns."""
-        day, before = files[0].day, self._table.state
-        assert before is not None
+        day = files[0].day
         for file in files:
-            try:
-                for batch in read(self._table, file, self._columns, before, self._state):
-                    self._write(day, batch)
-            except FileNotFoundError:
-                self._table.refresh()
-                if file not in self._table.files():
-                    raise ConflictError from None
-                raise MissingFileError(f"the table `{self._table.name}` lacks its file `{file.path}`") from None
+            for batch in read_listed(self._table, file, self._columns, self._state):
+                self._write(day, batch)
         self._finish(day, files)
 
     def append(self, batches: Iterable[TableRows]) -> None:
         """Writes new rows to the files of their days."""
         column = self._state.partition_by
+        bytes_max = SMALL_BYTES_MAX if self._state.is_current else FILE_BYTES_MAX
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
             if day and day < self._first_day:
                 self.expired_rows += len(rows)
                 continue
             self.bad_rows += rows.count_bad()
-            if self._write(day, _named_for_table(rows, self._state)) >= FILE_BYTES_MAX:
+            if self._write(day, _named_for_table(rows, self._state)) >= bytes_max:
                 self._finish(day)
             elif column:
                 self._open[day].writer.end_row_group()
-        if not (self.files or column or self._table.state or self._table.has_schema):
-            # Readers of a directory need at least one file, even if it has no rows.
-            self._file(None)
         for day in list(self._open):
             self._finish(day)
+        if not (self.files or column or self._table.state or self._table.has_schema):
+            self.add_empty_file()
+
+    def add_empty_file(self) -> None:
+        """Readers of a directory need at least one file, even if it has no rows. pyarrow also needs one day."""
+        self._finish(EPOCH if self._state.partition_by else None)
 
     def _file(self, day: date | None) -> _OpenFile:
         if day not in self._open:
@@ -160,7 +173,7 @@ def committing(table: Table, state: State, encoding: Encoding, first_day: date =
         try:
             yield commit
             state = replace(state, has_deleted_rows=True) if commit.expired_rows else state
-            table.commit(replace(state, has_bad_rows=True) if commit.bad_rows else state, commit.files)
+            table.commit(replace(state, has_bad_rows=True) if commit.bad_rows else state, commit.files, commit.removed)
         except (OSError, StorageError):
             if directory.exists():
                 raise

@@ -12,10 +12,12 @@ from __future__ import annotations
 import copy
 import json
 import shutil
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import timedelta
+from itertools import pairwise
 from typing import IO, Any, cast
 
 import pyarrow as pa
@@ -28,8 +30,8 @@ from pyiceberg.schema import assign_fresh_schema_ids
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import Transaction
 from pyiceberg.table.metadata import TableMetadata
-from pyiceberg.table.snapshots import Operation, Summary, ancestors_of
-from pyiceberg.table.update.snapshot import _OverwriteFiles
+from pyiceberg.table.snapshots import Operation, Snapshot, Summary, ancestors_of
+from pyiceberg.table.update.snapshot import ExpireSnapshots, _OverwriteFiles
 from pyiceberg.transforms import IdentityTransform
 from pyiceberg.typedef import EMPTY_DICT, Record
 from pyiceberg.utils.concurrent import ExecutorFactory
@@ -41,7 +43,17 @@ from headwater.lake._arrow import bounds, table_schema
 from headwater.lake._columns import retyped
 from headwater.lake._iceberg_catalog import DirectoryCatalog, SyncedFileIO
 from headwater.lake._store import Store
-from headwater.lake._table import EPOCH, SLOW_SECONDS, STATE_PROPERTY, ConflictError, DataFile, NewFile, State, Table
+from headwater.lake._table import (
+    EPOCH,
+    KEPT_SECONDS,
+    SLOW_SECONDS,
+    STATE_PROPERTY,
+    ConflictError,
+    DataFile,
+    NewFile,
+    State,
+    Table,
+)
 
 POSITION_PROPERTY = "headwater.position"
 OUTAGES = (
@@ -179,6 +191,7 @@ class IcebergTable(Table):
         properties = {"commit.manifest-merge.enabled": "true"}
         if isinstance(self._catalog, DirectoryCatalog):
             return self._catalog.stage(schema=schema, partition_spec=spec, properties=properties).transaction()
+        properties |= {"write.metadata.delete-after-commit.enabled": "true"} if state.is_current else {}
         self._catalog.create_namespace_if_not_exists(Catalog.namespace_from(self.name))
         return self._catalog.create_table_transaction(self.name, schema, partition_spec=spec, properties=properties)
 
@@ -204,7 +217,7 @@ class IcebergTable(Table):
                     update.move_first((name,))
         return transaction
 
-    def commit(self, state: State, files: Sequence[NewFile]) -> None:
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         rewritten, added = [file for file in files if file.replaces], [file for file in files if not file.replaces]
         with self._committing(state):
             if rewritten:
@@ -212,7 +225,7 @@ class IcebergTable(Table):
                 earlier = replace(self.state, columns=state.columns)
                 self._snapshot(Operation.REPLACE, earlier, rewritten, [old for file in files for old in file.replaces])
             if added or not rewritten or state != self.state:
-                self._snapshot(Operation.APPEND, state, added, [])
+                self._snapshot(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed)
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         self.begin(state)
@@ -226,7 +239,12 @@ class IcebergTable(Table):
         with self._errors():
             yield
             self._transaction.set_properties({STATE_PROPERTY: state.to_json()})
-            self._transaction.commit_transaction()
+            before = self._table.metadata if self._table and state.is_current else None
+            if before and (expired := _expired_snapshots(self._transaction.table_metadata)):
+                ExpireSnapshots(self._transaction).by_ids(expired).commit()
+            table = self._transaction.commit_transaction()
+            if before:
+                _delete_unused_files(table, before)
 
     def _snapshot(
         self, operation: Operation, state: State, added: Sequence[NewFile], removed: Sequence[DataFile]
@@ -267,8 +285,44 @@ class _Removal(_OverwriteFiles):
         super().__init__(Operation.OVERWRITE, transaction, transaction._table.io, snapshot_properties=properties)
         self._stored_operation = operation
 
+    def _existing_manifests(self) -> list[manifest.ManifestFile]:
+        # pyiceberg would keep those that only record removals forever.
+        return [each for each in super()._existing_manifests() if each.has_added_files() or each.has_existing_files()]
+
     def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
         return Summary(self._stored_operation, **super()._summary(snapshot_properties).additional_properties)
+
+
+def _expired_snapshots(metadata: TableMetadata) -> list[int]:
+    """Returns the snapshots that were replaced longer ago than the table keeps them."""
+    kept_ms = int(metadata.properties.get("history.expire.max-snapshot-age-ms", 1000 * KEPT_SECONDS))
+    named, limit = {reference.snapshot_id for reference in metadata.refs.values()}, time.time() * 1000 - kept_ms
+    pairs = pairwise(metadata.snapshots)
+    return [one.snapshot_id for one, later in pairs if later.timestamp_ms < limit and one.snapshot_id not in named]
+
+
+def _delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
+    """Deletes the files that only those snapshots list which the last commit has removed."""
+
+    def paths(snapshots: list[Snapshot]) -> set[str]:
+        manifests = {each.manifest_path: each for snapshot in snapshots for each in snapshot.manifests(table.io)}
+        data = (
+            entry.data_file.file_path for each in manifests.values() for entry in each.fetch_manifest_entry(table.io)
+        )
+        return {*data, *manifests, *(snapshot.manifest_list for snapshot in snapshots)}
+
+    kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
+    removed = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id not in kept]
+    if removed and table.properties.get("gc.enabled", "true").lower() != "false":
+        # Any other snapshot has only the files of its parent, and newer ones.
+        roots = [
+            each for each in kept.values() if each.parent_snapshot_id not in kept or each == table.current_snapshot()
+        ]
+        # Another exporter may be deleting the same files.
+        with suppress(FileNotFoundError):
+            for path in paths(removed) - paths(roots):
+                with suppress(FileNotFoundError):
+                    table.io.delete(path)
 
 
 def _rows(metadata: TableMetadata) -> int:

@@ -104,7 +104,10 @@ class DirectoryCatalog(NoopCatalog):
     ) -> CommitTableResponse:
         named = {reference.snapshot_id for reference in self._metadata.refs.values()}
         kept = max(SNAPSHOTS_MAX - sum(isinstance(update, AddSnapshotUpdate) for update in updates), 1)
-        if expired := {snapshot.snapshot_id for snapshot in self._metadata.snapshots[:-kept]} - named:
+        removed = {
+            each for update in updates if isinstance(update, RemoveSnapshotsUpdate) for each in update.snapshot_ids
+        }
+        if expired := {snapshot.snapshot_id for snapshot in self._metadata.snapshots[:-kept]} - named - removed:
             updates += (RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(expired)}),)
         previous = self._location() if self._version else None
         metadata = update_table_metadata(self._metadata, updates, metadata_location=previous)

@@ -8,12 +8,11 @@ from datetime import date
 from typing import Any
 
 from headwater._runtime.waits import interruptible, watched
-from headwater.lake._files import FILE_BYTES_MAX, Encoding, committing
+from headwater.lake._files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
 from headwater.lake._formats import Location, open_existing
 from headwater.lake._retention import prune
 from headwater.lake._table import CONFLICTS_MAX, ConflictError, DataFile, MissingFileError, Table, log
 
-SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
 # While following, only this many files with row counts of the same magnitude are merged. Merging each new file into
 # the large one would rewrite the same rows at every commit.
 SIMILAR_FILES_MIN = 10

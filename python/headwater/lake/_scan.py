@@ -53,7 +53,14 @@ class TableSource(ProjectedSource):
 
     @cached_property
     def _table(self) -> tuple[Table, State]:
-        return open_existing(self._location, self._catalog)
+        table, state = open_existing(self._location, self._catalog)
+        if state.is_current:
+            raise MisuseError(
+                f"`lake` needs a table with the history of the topic, but `{table.name}` has its current state",
+                hint="read that table with DuckDB, Polars, pandas or Spark",
+                arguments={"lake": None},
+            )
+        return table, state
 
     @cached_property
     def _selection(self) -> Selection:
@@ -131,8 +138,7 @@ class TableSource(ProjectedSource):
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         (table, _), (files, _, whole, stored) = self._table, self._rows
         fields = _fields(whole.fields, [*names, *selection.columns])
-        in_table = dict(zip(whole.fields.names, whole.columns.names, strict=True))
-        columns = _fields(whole.columns, [in_table[name] for name in fields.names])
+        columns = whole.columns_of(fields)
         for file in files:
             if not _may_match(whole, selection, file):
                 continue

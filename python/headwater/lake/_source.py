@@ -8,11 +8,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from headwater._extras import require
 from headwater._headwater import Loss, Migration, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
-from headwater._sources.formats import FORMAT_OPTIONS, needs_recognition, recognize
-from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
+from headwater._sources.formats import FORMAT_OPTIONS, needs_envelope, needs_recognition, recognize
+from headwater._sources.names import ALL_FIELDS, KEY_ERRORS, MARKERS, SOURCE_TIME, TOMBSTONE, VALUE_ERRORS
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._columns import check_chosen_json
@@ -35,10 +36,16 @@ class Feed:
     Attributes:
         warn: reports an accepted loss.
         restart: how the user replaces the table if its topic was recreated.
+        is_current: whether the table has only the last row of each key. `begin` takes this from an existing table.
     """
 
     def __init__(self, topic: str, cluster: Any, on_data_loss: str, options: dict[str, Any]) -> None:
         check_on_data_loss(on_data_loss)
+        options = dict(options)
+        self._wants_current: bool | None = options.pop("current_state", None)
+        self.is_current = bool(self._wants_current)
+        if self.is_current and needs_envelope(options):
+            options["envelope"] = "auto"
         self.topic, self._on_data_loss, self._origin = topic, on_data_loss, cluster
         self.warn: Callable[[str], object] = warn_of_loss
         self.restart = "an export to a new table starts again"
@@ -79,12 +86,24 @@ class Feed:
     ) -> tuple[State, dict[int, int]]:
         """Resolves the positions of a run. Returns the state of a new table, and the offsets at which the run ends."""
         self._cluster = pinned(self._origin)
+        if stored:
+            check_unchanged("current_state", stored.is_current or None, self._wants_current or None)
+            check_unchanged("current_state", stored.is_current, self._wants_current)
+            self.is_current = stored.is_current
+        if self.is_current:
+            require("pyarrow", "lake")
         options = self._options(stored) if stored else self._stored
         is_provisional = False
         if self._recognizes and not stored:
             options, is_provisional = self._recognize(options, start, end)
         plan = self._plan(options, start=start, end=end, on_data_loss="warn")
         times, self._starts_anywhere = plan.times, start in (None, "earliest")
+        if self.is_current and times != (None, None):
+            raise MisuseError(
+                "a time as `start` or `end` would leave out late changes of the current state",
+                hint="give offsets, such as the `end_offsets` of a scan that ends at this time",
+                arguments={"start": None, "end": None},
+            )
         if stored:
             if plan.offset_limits[0] is not None:
                 log.warning("ignoring the start, because the table continues from its own offsets")
@@ -98,11 +117,12 @@ class Feed:
             log.warning("the table already has records after the end")
         partition_by = partition_by or (stored.partition_by if stored else None)
         state = State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None)
-        return replace(state, is_provisional=is_provisional), ends
+        return replace(state, is_provisional=is_provisional, is_current=self.is_current), ends
 
     def _recognize(self, options: dict[str, Any], start: Any, end: Any) -> tuple[dict[str, Any], bool]:
         """Returns the options with the formats of these records, and whether they are provisional."""
         selection = options | self._given | self._formats | {"start": start, "end": end, "on_data_loss": "warn"}
+        selection["current_state"] = self.is_current
         with waiting(f"the cluster to return the first records of `{self.topic}`", after=SLOW_SECONDS):
             found = recognize(self.topic, self._cluster, selection, log.info)
         return _changed(options, found.options), not found.has_values
@@ -156,7 +176,8 @@ class Feed:
 
         `wanted` returns the offsets of a partition that this run reads.
         """
-        options, needs = self._options(state), "history" if checks_compaction and state.columns.names else None
+        options, kind = self._options(state), "state" if state.is_current else "history"
+        needs = kind if checks_compaction and state.columns.names else None
         plan = self._plan(options, start=state.checkpoint, on_data_loss="warn", needs=needs)
         offsets, losses = self._look_up(plan), [Loss("truncated", table_gap)] if table_gap else []
         for loss in plan.losses:
@@ -170,6 +191,8 @@ class Feed:
         ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
         if state.is_provisional and self._recognizes and any(offsets[at] < end for at, end in ends.items()):
             options, _ = self._recognize(options, offsets, None)
+        if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
+            state = replace(state, truncations=[])
         state = replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), last_batches=offsets.last_batches)
         return replace(state, options=options), ends
 
@@ -202,7 +225,8 @@ class Feed:
         since, until = map(_time, state.times)
         bounds = {"start": (state.checkpoint, since), "end": (Offsets(ends, state.topic_id), until)}
         state = replace(state, inference=None) if state.is_provisional else state
-        records = self._plan(options, **bounds, on_data_loss=self._accepted(state))
+        changes = {"columns": _change_columns(state)} if state.is_current else {}
+        records = self._plan(options, **bounds, **changes, on_data_loss=self._accepted(state))
         records = records.for_table(state.inference, state.fields.names, state.fixed_columns)
         if self._look_up(records).topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
@@ -211,6 +235,9 @@ class Feed:
         with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS):
             state = replace(state, last_batches=records.end_offsets.last_batches)
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
+            if state.is_current and ALL_FIELDS not in changes["columns"] and records.value_schema:
+                markers = [name for name in (*MARKERS, SOURCE_TIME) if name in records.value_schema.names]
+                records = records.select(list(dict.fromkeys([*changes["columns"], *markers])))
             if not sets_bad_aside:
                 records.prepare()
             inference = records.inference.without_counts() if records.inference else state.inference
@@ -219,7 +246,8 @@ class Feed:
             blank = replace(state, columns=TableColumns(), original_columns=None)
             state = replace(blank, is_provisional=offsets == state.offsets)
         migrated = Migration(state.inference, inference).columns(state.fields)
-        columns = migrated.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
+        hidden = [*(ERROR_COLUMNS if sets_bad_aside else ()), *([TOMBSTONE] if state.is_current else [])]
+        columns = migrated.widen(TableColumns(records).without(hidden))
         # If inference has found a second type, the migration fills the column.
         is_chosen = "__type" in columns.names and not (inference and len(inference.record_types) > 1)
         if is_chosen and "__type" not in state.columns.names and len(known := state.record_types) == 1:
@@ -243,6 +271,18 @@ class Feed:
                 arguments={"columns": None},
             )
         return types[0] if types else None
+
+
+def _change_columns(state: State) -> list[str]:
+    """Returns the columns to read for the current state: the chosen ones, and those that identify and order changes."""
+    record = state.record
+    if state.options.keys() & FORMAT_OPTIONS:
+        usual = [ALL_FIELDS, *(name for name in record if name != record.value)]
+    else:
+        usual = list(record)
+    chosen = state.options.get("columns") or usual
+    needed = [record.key, record.partition, record.offset, TOMBSTONE]
+    return list(dict.fromkeys([*chosen, *needed]))
 
 
 def _stored(name: str, value: object) -> Any:

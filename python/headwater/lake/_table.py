@@ -43,6 +43,10 @@ CONFLICTS_MAX = 20
 # A request to a cluster or a store is reported as a wait after this time.
 SLOW_SECONDS = 5.0
 LISTED_MAX = 8
+# The name of a data file that an exporter has written.
+OWN_NAME = r"part-\d+-[0-9a-f]{12}\.parquet"
+# How long Iceberg and Delta keep the replaced files of a current state for running queries, unless a property says so.
+KEPT_SECONDS = 600
 
 
 class ExportWarning(HeadwaterError, RuntimeWarning):
@@ -67,6 +71,13 @@ class ConflictError(StorageError):
 
 class MissingFileError(StorageError):
     """The newest version of the table lists a file that does not exist."""
+
+
+class TooManyChangesError(Exception):
+    """The changes of a commit need too much memory. Those of the first `records` records would fit."""
+
+    def __init__(self, records: int) -> None:
+        self.records = records
 
 
 @dataclass(frozen=True)
@@ -102,6 +113,10 @@ class State:
     original_columns: TableColumns | None = None
     # See `Offsets.last_batches`.
     last_batches: dict[int, str] = field(default_factory=dict)
+    # Whether the table has only the last row of each key.
+    is_current: bool = False
+    # The partition, offset and time of its last truncations. Older rows may still follow in other partitions.
+    truncations: list[list[Any]] = field(default_factory=list)
 
     @property
     def fields(self) -> TableColumns:
@@ -115,6 +130,12 @@ class State:
         return replace(
             self, columns=columns, folder_column=folder, original_columns=None if fields == columns else fields
         )
+
+    def columns_of(self, fields: TableColumns) -> TableColumns:
+        """Returns the columns that hold some of `fields`."""
+        pairs = zip(self.fields.names, self.columns.names, strict=True)
+        wanted = set(fields.names)
+        return self.columns.without([column for name, column in pairs if name not in wanted])
 
     def _free_folder_column(self, fields: TableColumns) -> str:
         name = f"{self.partition_by}_day" if self.partition_by else self.record.topic
@@ -249,8 +270,11 @@ class Table(ABC):
         """Prepares a commit of `state`, and returns the columns that its files must have."""
 
     @abstractmethod
-    def commit(self, state: State, files: Sequence[NewFile]) -> None:
-        """Stores both durably and atomically, or raises `ConflictError`."""
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        """Stores the state and the new list of files durably and atomically, or raises `ConflictError`.
+
+        A table with the current state also deletes the files that it has not listed for `KEPT_SECONDS`.
+        """
 
     @abstractmethod
     def remove(self, state: State, files: Sequence[DataFile]) -> None:

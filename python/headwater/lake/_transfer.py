@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date
 from typing import Any
 
@@ -39,6 +39,7 @@ from headwater.lake._table import (
     MissingFileError,
     State,
     Table,
+    TooManyChangesError,
     log,
     warn,
 )
@@ -111,8 +112,8 @@ class Transfer:
             if (day := self._expiry.first_day or date.today()) != self._pruned_for:
                 prune(table, self._expiry.first_day)
                 self._pruned_for = day
-            if settings.merge:
-                merge_files(table, settings.encoding, only_similar=is_following)
+            if settings.merge or self._feed.is_current:
+                merge_files(table, settings.encoding, only_similar=is_following or not settings.merge)
 
     def _fill(self, table: Table, is_following: bool) -> None:
         settings = self._settings
@@ -121,6 +122,11 @@ class Transfer:
             self._first, ends = self._feed.begin(table.state, *bounds, settings.partition_by, is_following)
             self._ends = {} if settings.end is None else ends
         state, goal = self._look(table, checks_compaction=True)
+        if settings.retention and state.is_current:
+            raise MisuseError(
+                "`retention` would delete rows that are still current",
+                arguments={"retention": None},
+            )
         if settings.retention and not state.partition_by:
             raise MisuseError(
                 "`retention` deletes whole days, but the table is not partitioned by day",
@@ -137,6 +143,8 @@ class Transfer:
             gap = table.gap
             try:
                 self._commit(table, state, ends)
+            except TooManyChangesError as error:
+                is_whole, self._commit_records = False, max(min(error.records, self._commit_records) * 3 // 4, 1)
             except (ConflictError, MissingFileError) as error:
                 if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
                     raise
@@ -203,11 +211,21 @@ class Transfer:
         elif changed and state.inference and records.value_schema:
             log.info("value schema: %s", records.value_schema)
         first_day = self._expiry.first_day or date.min
+        upsert = None
+        if state.is_current:
+            from headwater.lake._current import Upsert
+
+            upsert = Upsert(table, state, self._good_rows(records))
+            # Tombstones do not show the format.
+            state = replace(upsert.state, is_provisional=before.is_provisional and not upsert.has_values)
         with committing(table, state, self._settings.encoding, first_day) as commit:
-            for file in outdated:
-                commit.rewrite([file])
-            commit.append(self._good_rows(records))
-        added, done = commit.files[len(outdated) :], self.progress
+            if upsert:
+                upsert.write(commit, outdated)
+            else:
+                for file in outdated:
+                    commit.rewrite([file])
+                commit.append(self._good_rows(records))
+        added, done = [file for file in commit.files if not file.replaces], self.progress
         self.progress = done._replace(
             records=done.records + done.uncommitted - commit.expired_rows,
             bad_rows=done.bad_rows + commit.bad_rows,

@@ -31,6 +31,7 @@ use crate::values::ValueFlags;
     "headwater export flights --to flights --value-schema 'carrier string, delay long'",
     "headwater export flights --to flights --data ./data --overwrite",
     "headwater export flights --to lake/flights --follow --partition-by __timestamp",
+    "headwater export shop.public.orders --to lake/orders --follow --current-state --format delta",
     "headwater export flights --to s3://lake/flights --format iceberg --merge",
 ))]
 pub(crate) struct Export {
@@ -49,6 +50,9 @@ pub(crate) struct Export {
     /// raw table
     #[arg(long, value_name = "COLUMN", help_heading = "Target table")]
     partition_by: Option<String>,
+    /// Keep only the last row of each key, and remove deleted keys; needs the extra `lake`
+    #[arg(long, conflicts_with = "retention", help_heading = "Target table")]
+    current_state: bool,
     /// Replace an existing local Parquet export instead of continuing it
     #[arg(long, help_heading = "Target table")]
     overwrite: bool,

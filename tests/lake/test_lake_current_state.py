@@ -1,0 +1,251 @@
+"""Tables with one row for each key, compared with a dict after each commit."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import headwater
+import pandas as pd
+import polars as pl
+import pytest
+from headwater import MisuseError, connect, lake
+from headwater.lake._directory import ParquetDirectory
+from headwater.lake._store import store_at
+from support.lakes import Lake
+from support.server import headwater as command
+
+pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
+
+
+def send(table: Lake, *changes: tuple[int, dict[str, Any] | None]) -> None:
+    with headwater.Producer(table.target) as producer:
+        for key, row in changes:
+            producer.produce(table.topic, row and json.dumps({"n": key, **row}), key=str(key))
+
+
+def send_events(table: Lake, *events: tuple[int, str, int, int | None]) -> None:
+    """Takes the partition, the operation, the database's time and the key."""
+    with headwater.Producer(table.target) as producer:
+        for partition, op, time, n in events:
+            event = {"op": op, "before": None, "after": None if n is None else {"n": n}, "source": {"ts_ms": time}}
+            producer.produce(table.topic, json.dumps(event), key=None if n is None else str(n), partition=partition)
+
+
+def data_files(table: Lake) -> set[str]:
+    return {path for path in store_at(table.to).paths() if "part-" in path}
+
+
+def test_random_changes_between_days(anywhere: Lake) -> None:
+    draw, rows = random.Random(1), {}
+    for step in range(4):
+        changes = [
+            (
+                draw.randrange(40),
+                draw.choice([None, *[{"v": step, "at": draw.choice([None, "2026-03-01", "2026-03-02"])}] * 3]),
+            )
+            for _ in range(30)
+        ]
+        send(anywhere, *changes)
+        rows = {key: row for key, row in (rows | dict(changes)).items() if row}
+        anywhere.export(**{"current_state": True, "partition_by": "at"} if step == 0 else {})
+        expected = [(key, row["v"], str(row["at"])) for key, row in sorted(rows.items())]
+        found = anywhere.read().select(["n", "v", "at_day"]).to_pylist()
+        assert [
+            (row["n"], row["v"], str(row["at_day"]).replace("__HIVE_DEFAULT_PARTITION__", "None")) for row in found
+        ] == expected
+        if anywhere.is_local:
+            assert sorted(anywhere.polars().collect()["n"]) == sorted(rows)
+    assert lake.describe(anywhere.to).records == len(rows)
+
+
+@pytest.mark.parametrize("partition_by", [None, "__timestamp"])
+def test_a_table_that_becomes_empty_stays_readable(local: Lake, partition_by: str | None) -> None:
+    for changes, expected in [([(1, {"v": 1})], [1]), ([(1, None)], []), ([(2, {"v": 1})], [2])]:
+        send(local, *changes)
+        local.export(current_state=True, partition_by=partition_by)
+        assert local.column() == expected
+        if local.format == "parquet":
+            assert list(pd.read_parquet(local.to)["n"]) == expected
+            assert len(data_files(local)) == 1
+
+
+def test_only_files_with_changed_keys_are_replaced(directory: Lake) -> None:
+    files = []
+    for key in (1, 2, 2):
+        send(directory, (key, {"v": 1}))
+        directory.export(current_state=True)
+        files.append(data_files(directory))
+    assert files[0] == files[1] & files[2]
+    assert len(files[2] - files[1]) == 1
+
+
+def test_types_widen_as_in_any_export(local: Lake) -> None:
+    send(local, (1, {"v": 1}), (2, {"v": 2}))
+    local.export(current_state=True)
+    send(local, (3, {"v": 0.5, "new": "x"}))
+    local.export()
+    send(local, (2, {"v": "text"}))
+    with pytest.warns(Warning, match="do not fit"):
+        assert local.export().bad_rows == 1
+    assert (local.column("v"), local.column("new")) == ([1.0, None, 0.5], [None, None, "x"])
+    send(local, (1, None))
+    assert local.export().bad_rows == 0
+
+
+def test_many_changes_take_several_commits(directory: Lake) -> None:
+    send(directory, *((key, {"v": "x" * 100}) for key in range(500)))
+    with (
+        patch("headwater.lake._current.CHANGES_BYTES_MAX", 20_000),
+        patch("headwater._sources.changes.PENDING_BYTES_MIN", 1),
+    ):
+        done = directory.export(current_state=True, batch_size=20)
+    assert (done.records, done.commits > 2, directory.column()) == (500, True, list(range(500)))
+
+
+def test_a_second_exporter_loses_no_change(local: Lake) -> None:
+    send(local, (1, {"v": 1}), (2, {"v": 1}))
+    local.export(current_state=True)
+    send(local, (1, None), (2, {"v": 2}))
+    local.export(before_commit=lambda: (send(local, (2, {"v": 3})), local.exporter().catch_up()))
+    assert (local.column(), local.column("v")) == ([2], [3])
+
+
+def test_the_next_run_completes_a_commit_that_only_deletes(directory: Lake) -> None:
+    for key in (1, 2):
+        send(directory, (key, {"at": f"2026-03-0{key}"}))
+        directory.export(current_state=True, partition_by="at")
+    send(directory, (1, None))
+    with patch.object(ParquetDirectory, "_publish", side_effect=RuntimeError), pytest.raises(RuntimeError):
+        directory.export()
+    directory.export()
+    assert directory.column() == [2]
+
+
+@pytest.mark.parametrize("format", ["iceberg", "delta"])
+@pytest.mark.parametrize(("kept_seconds", "count"), [(600, 5), (0, 2)])
+def test_replaced_files_are_deleted_later(
+    new_lake: Callable[..., Lake], format: str, kept_seconds: int, count: int
+) -> None:
+    table = new_lake(format)
+    with patch(f"headwater.lake._{format}.KEPT_SECONDS", kept_seconds):
+        for step in range(5):
+            send(table, (1, {"v": step}))
+            table.export(current_state=True)
+    assert table.column("v") == [4]
+    assert len(data_files(table)) == count if kept_seconds else len(data_files(table)) <= count
+    if format == "iceberg":
+        assert len(table.iceberg().inspect.manifests()) == 2
+    if kept_seconds and format == "delta":
+        assert pl.read_delta(table.to, version=0)["v"].to_list() == [0]
+
+
+def test_delta_keeps_an_old_file_that_was_just_replaced(new_lake: Callable[..., Lake]) -> None:
+    table = new_lake("delta")
+    for step in range(3):
+        send(table, (1, {"v": step}))
+        table.export(current_state=True)
+        for path in data_files(table):
+            os.utime(Path(table.to) / path, (0, 0))
+    assert len(data_files(table)) == 3
+
+
+def test_a_truncation_also_removes_older_rows_that_arrive_later(local: Lake) -> None:
+    send_events(local, (0, "c", 10, 1), (1, "c", 10, 2))
+    local.export(current_state=True)
+    send_events(local, (0, "t", 20, None), (0, "c", 30, 3))
+    local.export()
+    assert local.column() == [3]
+    send_events(local, (1, "c", 15, 4), (1, "c", 30, 5))
+    local.export()
+    assert local.column() == [3, 5]
+
+
+def test_a_key_in_two_partitions_is_refused(directory: Lake) -> None:
+    send_events(directory, (0, "c", 1, 1))
+    directory.export(current_state=True)
+    send_events(directory, (1, "u", 2, 1))
+    with pytest.raises(MisuseError, match="in the partitions 0 and 1"):
+        directory.export()
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"key_format": "json"},
+        {"columns": ["n"]},
+        {"value_schema": "n int"},
+        {"value_format": None},
+        {"value_format": None, "key_format": "json"},
+    ],
+    ids=str,
+)
+def test_other_columns(directory: Lake, options: dict[str, Any]) -> None:
+    for changes in [(1, {"v": 1}), (2, {"v": 1})], [(1, None), (2, {"v": 2}), (3, {"v": 1})]:
+        send(directory, *changes)
+        directory.export(current_state=True, **options)
+    assert len(pd.read_parquet(directory.to)) == 2
+
+
+def test_the_command_and_the_sink(directory: Lake, tmp_path: Path) -> None:
+    send(directory, (1, {"v": 1}), (1, {"v": 2}))
+    command("export", directory.topic, "--to", directory.to, "--current-state", "-b", directory.target)
+    send(directory, (1, {"v": 3}))
+    command("export", directory.topic, "--to", directory.to, "-b", directory.target)
+    sink = connect.LakeSink(topic=directory.topic, to=tmp_path / "sink", options={"current_state": True})
+    connect.Runner({directory.topic: sink}, directory.target).catch_up()
+    assert directory.column("v") == list(pd.read_parquet(sink.to)["v"]) == [3]
+
+
+def test_options_that_make_no_sense(directory: Lake, tmp_path: Path) -> None:
+    send(directory, (1, {"v": 1}))
+    for options, message in [
+        ({"retention": "7d", "partition_by": "__timestamp"}, "still current"),
+        ({"start": "2026-01-01"}, "late changes"),
+        ({"end": "2026-01-01"}, "late changes"),
+    ]:
+        with pytest.raises(MisuseError, match=message):
+            directory.export(current_state=True, **options)
+    directory.export(current_state=True)
+    with pytest.raises(MisuseError, match="has its current state"):
+        directory.scan()
+    with pytest.raises(MisuseError, match="True instead of False"):
+        directory.export(current_state=False)
+    headwater.export(directory.topic, directory.target, tmp_path / "history")
+    with pytest.raises(MisuseError, match="created without `current_state`"):
+        headwater.export(directory.topic, directory.target, tmp_path / "history", current_state=True)
+
+
+def test_events_after_plain_rows_are_refused(directory: Lake) -> None:
+    send(directory, (1, {"v": 1}))
+    directory.export(current_state=True)
+    send_events(directory, (0, "u", 1, 2))
+    with pytest.raises(MisuseError, match="change events of Debezium"):
+        directory.export()
+
+
+def test_a_late_marker_deletes_although_columns_are_chosen(local: Lake) -> None:
+    send(local, (1, {"v": 1}), (2, {"v": 1}))
+    local.export(current_state=True, columns=["n"])
+    send(local, (1, {"__deleted": "true"}))
+    local.export()
+    assert local.column() == [2]
+
+
+@pytest.mark.parametrize("options", [{}, {"envelope": "debezium"}, {"columns": ["n"]}], ids=str)
+def test_events_with_numbers_as_keys_after_a_tombstone(local: Lake, options: dict[str, Any]) -> None:
+    keys = [1, 2**24 + 1, 2**25 + 1]
+    with headwater.Producer(local.target) as producer:
+        producer.send(local.topic, None, key="none").result()
+        if "columns" not in options:
+            local.export(current_state=True, **options)
+        for n in keys:
+            event = {"op": "c", "before": None, "after": {"n": n}, "source": {}}
+            producer.send(local.topic, json.dumps(event), key=n.to_bytes(8)).result()
+    local.export(current_state=True, **options)
+    assert local.column() == keys
