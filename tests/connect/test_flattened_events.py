@@ -65,8 +65,7 @@ def test_a_sink(events, pipeline, sql):
 
 def test_a_job(broker, events):
     assert total(broker, events, envelope="debezium") == [11]
-    with pytest.raises(headwater.MisuseError, match="deletions would count as rows"):
-        total(broker, events)
+    assert total(broker, events) == [11]
 
 
 def test_only_deletions_have_markers(broker, pipeline):

@@ -35,7 +35,7 @@ def source(pg):
 
 @pytest.fixture
 def sink(pg):
-    return SqlSink(url=pg.url, topic=f"{pg.name}.public.t", table="copy", mode="upsert", on_truncate="delete")
+    return SqlSink(url=pg.url, topic=f"{pg.name}.public.t", table="copy", mode="upsert")
 
 
 def test_rows_that_share_a_deferrable_key_are_not_lost(pipeline, pg, source, sink):
@@ -108,7 +108,7 @@ def test_truncate_empties_a_copy_once(pipeline, pg, source, sink, monkeypatch):
         pipeline.run(interrupted(source, 2))
         pipeline.run(sink, "-copy")
     assert pg("select * from copy") == [(3,)]
-    pipeline.run(replace(sink, table="history", mode="append", on_truncate=None), "-history")
+    pipeline.run(replace(sink, table="history", mode="append"), "-history")
     assert pg("select * from history") == [(1, "r"), (2, "c"), (None, "t"), (3, "c")]
     with headwater.Admin(pipeline.target) as admin:
         admin.create_partitions(sink.topic, 2)

@@ -34,7 +34,7 @@ def test_field_names_do_not_make_a_change_event(pipeline, lite):
         {"id": 2, "op": "c", "source": {}, "before": None, "after": {"id": 9}},
     ]
     pipeline.send(*((None, row) for row in rows))
-    assert '`envelope = "debezium"`' in pipeline.run(sink_of(pipeline, lite, key=["id"])).warnings[0]
+    assert '`envelope = "debezium"`' in pipeline.run(sink_of(pipeline, lite, mode="append")).warnings[0]
     assert lite("select * from t") == [(1, "update", '["web"]', "a", '["b"]'), (2, "c", "{}", None, '{"id":9}')]
 
 

@@ -36,7 +36,7 @@ class LakeSink(Connector):
         on_data_loss: the losses after which the sink warns and continues, as in `headwater.scan`.
         commit_interval: the time between commits once the sink has caught up.
         raw: keep the values as bytes, instead of recognizing their format.
-        options: more arguments of `headwater.lake.Exporter`, such as `format`, `partition_by` and `value_format`.
+        options: more arguments of `headwater.lake.Exporter`, such as `format`, `partition_by` and `current_state`.
     """
 
     topic: str

@@ -51,23 +51,30 @@ class RowSink(Sink, ABC):
 
     Attributes:
         value_format: as in `headwater.scan`. "auto" uses the schema that a record names or contains, and else JSON.
-        key_format: the same for keys. With "auto", a key without a schema is a JSON object or plain text.
+        key_format: the same for keys. With "auto", a key without a schema is a JSON object, a JSON string or plain
+            text. With "string", quotes and braces belong to the text.
         envelope: "debezium" reads every value as a change event, and "connect" none. By default, a value is a change
             event only if its schema is that of Debezium's envelope, or if it is a row with `__op` or `__deleted`.
+            A sink that upserts also recognizes Debezium's events without a schema, and rejects other change formats.
         schema_registry: as in `headwater.scan`; None is the registry of the cluster.
     """
 
     value_format: Format = "auto"
-    key_format: Format = "auto"
+    key_format: Format | Literal["string"] = "auto"
     envelope: Literal["connect", "debezium"] | None = None
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
+
+    @property
+    def _keeps_table(self) -> bool:
+        """Whether records replace and delete rows."""
+        return False
 
     def _create_decoder(self, consumer: Consumer, warn: Callable[[str], None]) -> None:
         """The runner calls this before `open`."""
         self._warn = warn
-        self._decoder = RowDecoder(
-            consumer, self.topic, self.value_format, self.key_format, self.envelope, self.schema_registry
-        )
+        envelope = self.envelope or ("changes" if self._keeps_table else None)
+        formats = self.value_format, self.key_format
+        self._decoder = RowDecoder(consumer, self.topic, *formats, envelope, self.schema_registry)
 
     def parse(self, record: Record) -> Any:
         """Returns the `Row` of a record, or raises `BadRecordError`."""

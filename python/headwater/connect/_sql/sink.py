@@ -20,6 +20,7 @@ from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
 from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, quote, quote_table
 from headwater.connect._sql.key_order import KeyOrder
+from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside
 from headwater.connect._sql.table import Changes, Key, Table, latest, with_nulls
 from headwater.errors import ConfigError
@@ -48,8 +49,9 @@ class SqlSink(DatabaseConnector, RowSink):
             replaces the row with the same key, and deletes it for a tombstone or a delete event.
         key: the key columns for "upsert"; by default the primary key of the table, or else the fields of the record
             key. Their values come from the record's value, or else its key, which may be plain text for one column.
-        on_truncate: "warn" skips a truncate event. "delete" lets "upsert" delete all rows of the table, which needs a
-            topic with one partition. By default, "upsert" warns, and "append" adds a row that has only `__op`.
+            A tombstone is a bad record if the key of an earlier record did not name its row.
+        on_truncate: "warn" skips a truncate event. With "apply", "upsert" deletes all rows of the table, which needs a
+            topic with one partition, and "append" adds a row that has only `__op`.
         on_unknown_order: what "upsert" does if a key is in several partitions, and the timestamps do not show which
             record is newer. "fail" stops the pipeline. "warn" continues, so a row may keep an older value.
         replica: writes as PostgreSQL's logical replication does: without checks of foreign keys and deferrable
@@ -59,13 +61,17 @@ class SqlSink(DatabaseConnector, RowSink):
     table: str
     mode: Literal["append", "upsert"] = "append"
     key: list[str] = field(default_factory=list)
-    on_truncate: Literal["warn", "delete"] | None = None
+    on_truncate: Literal["apply", "warn"] = "apply"
     on_unknown_order: Literal["fail", "warn"] = "fail"
     replica: bool = False
 
     def __post_init__(self) -> None:
         if self.key and self.mode == "append":
             raise ConfigError('`key` needs `mode = "upsert"`')
+
+    @property
+    def _keeps_table(self) -> bool:
+        return self.mode == "upsert"
 
     def check(self, context: Context) -> None:
         if self._is_new_file():
@@ -146,6 +152,7 @@ class SqlSink(DatabaseConnector, RowSink):
             self._check_rows_match(state)
             self._order = KeyOrder(database, beside(self.table, _KEYS), context.name)
             columns = [*self._key, *database.columns(self.table)]
+            self._record_keys = RecordKeys(database, self.table, state)
         self._decoder.resume(state.lineages, columns, ignores_case=database.ignores_case)
         return state.position
 
@@ -185,27 +192,29 @@ class SqlSink(DatabaseConnector, RowSink):
         return row
 
     def _reason_to_skip(self, row: Row) -> str | None:
-        if row.op == "t" and (self.on_truncate == "warn" or (not self.on_truncate and self.mode == "upsert")):
-            return (
-                f'a truncate event was skipped, so `{self.table}` keeps its rows; `on_truncate = "delete"` applies it'
-            )
+        if row.op == "t" and self.on_truncate == "warn":
+            return f"a truncate event was skipped, so `{self.table}` keeps its rows"
         if self.mode == "append" and row.is_tombstone:
             return 'tombstones are skipped; `mode = "upsert"` deletes their rows'
         return None
 
     def _with_key(self, row: Row) -> Row:
-        """Takes the key columns that the value lacks from the record's key."""
+        """Takes the key columns that the value lacks from the record's key, and compares the others with it."""
+        if row.is_tombstone:
+            self._record_keys.check_tombstone(self._key)
         if self._key and None not in map(row.fields.get, self._key):
+            self._record_keys.compare(row, self._key, self.parse_key)
             return row
         key = self.parse_key(row.record)
         if not (names := self._key or [name for name in key.fields if name]):
             raise ConfigError(f"{place(row.record)}: the key has no fields", hint="set `key` to the key columns")
         for name in [name for name in names if row.fields.get(name) is None]:
-            source = "" if len(names) == 1 and "" in key.fields else name
+            source = field_of(key, name, names)
             if key.fields.get(source) is None:
                 raise BadRecordError(f"the key column `{name}` is missing or null", hint=_NULL_KEY_HINT)
-            row.fields[name] = key.fields[source]
+            row.fields[name] = self._record_keys.converted(name, key.fields[source])
             row.types = {name: key.types.get(source, ""), **row.types}
+        self._record_keys.compare(row, names, lambda _: key)
         self._key = names
         return row
 
@@ -220,6 +229,7 @@ class SqlSink(DatabaseConnector, RowSink):
             with self._store.transaction() as state:
                 bad_rows = self._change_table(latest(keyed), state, partition_count, clears=truncate is not None)
                 state.position, state.lineages = position, self._decoder.lineages
+                self._record_keys.store(state)
                 self._order.store()
         except Exception as error:
             if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):

@@ -28,6 +28,8 @@ class State:
         lineages: which fields of the schemas fill which columns. Only the decoder reads this.
         record_types: up to two record types of the topic. The second one adds the column `__type`.
         has_rows: whether the table had rows after the last batch.
+        key_kinds: the Python type of the values of each key column, unless they are text.
+        other_key: the first record whose key did not name its row, if there was one.
     """
 
     table: str
@@ -37,6 +39,8 @@ class State:
     lineages: dict[str, str] = field(default_factory=dict)
     record_types: list[str] = field(default_factory=list)
     has_rows: bool = False
+    key_kinds: dict[str, str] = field(default_factory=dict)
+    other_key: str | None = None
 
 
 def beside(table: str, name: str) -> str:

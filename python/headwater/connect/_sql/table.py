@@ -49,7 +49,10 @@ def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
             types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
             found[key] = replace(row, fields=fields, types=types, op=earlier.op, unchanged=unchanged)
         else:
-            found[key] = row
+            # After a deletion, the stored values belong to another row.
+            found[key] = (
+                replace(row, op="c") if earlier and earlier.op == "d" and row.op != "d" and row.unchanged else row
+            )
     return found
 
 
@@ -230,7 +233,7 @@ class Table:
 
         def update(row: Row) -> bool:
             """Applies an update that leaves out values. Returns False if the table lacks the row."""
-            if row.op != "u" or not (assignments := self._assignments("event", row.unchanged)):
+            if row.op in ("c", "r") or not (assignments := self._assignments("event", row.unchanged)):
                 return False
             matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
             names = [name for name in self.types if name not in row.unchanged]

@@ -1,0 +1,90 @@
+"""Makes sure that a tombstone deletes its row.
+
+An upsert finds a row by the fields of its value, but a tombstone has only the record's key. So that key is converted to
+the types of the key columns, and each record that has both shows whether they agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import datetime
+from decimal import Decimal
+from typing import Any
+
+from headwater._headwater import Record
+from headwater._runtime.dead_letters import place
+from headwater.connect._connector import BadRecordError
+from headwater.connect._rows import Row
+from headwater.connect._sql.database import Database
+from headwater.connect._sql.state import State
+
+# How the text of a key becomes a value of each kind of column. Other columns take it as it is.
+_CONVERSIONS: dict[str, Callable[[str], object]] = {
+    "bool": {"true": True, "false": False}.__getitem__,
+    "int": int,
+    "float": float,
+    "Decimal": Decimal,
+    "datetime": lambda text: datetime.fromisoformat(text).isoformat(),
+}
+
+
+def field_of(key: Row, column: str, columns: Sequence[str]) -> str:
+    """Returns the field of a decoded key that fills a key column."""
+    return "" if len(columns) == 1 and "" in key.fields else column
+
+
+class RecordKeys:
+    """Remembers the kinds of the key columns. `store` adds what it has learned to the state of the sink."""
+
+    def __init__(self, database: Database, table: str, state: State) -> None:
+        self._other_key, self._fold = state.other_key, database.fold
+        self._kinds: dict[str, str] = {}
+        for name, kind in database.columns(table).items():
+            if kind.lower() == "boolean" or database.holds_numbers(kind):
+                self._kinds[database.fold(name)] = "bool" if kind.lower() == "boolean" else "Decimal"
+            elif kind.lower().startswith("timestamp"):
+                self._kinds[database.fold(name)] = "datetime"
+        # SQLite stores times and decimals as text, so only earlier values tell their kind.
+        self._seen = dict(state.key_kinds)
+
+    def store(self, state: State) -> None:
+        state.other_key, state.key_kinds = self._other_key, dict(self._seen)
+
+    def converted(self, column: str, value: Any) -> Any:
+        """Returns a field of a key as the values of its column have it."""
+        if type(value) is not str:
+            return value
+        if convert := _CONVERSIONS.get(kind := self._seen.get(column) or self._kinds.get(self._fold(column), "")):
+            with suppress(ArithmeticError, KeyError, ValueError):
+                return convert(value)
+            if kind == "bool":
+                raise BadRecordError(f"the key column `{column}` expects true or false, got `{value:.50}`")
+        return value
+
+    def compare(self, row: Row, columns: Sequence[str], parse_key: Callable[[Record], Row]) -> None:
+        """Takes note of a row that has all key columns."""
+        for name in columns if row.op != "d" else ():
+            value = row.fields[name]
+            is_time = row.types.get(name, "").startswith("timestamp")
+            if type(value) is not str or is_time:
+                self._seen[name] = "datetime" if is_time else type(value).__name__
+        if self._other_key or row.record.key is None:
+            return
+        with suppress(BadRecordError):
+            key = parse_key(row.record)
+            given = ((name, key.fields.get(field_of(key, name, columns))) for name in columns)
+            if all(self._is_same(name, value, row.fields[name]) for name, value in given):
+                return
+        self._other_key = f"the key {row.record.key!r:.100} of {place(row.record)}"
+
+    def _is_same(self, column: str, given: Any, value: Any) -> bool:
+        given, value = self.converted(column, given), self.converted(column, value)
+        return bool(given == value or str(given) == str(value))
+
+    def check_tombstone(self, columns: Sequence[str]) -> None:
+        if self._other_key:
+            raise BadRecordError(
+                f"a tombstone may not find its row, because {self._other_key} was not its `{'`, `'.join(columns)}`",
+                hint='set `key` to the columns that the keys hold; if quotes are text, set `key_format = "string"`',
+            )
