@@ -288,6 +288,10 @@ bench-tables: .venv/release.stamp ## compare SQL, scans and exports of a topic w
 	@$(PY) tools/benches/tables.py --send $(BENCH_ARGS)
 	@$(PY) tools/benches/tpch_json.py
 
+.PHONY: bench-changes
+bench-changes: .venv/release.stamp ## measure an export of the current state and a join of tables under random changes
+	@$(PY) tools/benches/current_tables.py $(BENCH_ARGS)
+
 .PHONY: bench-report
 bench-report: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## measure docs/performance.md and the README's chart on one release build
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench

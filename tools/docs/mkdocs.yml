@@ -194,6 +194,7 @@ nav:
       - Column names: reference/columns.md
       - Types and schemas: reference/types.md
       - Checkpoints and data loss: reference/checkpoints.md
+      - From changes to rows: reference/changes.md
       - SQL and lazy frames: reference/sql.md
       - Stream processing: reference/streams.md
       - Configuration: configuration.md
