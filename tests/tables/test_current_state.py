@@ -15,7 +15,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import MisuseError, Topic
-from headwater._scans import state
+from headwater._sources import changes
 from headwater._sources.names import DECODED
 from headwater._sources.source import TopicSource
 
@@ -48,7 +48,7 @@ def current(target: Any, topic: str, where: str = "true", **options: Any) -> lis
     ],
 )
 def test_random_changes(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, options: Any) -> None:
-    monkeypatch.setattr(state, "PENDING_BYTES_MIN", 0)
+    monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 0)
     rng, table = random.Random(1), {}
     for half in (0, 100):
         records = []
@@ -88,7 +88,7 @@ def test_a_table_without_tombstones_warns(broker: Any, topic: str, tmp_path: Pat
     headwater.export(topic, broker, tmp_path, columns=[*DECODED[2:], "__key", "__fields", "__tombstone"])
     with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
         assert Topic(topic, broker).count(current_state=True, lake=tmp_path) == 2
-    with pytest.raises(MisuseError, match="only applies to a scan"):
+    with pytest.raises(MisuseError, match="created without `current_state`"):
         headwater.export(topic, broker, tmp_path, current_state=True)
 
 
@@ -127,7 +127,7 @@ def test_truncations(broker: Any, topic: str) -> None:
 
 
 def test_incomplete_change_events_are_reported(broker: Any, topic: str) -> None:
-    send(broker, topic, (0, "a", event("u", state.UNAVAILABLE)))
+    send(broker, topic, (0, "a", event("u", "__debezium_unavailable_value")))
     with pytest.warns(RuntimeWarning, match="left out a large value"):
         current(broker, topic)
     with pytest.raises(MisuseError, match="needs the column `__op`"):
@@ -154,6 +154,6 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
         producer.produce_many(topic, [bytes(1000)] * 5000, keys=[str(n % 20) for n in range(5000)])
     used, batches = list[int](), TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", measured)
-    monkeypatch.setattr(state, "PENDING_BYTES_MIN", 200_000)
+    monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 200_000)
     assert len(Topic(topic, broker).to_arrow(value_format=None, current_state=True, batch_size=100)) == 20
     assert max(used) - used[0] < 1_000_000
