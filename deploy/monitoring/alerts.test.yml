@@ -283,7 +283,7 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'headwater_backup_retrying{job="headwater"}', values: 0x60}
+      - {series: 'headwater_backup_retrying{job="headwater"}', values: 0x29 0x30}
       - {series: 'headwater_backup_recovery_point_age_seconds{job="headwater"}', values: 3600x29 3601x30}
     promql_expr_test:
       - *quiet

@@ -109,7 +109,8 @@ or `kafka.config.file`.
 - Filters are not pushed down, as in spark-sql-kafka. To read less, set `assign`, `startingOffsets`, `endingOffsets`
   or `startingTimestamp`.
 - Offsets in checkpoints have the format of spark-sql-kafka, but a query cannot switch between the two sources and keep
-  its checkpoint. They also have the ids of the topics under `(ids)`, and may have the start of a batch under `(start)`.
+  its checkpoint. They also have the ids of the topics under `(ids)` and the last batches under `(last batches)`, and
+  may have the start of a batch under `(start)`.
 - On compacted topics `failOnDataLoss` can raise a false alarm: once the log begins after a gap left by compaction, the
   gap looks like records deleted by retention.
 - Before Spark 4.2, `Trigger.AvailableNow` reads everything in one batch. After a crash, the next run only repeats the

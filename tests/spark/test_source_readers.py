@@ -105,7 +105,9 @@ def test_the_planner_of_a_stream_warns_once(
     reader = new_stream_reader(layout(read), read)
     start = {topic: {"0": 100, "1": 5, "2": 100}, "gone": {"0": 3}}
     end = reader.latestOffset(start, reader.getDefaultReadLimit())
+    assert list(end["(last batches)"][topic]) == ["1"]
     assert end == {
+        "(last batches)": end["(last batches)"],
         "(start)": {topic: {"0": 100, "1": 90, "2": 100}},
         topic: {"0": 100, "1": 94, "2": 100},
         "(ids)": {topic: admin.describe_topic(topic).topic_id},

@@ -44,6 +44,7 @@ class Stream:
         """Returns the end offsets of a batch from the checkpoint, without the ids of the topics."""
         found = json.loads((self.checkpoint / "offsets" / str(batch)).read_text().splitlines()[-1])
         found.pop("(ids)", None)
+        found.pop("(last batches)", None)
         return found
 
 

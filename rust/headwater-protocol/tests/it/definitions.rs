@@ -84,13 +84,15 @@ const DATA_LEFT_OUT: [(&str, &str); 19] = [
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
-const OURS: [(&str, &str); 10] = [
+const OURS: [(&str, &str); 12] = [
     ("DescribeShareGroupOffsetsResponse.groups.topics.partitions", "given_up"),
     ("ShareFetchRequest", "is_busy"),
     ("ShareFetchResponse", "retries"),
     ("ConsumerGroupMemberMetadataValue", "user"),
     ("ShareGroupMemberMetadataValue", "user"),
     ("ApiVersionsRequest", "is_monitor"),
+    ("ApiVersionsRequest", "asks_time"),
+    ("ApiVersionsResponse", "time"),
     ("ApiVersionsResponse", "local_name"),
     ("ApiVersionsResponse", "node_status"),
     ("FetchResponse.responses.partitions", "replicated_offset"),
