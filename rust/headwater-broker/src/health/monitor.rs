@@ -18,7 +18,7 @@ use crate::peers::{Kind, Purpose, Vitals, decode};
 
 /// How often a node of a cluster checks itself, and how long it waits for the others.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Makes a question larger than an Ethernet packet, so that a link which drops only large packets counts as broken.
+/// Makes a question larger than an Ethernet packet, so that it fails on a link which drops only large packets.
 static PADDING: [u8; 2048] = [0; 2048];
 /// How often a single node checks itself while its disk is fast.
 const SINGLE_INTERVAL: Duration = Duration::from_secs(5);
