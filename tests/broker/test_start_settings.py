@@ -1,5 +1,6 @@
-"""Settings from the environment, and topics that are declared at the start."""
+"""Settings from the environment, JAAS files, Kafka's list of voters, and topics that are declared at the start."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -76,3 +77,114 @@ def test_the_topics_of_a_new_cluster_are_replicated(tmp_path: Path, count: int) 
             return topics(nodes.enter_context(node))
 
         assert list(pool.map(start, addresses)) == [{"a": (3, count)}] * count
+
+
+PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+
+
+def with_jaas_file(folder: Path, text: str) -> list[str]:
+    (folder / "jaas").write_text(text)
+    return ["env", f"KAFKA_OPTS=-Da=b -Djava.security.auth.login.config={folder}/jaas -Dc=d"]
+
+
+def can_log_in(port: int, user: str, password: str) -> bool:
+    login = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", f"sasl.username={user}"]
+    options = [f"-X{entry}" for entry in [*login, f"sasl.password={password}"]]
+    return headwater("topic", "list", "-b", f"127.0.0.1:{port}", *options, check=False).returncode == 0
+
+
+def test_a_listener_takes_its_setting_or_its_jaas_section_or_the_general_one(tmp_path: Path) -> None:
+    text = rf"""
+        /* KafkaServer {{ is a comment here. */
+        KafkaServer{{
+            org.apache.kafka.common.security.scram.ScramLoginModule required;
+            {PLAIN} user_a="}};\"\\//";  // and here }};
+        }};
+        b.KafkaServer {{ {PLAIN} user_b=two; }};
+        KafkaClient {{ com.example.Other required user_d=four; }};
+    """
+    port = free_port(3)
+    settings = [
+        f"listeners=A://127.0.0.1:{port},B://127.0.0.1:{port + 1},C://127.0.0.1:{port + 2}",
+        "listener.security.protocol.map=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT,C:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN",
+        "security.protocol=SASL_PLAINTEXT",
+        f"listener.name.c.plain.sasl.jaas.config={PLAIN} user_c=three;",
+    ]
+    users = [("a", '};"\\//'), ("b", "two"), ("c", "three"), ("a", "wrong")]
+    with Server(tmp_path / "data", *settings, run_with=with_jaas_file(tmp_path, text), http=FROM_ENV) as server:
+        accepted = [[user for user in users if can_log_in(port + step, *user)] for step in range(3)]
+    assert accepted == [[user] for user in users[:3]]
+    assert re.findall(r"no listener uses the section `(.*)`", server.log_text()) == ["KafkaClient"]
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        (f"{PLAIN} user_a=hunter2;", "must start with its name"),
+        (f"KafkaServer {{ {PLAIN} user_a=hunter2; }}", "must end with `};`"),
+        (f"KafkaServer {{ {PLAIN} user_a=hunter2 }};", "must end with `;`"),
+        (f"KafkaServer {{ {PLAIN} user_a=hunter2; {PLAIN}; }};", "twice"),
+        ("KafkaServer { }; KafkaServer { };", "the same name"),
+        ("KafkaServer { com.example.Ldap required password=hunter2; };", "can run here"),
+    ],
+)
+def test_an_unusable_jaas_file_stops_the_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, error: str
+) -> None:
+    monkeypatch.setenv(*with_jaas_file(tmp_path, text)[1].split("=", 1))
+    monkeypatch.setenv("KAFKA_LISTENERS", "SASL_PLAINTEXT://127.0.0.1:0")
+    done = headwater("start", "--from-env", "--data", str(tmp_path / "data"), check=False)
+    assert done.returncode == 2
+    assert error in done.stderr.decode()
+    assert b"hunter2" not in done.stderr
+
+
+@pytest.mark.parametrize("count", [3, 5])
+def test_the_voters_of_kafka_form_a_cluster_whose_controller_ports_need_a_login(tmp_path: Path, count: int) -> None:
+    ports = [free_port(2) for _ in range(count)]
+    voters = ",".join(f"{number}@127.0.0.1:{port + 1}" for number, port in enumerate(ports))
+    variables = with_jaas_file(tmp_path, f"KafkaServer {{ {PLAIN} username=a password=one user_a=one; }};")
+    login = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", "sasl.username=a", "sasl.password=one"]
+    with ExitStack() as nodes, ThreadPoolExecutor(count) as pool:
+
+        def start(number: int) -> list[str]:
+            settings = [
+                f"node.id={number}",
+                f"listeners=SASL_PLAINTEXT://127.0.0.1:{ports[number]},CONTROLLER://127.0.0.1:{ports[number] + 1}",
+                "controller.listener.names=CONTROLLER",
+                f"controller.quorum.voters={voters}",
+                "sasl.enabled.mechanisms=PLAIN",
+            ]
+            node = nodes.enter_context(Server(tmp_path / str(number), *settings, run_with=variables, http=FROM_ENV))
+            client = ["-b", node.bootstrap, *(f"-X{entry}" for entry in login)]
+            headwater("topic", "create", f"t{number}", f"--replication-factor={count}", *client)
+            return client
+
+        client, *_ = list(pool.map(start, range(count)))
+        described = headwater("config", "describe", "--broker", "0", *client).stdout.decode()
+        assert bool(re.search(r"headwater.quorum.voters\W+5", described)) == (count == 5)
+        assert can_log_in(ports[0] + 1, "a", "one")
+        assert headwater("topic", "list", "-b", f"127.0.0.1:{ports[0] + 1}", check=False).returncode == 1
+
+
+@pytest.mark.parametrize(
+    ("setting", "error"),
+    [
+        ("process.roles=controller", "remove the nodes that are only controllers"),
+        ("process.roles=broker", "give the others `broker,controller`"),
+        ("node.id=3", "does not name this node"),
+        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "give both the same protocol"),
+        ("security.protocol=SSL", "no listener has this protocol"),
+    ],
+)
+def test_a_cluster_that_would_differ_from_its_settings_does_not_start(tmp_path: Path, setting: str, error: str) -> None:
+    settings = [
+        "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        "controller.listener.names=CONTROLLER",
+        "controller.quorum.voters=1@127.0.0.1:1,2@127.0.0.1:2",
+        setting,
+    ]
+    done = headwater("start", "--no-http", "--data", str(tmp_path), *(f"-c{one}" for one in settings), check=False)
+    assert done.returncode == 2
+    assert error in done.stderr.decode()

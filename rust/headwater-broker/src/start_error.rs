@@ -182,7 +182,7 @@ pub enum JoinFailure {
     },
     /// An entry of the list is the address of a controller listener, as in the configuration of Apache Kafka.
     #[error(
-        "`controller.quorum.bootstrap.servers` contains {0}, the port of a controller listener: list the addresses that clients use, because nodes have no separate controller listener"
+        "`controller.quorum.bootstrap.servers` contains {0}, the port of a controller listener: list the addresses of the listener between nodes, or use `controller.quorum.voters`"
     )]
     ControllerPort(String),
     /// An entry of the list is not a valid address.

@@ -35,6 +35,17 @@ pub(crate) fn settings() -> Result<BTreeMap<String, String>, Failure> {
     Ok(settings)
 }
 
+/// Returns the text of the JAAS file that `KAFKA_OPTS` names.
+pub(crate) fn jaas_file() -> Result<Option<String>, Failure> {
+    let options = std::env::var_os("KAFKA_OPTS").unwrap_or_default();
+    let options = options.to_string_lossy();
+    let Some((_, rest)) = options.rsplit_once("-Djava.security.auth.login.config=") else { return Ok(None) };
+    // Java also accepts a second `=`, and a URL.
+    let path = rest.split_whitespace().next().unwrap_or_default().trim_start_matches('=');
+    let text = read_text(Path::new(path.strip_prefix("file:").unwrap_or(path)));
+    text.map(Some).map_err(|why| Failure::usage(format!("the JAAS file of `KAFKA_OPTS`: {why}")))
+}
+
 /// Returns the first variable that names a setting of the broker.
 pub(crate) fn first_variable() -> Option<String> {
     let variables = std::env::vars_os().filter_map(|(variable, _)| variable.into_string().ok());
@@ -48,14 +59,17 @@ fn setting_name(variable: &str) -> Option<String> {
     (!is_for_java).then(|| name.to_ascii_lowercase().replace("___", "-").replace('_', ".").replace("..", "_"))
 }
 
-fn read_value(path: &Path) -> Result<String, String> {
+fn read_text(path: &Path) -> Result<String, String> {
     let shown = path.display();
     let bytes = read_file_blocking(path, FILE_BYTES_MAX)
         .map_err(|error| format!("cannot read `{shown}`: {error}"))?;
-    let text = String::from_utf8(bytes).map_err(|_| format!("`{shown}` is not UTF-8"))?;
-    match text.trim_end_matches(['\r', '\n']) {
+    String::from_utf8(bytes).map_err(|_| format!("`{shown}` is not UTF-8"))
+}
+
+fn read_value(path: &Path) -> Result<String, String> {
+    match read_text(path)?.trim_end_matches(['\r', '\n']) {
         // An empty security setting counts as not set.
-        "" => Err(format!("`{shown}` is empty")),
+        "" => Err(format!("`{}` is empty", path.display())),
         value => Ok(value.to_owned()),
     }
 }

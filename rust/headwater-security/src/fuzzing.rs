@@ -16,10 +16,14 @@ pub fn key_store(bytes: &[u8]) {
     drop(Store::decode(bytes, Passwords { store: Password::new("store", None), key }));
 }
 
-/// Decodes `bytes` as each text of a login: `sasl.jaas.config`, a URL, a token response and the messages of SCRAM.
+/// Decodes `bytes` as each text of a login: JAAS, a URL, a token response and the messages of SCRAM.
 pub fn login(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     drop((jaas::parse(&text), Url::parse(&text)));
+    if let Ok(file) = jaas::JaasFile::parse(&text) {
+        let logins = file.sections().filter_map(|section| file.logins(section).ok()).flatten();
+        logins.for_each(|(_, login)| assert!(jaas::parse(&login).is_ok()));
+    }
     drop(Response { status: 200, body: bytes.to_vec() }.token(1));
     let (challenge, outcome) = text.split_once('\n').unwrap_or((&text, ""));
     let (started, _) = scram::Started::new(scram::ScramMechanism::Sha256, "user", "secret", "nonce");

@@ -36,6 +36,7 @@ pub use audit::{AUDIT, Actor, Audit};
 pub use authority::Authority;
 use headwater_env::Env;
 use headwater_error::Explain;
+pub use sasl::jaas::JaasFile;
 pub use sasl::scram::ScramMechanism;
 pub use sasl::{Conversation, LoginError, Sasl};
 pub use server::ListenerSettings;

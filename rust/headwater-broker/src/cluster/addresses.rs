@@ -50,9 +50,14 @@ impl std::fmt::Display for Address {
 pub(crate) fn configured(config: &BrokerConfig) -> Result<Vec<Address>, JoinFailure> {
     let names = config.text("controller.quorum.bootstrap.servers").unwrap_or_default();
     let mut addresses: Vec<Address> = elements(&names).map(Address::parse).collect::<Result<_, _>>()?;
-    addresses.retain(|address| !config.is_own_controller(&address.host, address.port));
-    if let Some(address) = addresses.iter().find(|address| config.has_controller_port(address.port)) {
-        return Err(JoinFailure::ControllerPort(address.to_string()));
+    if config.controller_ports().is_empty() {
+        addresses.retain(|address| !config.is_own_controller(&address.host, address.port));
+        if let Some(address) = addresses.iter().find(|address| config.has_controller_port(address.port)) {
+            return Err(JoinFailure::ControllerPort(address.to_string()));
+        }
+    }
+    for voter in config.voter_addresses() {
+        addresses.push(Address::parse(voter)?);
     }
     addresses.sort();
     addresses.dedup();

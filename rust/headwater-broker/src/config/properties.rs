@@ -23,8 +23,9 @@ pub struct BrokerConfig {
     values: Values,
     listeners: Vec<Listener>,
     advertised: Vec<Listener>,
-    /// Listeners for controllers, which are not opened: nodes connect to the listeners for brokers.
+    /// The entries of `listeners` for controllers; see [`controller_ports`](Self::controller_ports).
     controllers: Vec<Listener>,
+    advertised_controllers: Vec<Listener>,
     /// Why the values of tuning keys were replaced by their defaults.
     pub(crate) replaced: Vec<String>,
     /// The result of [`memory_in`](Self::memory_in), once the broker starts.
@@ -62,6 +63,7 @@ impl BrokerConfig {
             listeners: vec![Listener::plaintext("127.0.0.1", 0)],
             advertised: Vec::new(),
             controllers: Vec::new(),
+            advertised_controllers: Vec::new(),
             replaced: Vec::new(),
             memory: Memory::FULL,
         }
@@ -99,24 +101,26 @@ impl BrokerConfig {
         };
         config.resolve_listeners()?;
         config.check_identity()?;
+        if config.voters()?.len() >= 5 {
+            config.values.entry("headwater.quorum.voters".to_owned()).or_insert_with(|| "5".to_owned());
+        }
         Ok((config, unknown))
     }
 
-    /// Rejects settings that name another node than this one.
+    /// Rejects settings that name other nodes, but not this one.
     fn check_identity(&self) -> Result<(), ConfigError> {
-        let other = |key: &str| {
-            let id: i32 = self.values.get(key)?.split('@').next()?.trim().parse().ok()?;
-            (id >= 0 && id != self.node_id())
-                .then(|| format!("it names node {id}, but this is node {}", self.node_id()))
-        };
-        for (key, hint) in [
-            ("broker.id", "set only `node.id`"),
+        let broker_id = self.values.get("broker.id").and_then(|id| id.parse().ok()).filter(|id| *id >= 0);
+        let voters: Vec<i32> = self.voters()?.into_iter().map(|(id, _)| id).collect();
+        for (key, ids, hint) in [
+            ("broker.id", Vec::from_iter(broker_id), "set only `node.id`"),
             (
                 "controller.quorum.voters",
+                voters,
                 "to join a cluster, list its nodes in `controller.quorum.bootstrap.servers` instead",
             ),
         ] {
-            if let Some(problem) = other(key) {
+            if !ids.is_empty() && !ids.contains(&self.node_id()) {
+                let problem = format!("it does not name this node, which has the id {}", self.node_id());
                 return Err(ConfigError::Unsupported {
                     key: key.to_owned(),
                     reason: problem.with_hint(hint),
@@ -126,9 +130,41 @@ impl BrokerConfig {
         Ok(())
     }
 
+    /// Returns the ids and addresses of `controller.quorum.voters`.
+    fn voters(&self) -> Result<Vec<(i32, &str)>, ConfigError> {
+        let key = "controller.quorum.voters";
+        let entries = self.values.get(key).into_iter().flat_map(|list| elements(list));
+        entries
+            .map(|entry| {
+                let parts = entry.split_once('@');
+                let parsed = parts.and_then(|(id, address)| Some((id.parse().ok()?, address)));
+                parsed.ok_or_else(|| ConfigError::Invalid {
+                    key: key.to_owned(),
+                    value: entry.to_owned(),
+                    expected: "id@host:port".to_owned(),
+                })
+            })
+            .collect()
+    }
+
+    /// Returns the addresses of `controller.quorum.voters`, or none if this node is the only entry.
+    pub(crate) fn voter_addresses(&self) -> Vec<&str> {
+        let voters = self.voters().ok().filter(|voters| voters.len() > 1);
+        voters.into_iter().flatten().map(|(_, address)| address).collect()
+    }
+
+    /// Returns the listeners for controllers that must be opened, because other nodes know no other address of this one.
+    ///
+    /// They are further ports of the listener between nodes. With their own settings they would often be a way around its
+    /// logins, since many secured configurations leave them in plaintext.
+    pub(crate) fn controller_ports(&self) -> &[Listener] {
+        if self.voter_addresses().is_empty() { &[] } else { &self.controllers }
+    }
+
     /// Sets one key.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), ConfigError> {
         self.put(key, value)?;
+        self.voters()?;
         if matches!(
             key,
             "listeners"
@@ -172,14 +208,15 @@ impl BrokerConfig {
     /// Returns whether an address is that of this node's own listener for controllers. Kafka's sample configuration
     /// contains it in `controller.quorum.bootstrap.servers`.
     pub(crate) fn is_own_controller(&self, host: &str, port: u16) -> bool {
-        let mut own = self.listeners.iter().chain(&self.advertised).chain(&self.controllers);
+        let lists = [&self.listeners, &self.advertised, &self.controllers, &self.advertised_controllers];
+        let mut own = lists.into_iter().flatten();
         self.has_controller_port(port)
             && (is_loopback(host) || own.any(|listener| listener.host.eq_ignore_ascii_case(host)))
     }
 
-    /// Returns whether a controller listener, which this broker does not need, has the port.
+    /// Returns whether a controller listener has the port.
     pub(crate) fn has_controller_port(&self, port: u16) -> bool {
-        self.controllers.iter().any(|listener| listener.port == port)
+        self.controllers.iter().chain(&self.advertised_controllers).any(|listener| listener.port == port)
     }
 
     /// Returns the values that were set, in canonical form.
@@ -270,18 +307,13 @@ impl BrokerConfig {
             self.text("controller.listener.names").unwrap_or_default().to_ascii_uppercase();
         let is_controller =
             |listener: &Listener| elements(&controller_listeners).any(|name| name == listener.name);
-        self.controllers.clear();
         if let Some(listeners) = self.values.get("listeners") {
-            let (controllers, others) =
-                parse_all("listeners", listeners)?.into_iter().partition(is_controller);
-            self.listeners = others;
-            self.controllers = controllers;
+            let parsed = parse_all("listeners", listeners)?;
+            (self.controllers, self.listeners) = parsed.into_iter().partition(is_controller);
         }
         if let Some(advertised) = self.values.get("advertised.listeners") {
             let parsed = parse_all("advertised.listeners", advertised)?;
-            let (controllers, others): (Vec<_>, _) = parsed.into_iter().partition(is_controller);
-            self.advertised = others;
-            self.controllers.extend(controllers);
+            (self.advertised_controllers, self.advertised) = parsed.into_iter().partition(is_controller);
         }
         for listener in self.listeners.iter().chain(&self.advertised) {
             self.protocol_of(&listener.name)?;

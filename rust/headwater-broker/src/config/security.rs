@@ -3,10 +3,14 @@
 //! An unknown security key is an error: a broker that ignored it would be open although its operator configured it to be
 //! protected.
 
-use headwater_error::Explain;
-use headwater_security::{ListenerSettings, SecurityProtocol};
+use std::collections::BTreeSet;
 
-use super::{BrokerConfig, ConfigError, Key, PLAINTEXT, broker_key, broker_keys, elements, is_loopback};
+use headwater_error::Explain;
+use headwater_security::{JaasFile, ListenerSettings, SecurityProtocol};
+
+use super::{
+    BrokerConfig, ConfigError, Key, Listener, PLAINTEXT, broker_key, broker_keys, elements, is_loopback,
+};
 
 const LISTENER_PREFIX: &str = "listener.name.";
 /// Prefixes of the keys that can also be set for one listener.
@@ -136,20 +140,80 @@ impl BrokerConfig {
                     .with_hint("correct `inter.broker.listener.name`"),
             ));
         }
-        let (actual, expected) =
-            (self.protocol_of(&between_nodes)?.name(), self.values().get("security.inter.broker.protocol"));
-        match expected.filter(|expected| *expected != actual) {
-            Some(expected) => Err(ConfigError::Contradiction(format!(
+        self.check_protocols(&between_nodes)
+    }
+
+    /// Checks that no setting promises a protocol that is not used.
+    fn check_protocols(&self, between_nodes: &str) -> Result<(), ConfigError> {
+        let actual = self.protocol_of(between_nodes)?.name();
+        let expected = self.values().get("security.inter.broker.protocol");
+        if let Some(expected) = expected.filter(|expected| *expected != actual) {
+            return Err(ConfigError::Contradiction(format!(
                 "`security.inter.broker.protocol` is {expected}, but the listener `{between_nodes}` uses {actual}"
-            ).into())),
-            None => Ok(()),
+            ).into()));
         }
+        for Listener { name, .. } in self.controller_ports() {
+            // As in Kafka, a listener for controllers defaults to plaintext.
+            let own = self.protocol_of(name).unwrap_or(SecurityProtocol::Plaintext);
+            if own != SecurityProtocol::Plaintext && own.name() != actual {
+                let problem = format!(
+                    "the listener `{name}` has the protocol {}, but nodes use that of `{between_nodes}`, {actual}, on its port",
+                    own.name()
+                );
+                let hint = "give both the same protocol in `listener.security.protocol.map`";
+                return Err(ConfigError::Contradiction(problem.with_hint(hint)));
+            }
+        }
+        match self.values().get("security.protocol") {
+            Some(name) if !self.protocols().any(|protocol| protocol.name().eq_ignore_ascii_case(name)) => {
+                Err(ConfigError::Contradiction(
+                    format!("`security.protocol` is {name}, but no listener has this protocol")
+                        .with_hint("remove it, and set `listener.security.protocol.map`"),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes the login modules of a JAAS file the `sasl.jaas.config` of the listeners. Returns the unused sections.
+    ///
+    /// As in Kafka, a listener takes the section `<listener>.KafkaServer`, or else `KafkaServer`, and the settings take
+    /// precedence over both.
+    ///
+    /// # Errors
+    /// If the file is invalid, or a listener's section has a module that cannot run here.
+    pub fn add_jaas_file(&mut self, text: &str) -> Result<Vec<String>, ConfigError> {
+        let invalid = |why: &str| ConfigError::Contradiction(format!("invalid JAAS file: {why}").into());
+        let file = JaasFile::parse(text).map_err(invalid)?;
+        let mut unused: BTreeSet<&str> = file.sections().collect();
+        for listener in self.listeners().to_vec() {
+            let name = listener.name.to_ascii_lowercase();
+            let own = format!("{name}.KafkaServer");
+            let has_sasl = self.protocol_of(&listener.name)?.has_sasl();
+            let found = file.sections().find(|section| *section == own);
+            let found = found.or_else(|| file.sections().find(|section| *section == "KafkaServer"));
+            let Some(section) = found.filter(|_| has_sasl) else { continue };
+            for (mechanism, login) in file.logins(section).map_err(invalid)? {
+                let key = format!("{LISTENER_PREFIX}{name}.{mechanism}.sasl.jaas.config");
+                let keys: [&str; 3] =
+                    [&key, &format!("{LISTENER_PREFIX}{name}.sasl.jaas.config"), "sasl.jaas.config"];
+                if !keys.iter().any(|key| self.values().contains_key(*key)) {
+                    self.set(&key, &login)?;
+                    unused.remove(section);
+                }
+            }
+        }
+        Ok(unused.into_iter().map(str::to_owned).collect())
     }
 
     /// Returns one sentence for each way in which the broker is less protected than its operator may assume.
     pub fn security_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        for listener in self.listeners().iter().filter(|listener| !is_loopback(&listener.host)) {
+        let name = self.listener_between_nodes();
+        let further =
+            self.controller_ports().iter().map(|port| Listener { name: name.clone(), ..port.clone() });
+        let opened = self.listeners().iter().cloned().chain(further);
+        for listener in opened.filter(|listener| !is_loopback(&listener.host)) {
             let own = format!("{LISTENER_PREFIX}{}.ssl.client.auth", listener.name.to_ascii_lowercase());
             let client_auth = self.values().get(&own).or(self.values().get("ssl.client.auth"));
             let missing = match self.protocol_of(&listener.name) {
@@ -169,6 +233,14 @@ impl BrokerConfig {
         for name in self.values().keys() {
             let lacks = |is_used: fn(SecurityProtocol) -> bool| !self.protocols().any(is_used);
             let reason = match split(name) {
+                Some((listener, _))
+                    if self
+                        .controller_ports()
+                        .iter()
+                        .any(|port| port.name.eq_ignore_ascii_case(listener)) =>
+                {
+                    "that port has the settings of the listener between nodes"
+                }
                 Some((listener, key)) => match self.protocol_of(listener) {
                     Ok(protocol) if key.starts_with("ssl.") && !protocol.has_tls() => {
                         "that listener has no TLS"

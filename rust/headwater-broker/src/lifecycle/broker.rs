@@ -169,6 +169,12 @@ async fn start_behind(
         }
         addresses.push((listener, address));
     }
+    if let Some(between_nodes) = gate.security.listeners.iter().find(|listener| listener.is_between_nodes) {
+        for (_, socket, address) in bind(env, config.controller_ports()).await? {
+            tracing::info!(listener = &*between_nodes.name, %address, "listening");
+            gate.tasks.spawn("accept-tcp", accept_tcp(gate.clone(), between_nodes.clone(), socket));
+        }
+    }
     let local_name = local.map(|(name, listener)| {
         gate.tasks.spawn("accept-local", accept_local(gate.clone(), PLAINTEXT.into(), listener));
         name

@@ -84,15 +84,17 @@ pub(super) async fn create(node: &Node, is_new: bool) {
     let mut topics = declared(&node.config).unwrap_or_default();
     let nodes = addresses::configured(&node.config).unwrap_or_default().len();
     topics.retain(|topic| controller.image().topics.by_name(&topic.name).is_none());
-    if topics.is_empty() {
-        return;
-    }
-    node.startup.wait_for(format!("the cluster to create the topics of `{SETTING}`"));
-    if is_new {
+    // Setups for Kafka's voters create their replicated topics as soon as one node answers.
+    if is_new && !(topics.is_empty() && node.config.voter_addresses().is_empty()) {
+        node.startup.wait_for("the other nodes to join the cluster");
         let mut images = controller.watch();
         let complete = images.wait_for(|image| image.brokers.unfenced().count() >= nodes);
         drop(tokio::time::timeout(NODES_TIMEOUT, complete).await);
     }
+    if topics.is_empty() {
+        return;
+    }
+    node.startup.wait_for(format!("the cluster to create the topics of `{SETTING}`"));
     let replicas = nodes.min(DEFAULT_REPLICAS);
     for mut topic in topics {
         // The default would give the topic too few replicas for good. Fail instead: the late node then creates it.

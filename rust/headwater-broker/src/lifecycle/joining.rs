@@ -1,7 +1,7 @@
 //! How a node without a cluster finds or creates one.
 //!
-//! All nodes of a new cluster are started with the same addresses (`controller.quorum.bootstrap.servers`, or
-//! `--join`). A node sends a `Hello` to each of them, including itself, until one of these is true:
+//! All nodes of a new cluster are started with the same addresses (`--join`, `controller.quorum.bootstrap.servers` or
+//! `controller.quorum.voters`). A node sends a `Hello` to each of them, including itself, until one of these is true:
 //!
 //! * One of them belongs to a cluster: this node joins it.
 //! * All have answered, none belongs to a cluster, and this node has the first address: it creates the cluster, and the

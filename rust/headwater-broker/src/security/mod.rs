@@ -71,7 +71,7 @@ impl Security {
                 tracing::warn!(
                     listener = &*listener.name,
                     "no client can log in, because the cluster has no users; set `headwater.initial.users`, or the \
-                     listener's `sasl.jaas.config` in place of a JAAS file"
+                     listener's `sasl.jaas.config`"
                 );
             }
         } else if !config.has_secured_listener() {

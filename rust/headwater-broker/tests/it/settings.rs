@@ -24,7 +24,7 @@ const NO_FLUSH: (&str, &str) = ("headwater.flush", "none");
 #[test]
 fn only_values_that_describe_the_broker_are_accepted_at_the_start() {
     for (name, supported, unsupported) in [
-        ("controller.quorum.voters", "1@localhost:9093", "1@a:9093,2@b:9093,3@c:9093"),
+        ("controller.quorum.voters", "1@a:9093,2@b:9093,3@c:9093", "localhost:9093"),
         ("log.cleaner.io.max.bytes.per.second", "1.7976931348623157e308", "1000000"),
         ("max.connection.creation.rate", "2147483647", "10"),
         ("max.connections.per.ip.overrides", "10.0.0.7:100, [::1]:0, ::2:5", "example.org:5"),

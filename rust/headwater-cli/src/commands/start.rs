@@ -137,7 +137,16 @@ impl Start {
             None => Some(PathBuf::from(DEFAULT_DATA)),
             Some(data) => Some(data.clone()),
         };
-        let (config, unknown) = BrokerConfig::from_properties(data, pairs).map_err(Failure::usage)?;
+        let (mut config, unknown) = BrokerConfig::from_properties(data, pairs).map_err(Failure::usage)?;
+        if self.from_env
+            && let Some(text) = environment::jaas_file()?
+        {
+            for section in config.add_jaas_file(&text).map_err(Failure::usage)? {
+                print_to_stderr(&format!(
+                    "warning: no listener uses the section `{section}` of the JAAS file"
+                ));
+            }
+        }
         for key in unknown {
             print_to_stderr(&format!("warning: ignoring unknown setting `{key}`"));
         }

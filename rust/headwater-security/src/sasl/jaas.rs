@@ -1,5 +1,9 @@
 //! `sasl.jaas.config` (KIP-85): `<login module> <flag> <option>=<value> …;`, with Java's comments and quoting.
+//!
+//! A JAAS file has sections of such modules: `<name> { <module> … };`.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -14,12 +18,81 @@ enum Token {
     Quoted(String),
     Equals,
     Semicolon,
+    Brace(char),
+}
+
+/// The sections of a JAAS file. Errors and `Debug` show no part of it, because it holds passwords.
+pub struct JaasFile(BTreeMap<String, Vec<LoginModule>>);
+
+impl fmt::Debug for JaasFile {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("JaasFile").finish_non_exhaustive()
+    }
+}
+
+impl JaasFile {
+    /// Parses the text of a file.
+    ///
+    /// # Errors
+    /// If its syntax is invalid.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let tokens = tokens(text, "{}")?;
+        let (mut rest, mut sections) = (&tokens[..], BTreeMap::new());
+        while let [Token::Word(name) | Token::Quoted(name), Token::Brace('{'), body @ ..] = rest {
+            let end = body.iter().position(|token| matches!(token, Token::Brace(_)));
+            let (inside, after) = body.split_at(end.unwrap_or(body.len()));
+            let [Token::Brace('}'), Token::Semicolon, more @ ..] = after else {
+                return Err("a section must end with `};`");
+            };
+            let modules = inside.split_inclusive(|token| matches!(token, Token::Semicolon)).map(module);
+            if sections.insert(name.clone(), modules.collect::<Result<Vec<_>, _>>()?).is_some() {
+                return Err("two sections have the same name");
+            }
+            rest = more;
+        }
+        if rest.is_empty() { Ok(Self(sections)) } else { Err("a section must start with its name and `{`") }
+    }
+
+    /// Returns the names of the sections.
+    pub fn sections(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// Returns the `sasl.jaas.config` that a section has for each mechanism. Mechanisms are in lower case.
+    ///
+    /// # Errors
+    /// If a module is not one of Kafka's, or appears twice.
+    pub fn logins(&self, section: &str) -> Result<BTreeMap<&'static str, String>, &'static str> {
+        let quote = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
+        let mut logins = BTreeMap::new();
+        for LoginModule { class, options } in self.0.get(section).into_iter().flatten() {
+            let mechanisms: &[&'static str] = match class.rsplit('.').next() {
+                Some("PlainLoginModule") => &["plain"],
+                Some("ScramLoginModule") => &["scram-sha-256", "scram-sha-512"],
+                Some("OAuthBearerLoginModule") => &["oauthbearer"],
+                _ => {
+                    return Err(
+                        "only PlainLoginModule, ScramLoginModule and OAuthBearerLoginModule can run here",
+                    );
+                }
+            };
+            let options = options.iter().map(|(name, value)| format!("{name}=\"{}\"", quote(value)));
+            let login = format!("{class} required {};", Vec::from_iter(options).join(" "));
+            if mechanisms.iter().any(|mechanism| logins.insert(*mechanism, login.clone()).is_some()) {
+                return Err("a section has the same login module twice");
+            }
+        }
+        Ok(logins)
+    }
 }
 
 /// Parses a configuration. Errors show no part of it, because any part may belong to a badly quoted password.
 pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
-    let tokens = tokens(text)?;
-    let [Token::Word(class), Token::Word(flag), rest @ ..] = &tokens[..] else {
+    module(&tokens(text, "")?)
+}
+
+fn module(tokens: &[Token]) -> Result<LoginModule, &'static str> {
+    let [Token::Word(class), Token::Word(flag), rest @ ..] = tokens else {
         return Err("it must start with a login module and `required`");
     };
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.to_ascii_lowercase().as_str()) {
@@ -34,13 +107,14 @@ pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
             }
             [Token::Semicolon] => return Ok(LoginModule { class: class.clone(), options }),
             [Token::Semicolon, ..] => return Err("it must have only one login module"),
-            [] => return Err("it must end with `;`"),
+            [] => return Err("the login module must end with `;`"),
             _ => return Err("options must have the form name=\"value\""),
         }
     }
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
+/// Splits a text. Only in a file are there `braces`; in a setting they are part of a word.
+fn tokens(text: &str, braces: &str) -> Result<Vec<Token>, &'static str> {
     let mut tokens = Vec::new();
     let mut rest = text.chars().peekable();
     while let Some(first) = rest.next() {
@@ -54,10 +128,13 @@ fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
             '/' if rest.next_if_eq(&'*').is_some() => {
                 while rest.next().is_some_and(|next| next != '*' || rest.next_if_eq(&'/').is_none()) {}
             }
+            _ if braces.contains(first) => tokens.push(Token::Brace(first)),
             _ if first.is_whitespace() => {}
             _ => {
                 let more = std::iter::from_fn(|| {
-                    rest.next_if(|next| !next.is_whitespace() && !"=;\"'".contains(*next))
+                    rest.next_if(|next| {
+                        !next.is_whitespace() && !"=;\"'".contains(*next) && !braces.contains(*next)
+                    })
                 });
                 tokens.push(Token::Word(std::iter::once(first).chain(more).collect()));
             }
