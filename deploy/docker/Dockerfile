@@ -40,10 +40,14 @@ RUN --mount=type=bind,from=wheel,target=/wheel \
     && rm -r /tmp/wheel
 
 COPY --chmod=755 deploy/docker/entrypoint.sh deploy/docker/ready.py deploy/docker/kafka_tools.py /usr/local/bin/
-RUN mkdir -p /opt/kafka/bin && for tool in kafka-topics kafka-broker-api-versions kafka-cluster; do \
-        ln -s /usr/local/bin/kafka_tools.py "/opt/kafka/bin/$tool.sh"; \
-        ln -s /usr/local/bin/kafka_tools.py "/opt/kafka/bin/$tool"; \
+COPY --chmod=755 deploy/docker/run.sh /etc/kafka/docker/run
+RUN mkdir -p /opt/kafka/bin && for tool in topics console-producer console-consumer broker-api-versions cluster; do \
+        ln -s /usr/local/bin/kafka_tools.py "/opt/kafka/bin/kafka-$tool.sh"; \
+        ln -s /usr/local/bin/kafka_tools.py "/opt/kafka/bin/kafka-$tool"; \
     done
+# Testcontainers for Go and Python run these three files of Confluent's image. Only the last has work to do here.
+RUN mkdir -p /etc/confluent/docker && cd /etc/confluent/docker \
+    && install /dev/null bash-config && install /dev/null configure && ln -s /etc/kafka/docker/run launch
 ENV PATH="$PATH:/opt/kafka/bin"
 
 USER 1000

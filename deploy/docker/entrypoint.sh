@@ -1,65 +1,7 @@
 #!/bin/bash
-# Runs a command of Headwater, or another program. `start` gets the defaults and conventions of the apache/kafka image.
+# Runs a command of Headwater, or another program.
 set -eu
 
-case ${1:-start} in
-  start | /etc/kafka/docker/run) shift || true ;;
-  *) if type -P -- "$1" >/dev/null; then exec "$@"; else exec headwater "$@"; fi ;;
-esac
-
-options=("$@")
-has_option() { [[ " ${options[*]} " =~ \ ($1)[\ =] ]]; }
-
-mounted=/mnt/shared/config/server.properties
-if [ -f $mounted ] && ! has_option --config; then options+=(--config "$mounted"); fi
-has_option --from-env || options+=(--from-env)
-# A fixed port, for the health check.
-has_option '--http|--no-http' || options+=(--http 127.0.0.1:8082)
-
-# The defaults below depend on these values, so their files are read here. Headwater reports a setting with both forms.
-for variable in KAFKA_{LISTENERS,ADVERTISED_LISTENERS,CONTROLLER_QUORUM_BOOTSTRAP_SERVERS,LOG_DIR}; do
-  file=${variable}_FILE
-  if [ -n "${!file:-}" ] && [ -z "${!variable:-}" ]; then
-    value=$(tr -d '\r' <"${!file}")
-    export "$variable=${value:?the file of $file is empty}"
-    unset "$file"
-  fi
-done
-
-if [ -z "${KAFKA_LISTENERS:-}" ] && ! has_option '--config|--listen|-l|listeners'; then
-  # The nodes of a cluster find their own addresses.
-  if [ -z "${KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS:-}" ] && ! has_option '--join|-j'; then
-    export KAFKA_ADVERTISED_LISTENERS=${KAFKA_ADVERTISED_LISTENERS:-PLAINTEXT://localhost:9092}
-  fi
-  # The advertised ports, on all interfaces.
-  KAFKA_LISTENERS=$(sed -E 's|://[^,]*:|://:|g' <<<"${KAFKA_ADVERTISED_LISTENERS:-PLAINTEXT://:9092}")
-  export KAFKA_LISTENERS
-fi
-
-# `log.dirs` and `--data` take precedence.
-for directory in /tmp/kraft-combined-logs /tmp/kafka-logs; do
-  if mountpoint -q $directory; then : "${KAFKA_LOG_DIR:=$directory}"; fi
-done
-export KAFKA_LOG_DIR=${KAFKA_LOG_DIR:-/var/lib/kafka/data}
-
-for variable in KAFKA_SSL_{KEY,TRUST}STORE_FILENAME KAFKA_SSL_{KEY,KEYSTORE,TRUSTSTORE}_CREDENTIALS; do
-  if [ -n "${!variable:-}" ]; then
-    setting=${variable/FILENAME/LOCATION}
-    setting=${setting/CREDENTIALS/PASSWORD_FILE}
-    unset "${setting%_FILE}"
-    export "$setting=/etc/kafka/secrets/${!variable}"
-  fi
-  unset "$variable"
-done
-
-if [[ ${KAFKA_OPTS:-} == *java.security.auth.login.config* ]]; then
-  echo 'error: `KAFKA_OPTS` names a JAAS file, which Headwater does not read' >&2
-  echo 'hint: remove it, and set `KAFKA_HEADWATER_INITIAL_USERS=NAME:PASSWORD,…`' >&2
-  exit 2
-fi
-
-if [ -n "${CLUSTER_ID:-}" ]; then
-  echo 'warning: ignoring `CLUSTER_ID`: the id is random, so that backups and mirrors can tell clusters apart' >&2
-fi
-
-exec headwater start "${options[@]}"
+if [ "${1:-start}" = start ]; then exec /etc/kafka/docker/run "${@:2}"; fi
+if type -P -- "$1" >/dev/null; then exec "$@"; fi
+exec headwater "$@"

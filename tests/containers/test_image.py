@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -44,8 +45,8 @@ TWO_LISTENERS = KRAFT | {
 GUIDE = yaml.safe_load(re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/guides/docker.md").read_text(), re.S)[0])
 
 
-def up(network: Network, image: str, **services: Any) -> None:
-    """Starts the services of a Compose file, and waits for the health check of the image."""
+def create(network: Network, image: str, **services: Any) -> None:
+    """Starts the services of a Compose file."""
     commands = {name: network.connect(name) for name in services}
     network.publish(network.addresses)
     for name, service in services.items():
@@ -54,6 +55,11 @@ def up(network: Network, image: str, **services: Any) -> None:
         options += ["--entrypoint="] if "entrypoint" in service else []
         words = shlex.split(f"{service.get('entrypoint', '')} {service.get('command', '')}")
         run(*commands[name], "--detach", *options, image, *words)
+
+
+def up(network: Network, image: str, **services: Any) -> None:
+    """Starts services, and waits for the health check of the image."""
+    create(network, image, **services)
 
     def is_healthy() -> bool:
         assert not run(*PODMAN, "ps", "--quiet", "--filter=status=exited")
@@ -90,11 +96,14 @@ def test_health_checks_and_setup_with_the_scripts_of_kafka(network: Network, ima
     run(*network.connect("setup"), "--rm", image, "bash", "-ec", f"{create}; {create} --replication-factor 1")
     assert shell(f"{topics} --list") == "a\n"
     assert "retention.ms=5" in shell(f"{topics} --describe")
-    assert re.search(r"^a +2 ", run(*network.connect("cli"), "--rm", image, "topic", "list", "-b", "kafka:9092"), re.M)
+    shell(f"echo hello | kafka-console-producer -b kafka:9092 --topic b; {topics} --delete --topic a")
+    consume = "./kafka-console-consumer.sh --bootstrap-server kafka:9092 --topic b --from-beginning --max-messages 1"
+    assert shell(f"cd /opt/kafka/bin; {topics} --list; {consume}") == "b\nhello\n"
+    assert re.search(r"^b +1 ", run(*network.connect("cli"), "--rm", image, "topic", "list", "-b", "kafka:9092"), re.M)
     for check in (
         "nc -z localhost ",
         "/opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server localhost:",
-        "kafka-cluster.sh cluster-id --bootstrap-server localhost:",
+        "kafka-cluster.sh cluster-id --command-property default.api.timeout.ms=9000 --bootstrap-server localhost:",
     ):
         shell(f"{check}9092; ! {check}1")
     assert not succeeds(*network.connect("idle"), "--rm", image, "ready.py")
@@ -118,6 +127,45 @@ def test_a_mounted_file_and_key_stores_with_their_passwords(network: Network, im
     client = "headwater topic list -b localhost:9093 -X security.protocol=SSL -X ssl.ca.location=ca.crt"
     key = "-X ssl.key.location=tls.key -X ssl.certificate.location=tls.crt"
     shell(f"cd /etc/kafka/secrets; {client} {key}; ! {client}")
+
+
+def test_three_voters_with_a_jaas_file_and_a_setup_that_starts_first(
+    network: Network, image: str, tmp_path: Path
+) -> None:
+    login = "org.apache.kafka.common.security.plain.PlainLoginModule required username=node password=one"
+    (tmp_path / "jaas").write_text(f"KafkaServer {{ {login} user_node=one user_shop=two; }};")
+    client = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=shop\nsasl.password=two\n"
+    (tmp_path / "client").write_text(f"{client}default.api.timeout.ms=400000\n")
+    tmp_path.chmod(0o755)
+    volumes = [f"{tmp_path}:/etc/kafka/secrets"]
+
+    def node(number: int) -> dict[str, Any]:
+        environment = KRAFT | {
+            "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@k1:19093,2@k2:29093,3@k3:39093",
+            "KAFKA_LISTENERS": f"SASL_PLAINTEXT://:{number}9092,CONTROLLER://k{number}:{number}9093",
+            "KAFKA_ADVERTISED_LISTENERS": f"SASL_PLAINTEXT://k{number}:{number}9092",
+            "KAFKA_SASL_ENABLED_MECHANISMS": "PLAIN",
+            "KAFKA_OPTS": "-Djava.security.auth.login.config=/etc/kafka/secrets/jaas",
+        }
+        command = f"/etc/kafka/docker/run KAFKA_NODE_ID={number}"
+        return {"environment": environment, "volumes": volumes, "command": command}
+
+    def is_ready(name: str) -> bool:
+        return "Transitioning from RECOVERY to RUNNING" in run(*PODMAN, "logs", name)
+
+    options = "--bootstrap-server k1:19092 --command-config /etc/kafka/secrets/client --topic a"
+    setup = f"kafka-topics.sh {options} --create --replication-factor 3"
+    create(network, image, setup={"command": setup, "volumes": volumes}, k1=node(1))
+    errors = [*PODMAN, "logs", "k1"]
+    wait_until(lambda: "missing=" in subprocess.run(errors, capture_output=True, text=True, check=True).stderr)
+    assert not is_ready("k1")
+
+    create(network, image, k2=node(2), k3=node(3))
+    assert run(*PODMAN, "wait", "setup") == "0\n"
+    wait_until(lambda: all(map(is_ready, ["k1", "k2", "k3"])))
+    shell(f"echo hello | kafka-console-producer.sh {options}", "k2")
+    assert shell(f"kafka-console-consumer.sh {options} --from-beginning --max-messages 1", "k3") == "hello\n"
+    assert network.remove("k3") == 0
 
 
 def test_the_compose_file_of_three_nodes(network: Network, image: str) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-ENTRYPOINT = Path(__file__).parents[2] / "deploy/docker/entrypoint.sh"
+RUN = Path(__file__).parents[2] / "deploy/docker/run.sh"
 
 
 @pytest.mark.linux("mountpoint")
@@ -15,7 +15,7 @@ def test_the_defaults_follow_a_setting_from_a_file(tmp_path: Path) -> None:
     (tmp_path / "headwater").chmod(0o755)
     (tmp_path / "advertised").write_text("PLAINTEXT://kafka:19092\n")
     environment = {"PATH": f"{tmp_path}:{os.defpath}", "KAFKA_ADVERTISED_LISTENERS_FILE": f"{tmp_path}/advertised"}
-    assert sorted(subprocess.check_output(["bash", ENTRYPOINT], env=environment, text=True).split()) == [
+    assert sorted(subprocess.check_output(["bash", RUN], env=environment, text=True).split()) == [
         "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:19092",
         "KAFKA_LISTENERS=PLAINTEXT://:19092",
     ]
