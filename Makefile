@@ -97,8 +97,8 @@ platform-setup: .venv/tools.stamp .venv/release-tools.stamp .cache/aarch64.stamp
 	@tools/scripts/need rustup
 	@tools/scripts/need-packages qemu-aarch64
 	@tools/scripts/quietly rustup target add aarch64-apple-darwin aarch64-unknown-linux-gnu
-container-setup: .cache/kubernetes.stamp
-	@tools/scripts/need-packages podman crun mmdebstrap ip curl openssl
+container-setup: .cache/kubernetes.stamp .cache/testcontainers.stamp .venv/containers.stamp
+	@tools/scripts/need-packages podman crun mmdebstrap ip iptables curl openssl
 build-rust-tests: | $(PY)
 	@$(STEP) "build of the rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --no-run
 
@@ -392,6 +392,10 @@ demo-packages: .venv/pip.stamp
 	@$(STEP) "release tools" $(PIP) --group release
 	@touch $@
 
+.venv/containers.stamp: pyproject.toml .venv/pip.stamp
+	@$(STEP) "Testcontainers for Python" $(PIP) --group containers
+	@touch $@
+
 .venv/docs.stamp: pyproject.toml .venv/pip.stamp
 	@$(STEP) "mkdocs" $(PIP) --group docs
 	@touch $@
@@ -436,6 +440,13 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 .cache/kubernetes.stamp:
 	@tools/scripts/need micromamba
 	@$(STEP) "Helm and Kubernetes" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/kubernetes" --override-channels --channel conda-forge kubernetes-helm=4.2.0 kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+	@touch $@
+
+.cache/testcontainers.stamp: $(call files,tests/containers/modules)
+	@tools/scripts/need java mvn go
+	@rm -rf .cache/testcontainers
+	@$(STEP) "Testcontainers for Java" tools/scripts/quietly mvn -q -B -f tests/containers/modules/pom.xml dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/.cache/testcontainers/jars"
+	@$(STEP) "Testcontainers for Go" tools/scripts/quietly env CGO_ENABLED=0 go build -C tests/containers/modules -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/.cache/testcontainers/start"
 	@touch $@
 
 # Python and glibc for Linux on Arm, which QEMU runs.
