@@ -1,6 +1,7 @@
 """The Helm chart, on the control plane and the pods of `support.kubernetes`."""
 
 import json
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -107,6 +108,44 @@ def test_a_secured_cluster_is_updated_under_load(
     kubernetes.run_until(lambda: int(run(*query, "--backup=/backup/all").split()[-1]) == len(stored))
 
 
+@pytest.mark.parametrize("protocol", ["SSL", "SASL_PLAINTEXT"])
+def test_tls_without_passwords_and_passwords_without_tls(
+    kubernetes: Kubernetes, network: Network, values: dict[str, Any], tmp_path: Path, protocol: str
+) -> None:
+    issue_certificate(tmp_path, f"*.headwater-nodes.{DOMAIN}", f"*.{DOMAIN}")
+    files = {name: (tmp_path / name).read_text() for name in ("tls.key", "tls.crt", "ca.crt")}
+    kubernetes.create("Secret", {"name": "tls"}, stringData=files)
+    kubernetes.create("Secret", {"name": "users"}, stringData={"admin": "secret", "headwater-node": f"{PASSWORD}\n"})
+    kubernetes.create("ConfigMap", {"name": "notes"}, data={"note": "mounted"})
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    kubernetes.create("PersistentVolumeClaim", {"name": "backup"}, spec=claim)
+    values["security"] = {"tlsSecret": "tls"} if protocol == "SSL" else {"usersSecret": "users"}
+    values["backup"] = {"enabled": True, "location": "/backup/all", "claim": "backup", "args": ["--interval", "5s"]}
+    values["extraVolumes"] = [{"name": "notes", "configMap": {"name": "notes"}}]
+    values["extraVolumeMounts"] = [{"name": "notes", "mountPath": "/notes"}]
+    kubernetes.install(values)
+    assert run(*PODMAN, "exec", "headwater-1", "cat", "/notes/note") == "mounted"
+
+    assert [sorted(nodes) for nodes in replicas()] == [[0, 1, 2]] * 8
+    client = {"bootstrap.servers": f"headwater.{DOMAIN}:9092", "security.protocol": protocol}
+    if protocol == "SSL":
+        client["ssl.ca.location"] = str(tmp_path / "ca.crt")
+        scrape = ["--cacert", str(tmp_path / "ca.crt"), f"https://headwater.{DOMAIN}:8082/metrics"]
+    else:
+        client |= {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "admin", "sasl.password": "secret"}
+        scrape = ["--user", "admin:secret", f"http://headwater.{DOMAIN}:8082/metrics"]
+        assert "headwater-node" not in command("user list")
+    with without_a_failed_write(network, client):
+        assert "kafka_controller" in run(*network.enter, "curl", "--fail", *scrape)
+        assert not succeeds(*network.enter, "curl", "--fail", f"http://headwater.{DOMAIN}:8082/metrics")
+        for port in (9092, 9192):
+            plaintext = ["headwater", "topic", "list", "-F", "", "-b", f"headwater-0.headwater-nodes.{DOMAIN}:{port}"]
+            assert not succeeds(*PODMAN, "exec", "headwater-0", *plaintext)
+    (backup,) = (name for name in network.addresses if "backup" in name)
+    query = [*PODMAN, "exec", backup, "headwater", "sql", "SELECT * FROM orders", "--raw", "--backup=/backup/all"]
+    kubernetes.run_until(lambda: succeeds(*query))
+
+
 def test_one_node_grows_to_four_and_shrinks_to_three(
     kubernetes: Kubernetes, network: Network, values: dict[str, Any]
 ) -> None:
@@ -144,6 +183,56 @@ def test_the_pod_monitor_selects_the_nodes_of_this_version() -> None:
     assert container["image"] == f"image:{headwater.__version__}"
 
 
+@pytest.mark.parametrize(
+    ("settings", "keys"),
+    [
+        ("security.tlsSecret=b", {"scheme", "tlsConfig"}),
+        ("security.usersSecret=c,metrics.loginSecret=a", {"basicAuth"}),
+    ],
+)
+def test_the_pod_monitor_follows_the_security(settings: str, keys: set[str]) -> None:
+    (endpoint,) = render(f"metrics.enabled=true,{settings}")["PodMonitor"]["spec"]["podMetricsEndpoints"]
+    assert endpoint.keys() - {"port", "interval", "relabelings"} == keys
+
+
+@pytest.mark.parametrize(
+    ("settings", "name"),
+    [
+        ("global.defaultStorageClass=c", "c"),
+        ("global.defaultStorageClass=c,global.storageClass=b", "b"),
+        ("global.storageClass=b,storage.className=a", "a"),
+        ("global.storageClass=-", ""),
+    ],
+)
+def test_the_most_specific_storage_class_applies(settings: str, name: str) -> None:
+    (claim,) = render(settings)["StatefulSet"]["spec"]["volumeClaimTemplates"]
+    assert claim["spec"]["storageClassName"] == name
+
+
+@pytest.mark.parametrize("repository", ["team/headwater", "old.example:5000/team/headwater"])
+def test_a_parent_chart_shares_its_registry_and_pull_secrets(tmp_path: Path, repository: str) -> None:
+    shutil.copytree(CHART, tmp_path / "charts/headwater")
+    (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
+    image = {"repository": repository, "tag": "1", "pullSecrets": [{"name": "a"}]}
+    values = {
+        "global": {"imageRegistry": "new.example", "imagePullSecrets": ["a", "b", {"name": "c"}], "ofAnotherChart": 1},
+        "headwater": {"image": image, "backup": {"enabled": True, "location": "s3://a"}},
+    }
+    text = run(PROGRAMS / "helm", "template", tmp_path, "--values=-", stdin=json.dumps(values))
+    pods = [one["spec"]["template"]["spec"] for one in yaml.safe_load_all(text) if "template" in one.get("spec", {})]
+    assert [pod["imagePullSecrets"] for pod in pods] == [[{"name": name} for name in "abc"]] * 2
+    assert [pod["containers"][0]["image"] for pod in pods] == ["new.example/team/headwater:1"] * 2
+
+
+def test_the_full_name_replaces_that_of_the_release() -> None:
+    everything = "metrics.enabled=true,backup.enabled=true,backup.location=s3://a"
+    everything += ",external.enabled=true,external.allowInsecure=true,external.type=NodePort"
+    manifests = render(f"fullnameOverride=events,{everything}", "--name-template=shop")
+    assert manifests["StatefulSet"]["metadata"]["name"] == "events"
+    assert f"events-2.events-nodes.{DOMAIN}:9192" in manifests["ConfigMap"]["data"]["server.properties"]
+    assert "shop-headwater" not in json.dumps(manifests)
+
+
 @pytest.mark.parametrize("users", ["User:a;User:b", ["User:a", "User:b"]])
 def test_lists_and_large_numbers_keep_their_meaning(users: object) -> None:
     backup = {"enabled": True, "location": "s3://a", "args": ["--rate", 50_000_000]}
@@ -157,15 +246,24 @@ def test_lists_and_large_numbers_keep_their_meaning(users: object) -> None:
 @pytest.mark.parametrize(
     ("settings", "error"),
     [
-        ("security.usersSecret=a", "set both"),
+        ("security.nodeSubject=CN=a", "needs `security.tlsSecret`"),
+        ("security.tlsSecret=a,metrics.loginSecret=b", "need `security.usersSecret`"),
+        ("security.usersSecret=a,metrics.enabled=true", "need `metrics.loginSecret`"),
         ("security.tlsSecrets=a", "not allowed"),
-        ("external.enabled=true,external.type=NodePort", "needs `security`"),
+        ("external.enabled=true,external.type=NodePort,security.tlsSecret=a", "from outside needs"),
+        ("external.enabled=true,external.type=NodePort,security.usersSecret=a", "from outside needs"),
+        ("global.storageclass=a", "does not use `global.storageclass`"),
+        ("global.imagePullSecrets=a", "want array"),
+        ("enabled=false", "only works as the `condition`"),
+        (f"fullnameOverride={'a' * 49}", "maxLength"),
+        ("extraVolumes[0].name=data", "choose another name"),
+        (r"podLabels.app\.kubernetes\.io/name=a", "remove it from `podLabels`"),
         ("external.enabled=true,external.allowInsecure=true", "its own name"),
         ("backup.enabled=true,backup.location=/tmp/a", "below /backup"),
         ("config.listeners=a", "the chart sets"),
         ("topics[0].name=a,topics[0].replicas=4", "more replicas"),
     ],
 )
-def test_dangerous_values_are_rejected(settings: str, error: str) -> None:
+def test_dangerous_and_ineffective_values_are_rejected(settings: str, error: str) -> None:
     with pytest.raises(AssertionError, match=error):
         render(settings)

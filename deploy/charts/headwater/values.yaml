@@ -1,11 +1,21 @@
 # The guide is docs/guides/kubernetes.md.
 
+# The name of the StatefulSet and the Service, and the start of all other names. Defaults to one made from the release.
+fullnameOverride: ""
+
+# Values that a parent chart shares with its subcharts. If this chart is installed alone, other keys are errors.
+#   storageClass, defaultStorageClass: apply in this order if `storage.className` is empty
+#   imagePullSecrets: added to `image.pullSecrets`
+#   imageRegistry: replaces the registry in `image.repository`
+global: {}
+
 image:
   # Required: the repository that has the image, such as registry.example/headwater.
   repository: ""
   # Defaults to the version of the chart.
   tag: ""
   pullPolicy: IfNotPresent
+  # Names of Secrets, as text or as `{name: …}`.
   pullSecrets: []
 
 # The number of nodes. Three survive the loss of one. Drain nodes before you lower it.
@@ -21,7 +31,7 @@ topics: []
 # One volume for each node. Kubernetes does not let you change these later. `helm uninstall` keeps the volumes.
 storage:
   size: 10Gi
-  # Empty for the default class.
+  # Empty for the default class, or "-" for volumes without a class.
   className: ""
 
 # A node sizes its buffers from the memory limit.
@@ -29,13 +39,14 @@ resources:
   requests: {cpu: 500m, memory: 2Gi}
   limits: {memory: 2Gi}
 
-# Name both Secrets to turn on TLS, passwords and ACLs. Without them, every pod that reaches a node has full access.
+# One Secret turns on TLS, the other passwords and ACLs. Without the second, every pod that reaches a node has full access.
 security:
   # Has tls.crt, tls.key and ca.crt. If it also has tls-combined.pem, nodes load a renewed certificate without a restart.
   tlsSecret: ""
   # The subject of that certificate. Every certificate of the CA with this subject has full access.
   nodeSubject: CN=headwater-node
   # Has a key for each user, with the password as its value; one must be `admin`. Only a new cluster creates them.
+  # Without TLS, the key `headwater-node` must have the password with which the nodes log in to each other.
   usersSecret: ""
 
 # Access from outside Kubernetes, with one Service for each node.
@@ -53,7 +64,7 @@ external:
   firstNodePort: 31090
   # For each Service. `{index}` is replaced here too.
   annotations: {}
-  # Allows access from outside without `security`.
+  # Allows access from outside without TLS or without passwords.
   allowInsecure: false
 
 # Further host names for the console and the REST API, such as that of your Ingress.
@@ -64,7 +75,7 @@ metrics:
   enabled: false
   interval: 15s
   labels: {}
-  # With `security`: a Secret with the keys `username` and `password`.
+  # With `security.usersSecret`: a Secret with the keys `username` and `password`.
   loginSecret: ""
 
 # A Deployment that runs `headwater backup --follow`.
@@ -78,7 +89,7 @@ backup:
   envSecret: ""
   # An existing service account, for access to the bucket without keys.
   serviceAccountName: ""
-  # With `security`: a user in `usersSecret`.
+  # With `security.usersSecret`: a user in that Secret.
   user: admin
   # More arguments, such as [--retention, 30d].
   args: []
@@ -93,6 +104,9 @@ spread:
 
 # More environment variables for the nodes, in the form of a container's `env`.
 env: []
+# More volumes for the nodes, in the form of a pod's `volumes` and a container's `volumeMounts`.
+extraVolumes: []
+extraVolumeMounts: []
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}

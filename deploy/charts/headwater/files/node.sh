@@ -7,9 +7,23 @@ if [ -n "${EXTERNAL_HOST:-}" ]; then
   KAFKA_ADVERTISED_LISTENERS+=",EXTERNAL://$EXTERNAL_HOST:${EXTERNAL_PORT:-$((FIRST_NODE_PORT + KAFKA_NODE_ID))}"
 fi
 
-if [ -d /etc/headwater/users ]; then
+# Without certificates, nodes log in to each other with a password.
+node_login=
+if [ "$CLIENT_PROTOCOL" = SASL_PLAINTEXT ]; then
+  node_login=/etc/headwater/users/headwater-node
+  if [ ! -s $node_login ]; then
+    echo 'error: without `security.tlsSecret`, `security.usersSecret` needs the key `headwater-node`' >&2
+    exit 2
+  fi
+  export KAFKA_LISTENER_NAME_NODES_SASL_JAAS_CONFIG_FILE=/tmp/node-login
+  printf 'org.apache.kafka.common.security.scram.ScramLoginModule required username="headwater-node" password="%s";' \
+    "$(sed 's/[\\"]/\\&/g' $node_login)" >$KAFKA_LISTENER_NAME_NODES_SASL_JAAS_CONFIG_FILE
+fi
+
+if [[ $CLIENT_PROTOCOL == SASL_* ]]; then
   export KAFKA_HEADWATER_INITIAL_USERS_FILE=/tmp/users
   for file in /etc/headwater/users/*; do
+    [ "$file" != "$node_login" ] || continue
     password=$(<"$file")
     if [[ $password == *[,$'\n']* ]]; then
       echo "error: the password of \`${file##*/}\` contains a comma or a line break" >&2
@@ -17,7 +31,9 @@ if [ -d /etc/headwater/users ]; then
     fi
     printf '%s:%s\n' "${file##*/}" "$password"
   done >"$KAFKA_HEADWATER_INITIAL_USERS_FILE"
+fi
 
+if [[ $CLIENT_PROTOCOL == *SSL ]]; then
   # A node only reloads a key store that is one file.
   tls=/etc/headwater/tls
   if [ -f $tls/tls-combined.pem ]; then

@@ -1,5 +1,6 @@
 {{- define "headwater.name" -}}
-{{ contains "headwater" .Release.Name | ternary .Release.Name (print .Release.Name "-headwater") | trunc 48 | trimSuffix "-" }}
+{{- $usual := contains "headwater" .Release.Name | ternary .Release.Name (print .Release.Name "-headwater") -}}
+{{ .Values.fullnameOverride | default ($usual | trunc 48 | trimSuffix "-") }}
 {{- end }}
 
 {{/* The host name for clients, and the domain of the pods. */}}
@@ -31,20 +32,29 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ if kindIs "string" . }}{{ . }}{{ else if kindIs "slice" . }}{{ join "," . }}{{ else }}{{ toJson . }}{{ end }}
 {{- end }}
 
+{{/* The security protocol of clients. */}}
+{{- define "headwater.protocol" -}}
+{{ if .Values.security.usersSecret }}SASL_{{ end }}{{ if .Values.security.tlsSecret }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
 {{/* The settings of all nodes, except for the list of nodes. */}}
 {{- define "headwater.settings" -}}
-{{- $secure := not (empty .Values.security.tlsSecret) }}
-{{- $protocol := ternary "SASL_SSL" "PLAINTEXT" $secure -}}
+{{- $tls := not (empty .Values.security.tlsSecret) }}
+{{- $protocol := include "headwater.protocol" . -}}
 log.dirs=/var/lib/kafka/data/headwater
 listeners=CLIENTS://:9092,NODES://:9192{{ if .Values.external.enabled }},EXTERNAL://:9094{{ end }}
-listener.security.protocol.map=CLIENTS:{{ $protocol }},EXTERNAL:{{ $protocol }},NODES:{{ ternary "SSL" "PLAINTEXT" $secure }}
+listener.security.protocol.map=CLIENTS:{{ $protocol }},EXTERNAL:{{ $protocol }},NODES:{{ ternary "SSL" $protocol $tls }}
 inter.broker.listener.name=NODES
-{{- if $secure }}
+{{- if $tls }}
 listener.name.nodes.ssl.client.auth=required
 ssl.truststore.location=/etc/headwater/tls/ca.crt
+{{- else if .Values.security.usersSecret }}
+listener.name.nodes.sasl.enabled.mechanisms=SCRAM-SHA-512
+{{- end }}
+{{- if .Values.security.usersSecret }}
 sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256,PLAIN
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users=User:admin;User:{{ .Values.security.nodeSubject }}{{ with get .Values.config "super.users" }};{{ join ";" . }}{{ end }}
+super.users=User:admin;User:{{ ternary .Values.security.nodeSubject "headwater-node" $tls }}{{ with get .Values.config "super.users" }};{{ join ";" . }}{{ end }}
 {{- end }}
 {{- with .Values.topics }}
 headwater.initial.topics=
@@ -63,8 +73,10 @@ automountServiceAccountToken: false
 # A Service named `kafka` would add variables that look like settings.
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets: {{- toYaml . | nindent 2 }}
+{{- with concat .Values.image.pullSecrets (.Values.global.imagePullSecrets | default list) }}
+{{- $secrets := list }}
+{{- range . }}{{ $secrets = append $secrets (kindIs "string" . | ternary (dict "name" .) .) }}{{ end }}
+imagePullSecrets: {{- uniq $secrets | toYaml | nindent 2 }}
 {{- end }}
 {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
 {{- if $value }}
@@ -74,7 +86,11 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
 
 {{- define "headwater.container" -}}
-image: "{{ required "set `image.repository`" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{- $repository := required "set `image.repository`" .Values.image.repository }}
+{{- with .Values.global.imageRegistry }}
+{{- $repository = print (trimSuffix "/" .) "/" (regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "") }}
+{{- end -}}
+image: "{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -83,11 +99,19 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/* The variables for files/client.sh, except for the user. */}}
+{{- define "headwater.client" -}}
+- {name: HEADWATER_CLIENT_CONFIG_FILE, value: /tmp/client.properties}
+- {name: CLIENT_PROTOCOL, value: {{ include "headwater.protocol" . }}}
+{{- end }}
+
 {{- define "headwater.mounts" -}}
 - {name: config, mountPath: /etc/headwater/config, readOnly: true}
 - {name: tmp, mountPath: /tmp}
 {{- if .Values.security.tlsSecret }}
 - {name: tls, mountPath: /etc/headwater/tls, readOnly: true}
+{{- end }}
+{{- if .Values.security.usersSecret }}
 - {name: users, mountPath: /etc/headwater/users, readOnly: true}
 {{- end }}
 {{- end }}

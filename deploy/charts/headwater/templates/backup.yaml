@@ -34,10 +34,8 @@ spec:
             {{- end }}
           env:
             - {name: HEADWATER_BOOTSTRAP, value: "{{ include "headwater.host" . }}:9092"}
-            {{- if .Values.security.tlsSecret }}
-            - {name: HEADWATER_CLIENT_CONFIG_FILE, value: /tmp/client.properties}
+            {{- include "headwater.client" . | nindent 12 }}
             - {name: CLIENT_USER, value: {{ quote $backup.user }}}
-            {{- end }}
           {{- with $backup.envSecret }}
           envFrom: [{secretRef: {name: {{ . }}}}]
           {{- end }}
@@ -53,12 +51,14 @@ spec:
         {{- with $backup.claim }}
         - {name: backup, persistentVolumeClaim: {claimName: {{ . }}}}
         {{- end }}
-        {{- if .Values.security.tlsSecret }}
         # Neither the key of the nodes nor the passwords of other users.
+        {{- if .Values.security.tlsSecret }}
         - name: tls
           secret:
             secretName: {{ .Values.security.tlsSecret }}
             items: [{key: ca.crt, path: ca.crt}]
+        {{- end }}
+        {{- if .Values.security.usersSecret }}
         - name: users
           secret:
             secretName: {{ .Values.security.usersSecret }}

@@ -21,6 +21,8 @@ spec:
       tlsConfig:
         serverName: {{ include "headwater.host" . }}
         ca: {secret: {name: {{ .Values.security.tlsSecret }}, key: ca.crt}}
+      {{- end }}
+      {{- if .Values.security.usersSecret }}
       basicAuth:
         username: {name: {{ .Values.metrics.loginSecret }}, key: username}
         password: {name: {{ .Values.metrics.loginSecret }}, key: password}

@@ -1,6 +1,5 @@
 {{- $name := include "headwater.name" . }}
-{{- $secure := not (empty .Values.security.tlsSecret) }}
-{{- $scheme := ternary "HTTPS" "HTTP" $secure }}
+{{- $scheme := empty .Values.security.tlsSecret | ternary "HTTP" "HTTPS" }}
 {{- $short := print $name "." .Release.Namespace -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -46,7 +45,7 @@ spec:
             - --http=:8082
             - --http-listener=CLIENTS
             - --http-host={{ concat (list $name $short (print $short ".svc") (include "headwater.host" .)) .Values.httpHosts | join "," }}
-            {{- if not $secure }}
+            {{- if ne (include "headwater.protocol" .) "SASL_SSL" }}
             - --http-insecure
             {{- end }}
           env:
@@ -73,10 +72,8 @@ spec:
             {{- end }}
             # For `kubectl exec POD -- headwater …`.
             - {name: HEADWATER_BOOTSTRAP, value: "$(POD_HOST):9092"}
-            {{- if $secure }}
-            - {name: HEADWATER_CLIENT_CONFIG_FILE, value: /tmp/client.properties}
+            {{- include "headwater.client" . | nindent 12 }}
             - {name: CLIENT_USER, value: admin}
-            {{- end }}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: kafka, containerPort: 9092}
@@ -100,19 +97,23 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
             {{- include "headwater.mounts" . | nindent 12 }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
         - {name: tmp, emptyDir: {medium: Memory}}
-        {{- if $secure }}
-        - {name: tls, secret: {secretName: {{ .Values.security.tlsSecret }}}}
-        - {name: users, secret: {secretName: {{ .Values.security.usersSecret }}}}
+        {{- with .Values.security.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ . }}}}
         {{- end }}
+        {{- with .Values.security.usersSecret }}
+        - {name: users, secret: {secretName: {{ . }}}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        {{- with coalesce .Values.storage.className .Values.global.storageClass .Values.global.defaultStorageClass }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
           requests: {storage: {{ .Values.storage.size }}}
