@@ -148,7 +148,7 @@ def test_the_voters_of_kafka_form_a_cluster_whose_controller_ports_need_a_login(
     login = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", "sasl.username=a", "sasl.password=one"]
     with ExitStack() as nodes, ThreadPoolExecutor(count) as pool:
 
-        def start(number: int) -> list[str]:
+        def start(number: int) -> tuple[Server, list[str]]:
             settings = [
                 f"node.id={number}",
                 f"listeners=SASL_PLAINTEXT://127.0.0.1:{ports[number]},CONTROLLER://127.0.0.1:{ports[number] + 1}",
@@ -159,9 +159,11 @@ def test_the_voters_of_kafka_form_a_cluster_whose_controller_ports_need_a_login(
             node = nodes.enter_context(Server(tmp_path / str(number), *settings, run_with=variables, http=FROM_ENV))
             client = ["-b", node.bootstrap, *(f"-X{entry}" for entry in login)]
             headwater("topic", "create", f"t{number}", f"--replication-factor={count}", *client)
-            return client
+            return node, client
 
-        client, *_ = list(pool.map(start, range(count)))
+        (first, client), *_ = list(pool.map(start, range(count)))
+        assert first.stop() == 0
+        first.start()
         described = headwater("config", "describe", "--broker", "0", *client).stdout.decode()
         assert bool(re.search(r"headwater.quorum.voters\W+5", described)) == (count == 5)
         assert can_log_in(ports[0] + 1, "a", "one")
