@@ -106,6 +106,7 @@ def test_health_checks_and_setup_with_the_scripts_of_kafka(network: Network, ima
         "kafka-cluster.sh cluster-id --command-property default.api.timeout.ms=9000 --bootstrap-server localhost:",
     ):
         shell(f"{check}9092; ! {check}1")
+    assert "--from-env" in run(*network.connect("help"), "--rm", image, "start", "--help")
     assert not succeeds(*network.connect("idle"), "--rm", image, "ready.py")
 
 
