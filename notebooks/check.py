@@ -219,7 +219,7 @@ class Run:
         # Unix sockets next to the notebook's directory: they need no port, and other users cannot connect.
         manager = AsyncKernelManager(
             kernel_spec_manager=ThisInterpreter(),
-            transport="ipc",
+            transport="ipc" if hasattr(socket, "AF_UNIX") else "tcp",
             connection_file=str(directory.with_name("kernel.json")),
         )
         resources = {"metadata": {"path": str(directory)}}
@@ -317,10 +317,14 @@ def free_port_pair() -> Iterator[int]:
 
 @contextmanager
 def apache_kafka(directory: Path) -> Iterator[str | None]:
-    """Starts Apache Kafka and yields its address; yields None without a JDK, or without both the JARs and Maven."""
+    """Starts Apache Kafka and yields its address; yields None without bash, a JDK, or without both the JARs and Maven."""
     script = ROOT / "tests/support/apache_kafka/kafka.sh"
     jars = Path(os.environ.get("KAFKA_HOME", ROOT / ".cache" / "apache-kafka"))
-    if not shutil.which("java") or not ((jars / ".complete").exists() or shutil.which("mvn")):
+    if (
+        not shutil.which("bash")
+        or not shutil.which("java")
+        or not ((jars / ".complete").exists() or shutil.which("mvn"))
+    ):
         yield None
         return
     with free_port_pair() as port:

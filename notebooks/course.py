@@ -9,10 +9,9 @@ import atexit
 import importlib.util
 import os
 import re
-import select
-import signal
 import subprocess
 import sys
+import threading
 import time
 import warnings
 from collections.abc import Callable
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
+from headwater._platform import start_python, terminate
 
 __all__ = ["NotYet", "Server", "check", "flights", "json_lines", "spark_session", "wait_until", "weather"]
 
@@ -145,27 +145,28 @@ class Server:
         self.address = "127.0.0.1:0"
         self._process: subprocess.Popen[str] | None = None
         self._log = self.data.with_name(self.data.name + ".log")
-        atexit.register(self._end, signal.SIGTERM)
+        atexit.register(self.stop)
 
     def start(self) -> Server:
         """Starts the process and returns once it accepts connections."""
         if self._process is not None:
             raise RuntimeError(f"the server at {self.address} is already running")
-        command = [sys.executable, "-m", "headwater", "start", "--data", str(self.data), "--listen", self.address]
+        command = ["-m", "headwater", "start", "--data", str(self.data), "--listen", self.address]
         for name, value in self.config.items():
             command += ["-c", f"{name}={value}"]
         with self._log.open("a") as log:
-            process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True
-            )
+            process = start_python(command, {}, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True)
         self._process = process
         assert process.stdout is not None
-        ready, _, _ = select.select([process.stdout], [], [], SERVER_START_SECONDS_MAX)
-        line = process.stdout.readline() if ready else ""
+        timer = threading.Timer(SERVER_START_SECONDS_MAX, process.kill)
+        timer.start()
+        line = process.stdout.readline()
+        timer.cancel()
         found = re.search(r"([\w.\[\]:-]+:\d+)\s*$", line)
         if found is None:
-            self._end(signal.SIGKILL)
-            raise RuntimeError(f"the server did not start; its log: {self._log.read_text()[-2000:]}")
+            process.kill()
+            self.wait()
+            raise RuntimeError(f"the server did not start; its log: {self._log.read_text('utf-8')[-2000:]}")
         self.address = found.group(1)
         return self
 
@@ -177,7 +178,7 @@ class Server:
         return self._process.pid
 
     def wait(self, seconds: float = 30) -> int:
-        """Waits for the process to exit and returns its exit code, which is -9 after `kill -9`."""
+        """Waits for the process to exit and returns its exit code, which is -9 after `kill -9` (9 on Windows)."""
         if self._process is None:
             raise RuntimeError("the server is not running; call start() first")
         code = self._process.wait(seconds)
@@ -187,10 +188,7 @@ class Server:
         return code
 
     def stop(self) -> None:
-        """Stops the server with SIGTERM and waits for it to exit."""
-        self._end(signal.SIGTERM)
-
-    def _end(self, stop_signal: signal.Signals) -> None:
+        """Shuts the server down cleanly and waits for it to exit."""
         if self._process is not None:
-            self._process.send_signal(stop_signal)
+            terminate(self._process)
             self.wait()

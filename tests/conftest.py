@@ -9,7 +9,6 @@ Also loads our own pytest plug-in, and defines the fixtures that several folders
 from __future__ import annotations
 
 import atexit
-import fcntl
 import gc
 import itertools
 import os
@@ -25,6 +24,7 @@ from typing import Any
 
 import headwater
 import pytest
+from headwater import _platform
 from headwater.testing import fresh_topic, wait_for_records
 from support.server import QUICK_GROUPS, shared_server
 
@@ -47,7 +47,9 @@ def _note_program(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    sys.addaudithook(_note_program)
+    # Windows passes the whole command line as one text.
+    if not _platform.IS_WINDOWS:
+        sys.addaudithook(_note_program)
     # A shell starts background jobs with Ctrl-C ignored. The programs that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     # Each process that imports numpy would start a spinning thread for each core.
@@ -72,8 +74,10 @@ def pytest_collection() -> Generator[None, object, object]:
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
     """Lets one worker at a time import a module. In a new environment, all would compile the same libraries."""
-    if isinstance(collector, pytest.Session):
+    if isinstance(collector, pytest.Session) or _platform.IS_WINDOWS:
         return (yield)
+    import fcntl
+
     descriptor = os.open(collector.path, os.O_RDONLY)
     try:
         # Some file systems have no locks.
@@ -108,8 +112,10 @@ def pytest_itemcollected(item: pytest.Function) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     _other_programs.clear()
-    if sys.platform != "linux" and (marker := item.get_closest_marker("linux")):
+    if not _platform.IS_LINUX and (marker := item.get_closest_marker("linux")):
         pytest.skip(f"only Linux has {marker.args[0]}")
+    if _platform.IS_WINDOWS and (marker := item.get_closest_marker("unix")):
+        pytest.skip(f"Windows does not have {marker.args[0]}")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -10,6 +10,7 @@ import warnings
 from pathlib import Path
 
 from headwater._headwater import Snapshot
+from headwater._platform import use_utf8
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
@@ -23,6 +24,7 @@ _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 def run(module: str, arguments: str) -> int:
     """Calls `main` of `module` with the JSON `arguments` that are not null, and returns the exit code."""
+    use_utf8()
     for number in _SIGNALS:
         signal.signal(number, signal.default_int_handler)
     # Our warnings report lost records, so `PYTHONWARNINGS` must not hide them.

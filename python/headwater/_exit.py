@@ -4,7 +4,8 @@ A process ends normally in three ways, and only the first runs `atexit` handlers
 
 - The interpreter exits.
 - A forked child calls `os._exit`, as the workers of multiprocessing, Celery, RQ and `socketserver` do.
-- multiprocessing sends SIGTERM to a daemonic child, at the end of a `with Pool()` block or of the parent.
+- multiprocessing sends SIGTERM to a daemonic child, at the end of a `with Pool()` block or of the parent. On
+  Windows it kills the child instead, which nothing can notice.
 """
 
 from __future__ import annotations

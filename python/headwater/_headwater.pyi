@@ -2,6 +2,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import AbstractContextManager
 from datetime import date, datetime
 from os import PathLike
+from socket import socket
 from types import EllipsisType, TracebackType
 from typing import Any, Literal, Protocol, Self, TypeAlias, TypeVar, final
 
@@ -74,7 +75,9 @@ __all__ = [
     "first_rows",
     "forget_inferences",
     "is_backup",
+    "is_linux",
     "key_columns",
+    "local_time_zone",
     "manifest_file",
     "manifest_text",
     "mirror_status",
@@ -93,6 +96,7 @@ __all__ = [
     "start_copy",
     "start_promotion",
     "start_restore",
+    "sync_path",
     "topic_names",
     "unchanged_fields",
     "unlock_topics",
@@ -557,9 +561,8 @@ class Operation:
 
 @final
 class Wakeups:
-    """A socket that is readable while operations can continue. Internal, for `headwater.aio`."""
-    def __new__(cls) -> Self: ...
-    def fileno(self) -> int: ...
+    """Takes over a socket, and writes a byte to it when operations can continue. Internal, for `headwater.aio`."""
+    def __new__(cls, socket: socket) -> Self: ...
     def drain(self) -> list[int]: ...
 
 @final
@@ -1612,6 +1615,15 @@ class S3Client:
 
 def exchange_paths(one: str | PathLike[str], other: str | PathLike[str]) -> None:
     """Exchanges two paths atomically. Internal, for `headwater.lake`."""
+
+def sync_path(path: str | PathLike[str]) -> None:
+    """Makes the content of a file, or the names in a directory, durable. Internal."""
+
+def is_linux() -> bool:
+    """Returns whether the features that only Linux has are used. Internal."""
+
+def local_time_zone() -> str | None:
+    """Returns the name of this machine's time zone, such as `Europe/Berlin`. Internal, for the Spark connector."""
 
 def run_cli(arguments: Sequence[str]) -> int | tuple[str, str]:
     """Runs the `headwater` command and returns its exit code."""

@@ -27,6 +27,7 @@ import pyarrow.csv
 import pyarrow.dataset
 
 import headwater
+from headwater._platform import use_utf8
 
 TOPIC = "flights"
 PARTITIONS = 6
@@ -259,6 +260,7 @@ def main() -> None:
     """Parses the command line and runs the demo."""
     parser = argparse.ArgumentParser(prog="python -m headwater.demo", description=(__doc__ or "").split("\n", 1)[0])
     parser.add_argument("--data", type=Path, default=Path("headwater-demo"), help="folder to use; it is emptied first")
+    use_utf8()
     run(parser.parse_args().data)
 
 

@@ -11,6 +11,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, Flag, auto
+from pathlib import PureWindowsPath
 from typing import Any
 
 from pyspark_headwater.cores import THREADS_MAX
@@ -624,7 +625,7 @@ def _bootstrap(options: Mapping[str, str]) -> str:
     bootstrap = options.get("kafka.bootstrap.servers", "").strip()
     if not bootstrap:
         raise OptionError("option kafka.bootstrap.servers is required, for example localhost:9092")
-    if bootstrap.startswith(("s3://", "file://", "/", ".")):
+    if bootstrap.startswith(("s3://", "file://", "/", ".")) or PureWindowsPath(bootstrap).is_absolute():
         raise OptionError("option kafka.bootstrap.servers expects host:port", hint="the option backup reads a backup")
     return bootstrap
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 
 import pyarrow as pa
 from pyspark import TaskContext
@@ -57,7 +56,7 @@ def driver_zone() -> str:
     """Returns the local time zone, which is Spark's default for a session. Call it on the driver's machine."""
     variables = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SPARK_SUBMIT_OPTS", "_JAVA_OPTIONS")
     local = _jvm_zone(map(os.environ.get, variables)) or os.environ.get("TZ", "").removeprefix(":")
-    return local or str(Path("/etc/localtime").resolve()).partition("/zoneinfo/")[2] or "UTC"
+    return local or import_headwater()._headwater.local_time_zone() or "UTC"
 
 
 def session_zone(default: str) -> str | None:

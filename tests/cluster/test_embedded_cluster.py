@@ -222,14 +222,14 @@ def test_end_offsets_of_a_log_with_an_index_and_several_segments() -> None:
 
 
 def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(_: int) -> None:
+    def fail(_: Path) -> None:
         raise OSError("the disk has failed")
 
     headwater.Cluster(1, tmp_path).stop()
     file = tmp_path / "ports"
     saved = (file.read_text(), file.stat().st_mtime_ns)
     headwater.Cluster(1, tmp_path).stop()
-    monkeypatch.setattr("headwater._durable._flush", fail)
+    monkeypatch.setattr("headwater._headwater.sync_path", fail)
     with pytest.raises((OSError, headwater.HeadwaterError), match="the disk has failed"):
         headwater.Cluster(2, tmp_path)
     assert (file.read_text(), file.stat().st_mtime_ns) == saved

@@ -59,17 +59,16 @@ class Disk:
     def watch(self, patch: pytest.MonkeyPatch) -> None:
         finish = Commit._finish
 
-        def fsync(descriptor: int) -> None:
+        def fsync(path: Path) -> None:
             self.crash()
-            inode = os.fstat(descriptor).st_ino
-            self.sync(next(path for path in (self.root, *self.root.rglob("*")) if path.stat().st_ino == inode))
+            self.sync(path)
 
         def finish_and_sync(commit: Commit, *arguments: Any) -> None:
             finish(commit, *arguments)
             # Rust has synced it.
             self.sync(commit.files[-1].local)
 
-        patch.setattr("headwater._durable._flush", fsync)
+        patch.setattr("headwater._headwater.sync_path", fsync)
         patch.setattr(Commit, "_finish", finish_and_sync)
 
     def restore(self, image: Image) -> None:
@@ -145,7 +144,7 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
 
 
 def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    def read_as_after_a_kill(_: int) -> None:
+    def read_as_after_a_kill(_: Path) -> None:
         seen.update(amount for (amount,) in duckdb.sql(f"SELECT amount FROM '{directory.to}/*/*.parquet'").fetchall())
         assert seen <= {1, 19.99}
         assert set(pq.read_table(directory.to)["amount"].to_pylist()) <= seen
@@ -154,7 +153,7 @@ def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypat
     directory.send([{"amount": 1}] * 2, days=[0, 1])
     directory.export(partition_by="__timestamp")
     directory.send([{"amount": 19.99}] * 2, days=[1, 2])
-    monkeypatch.setattr("headwater._durable._flush", read_as_after_a_kill)
+    monkeypatch.setattr("headwater._headwater.sync_path", read_as_after_a_kill)
     directory.export()
     assert seen == {1, 19.99}
 

@@ -1,9 +1,7 @@
-"""The Python code for macOS, run with the differences of macOS patched in, and the extras of the wheel."""
+"""What the package does on other systems, and the extras of the wheel."""
 
 from __future__ import annotations
 
-import fcntl
-import os
 import subprocess
 import sys
 from contextlib import closing
@@ -12,29 +10,10 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater import lake
 from headwater.connect._sql.database import Sqlite
 from packaging.requirements import Requirement
 
 pytestmark = pytest.mark.strict_warnings
-
-
-def test_a_table_is_flushed_with_f_fullfsync_where_it_exists(
-    broker: headwater.Broker, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with headwater.Producer(broker) as producer:
-        producer.produce(topic, "value")
-    flushed = []
-    with monkeypatch.context() as patch:
-        patch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
-        patch.setattr(
-            fcntl, "fcntl", lambda descriptor, command: flushed.append((os.fstat(descriptor).st_ino, command))
-        )
-        patch.delattr(os, "fsync")
-        lake.Exporter(topic, broker, tmp_path / "table").catch_up()
-    folders = {(file.parent.stat().st_ino, 51) for file in (tmp_path / "table").rglob("*.parquet")}
-    assert folders
-    assert folders <= set(flushed)
 
 
 def test_sqlite_flushes_with_f_fullfsync(tmp_path: Path) -> None:
@@ -44,7 +23,7 @@ def test_sqlite_flushes_with_f_fullfsync(tmp_path: Path) -> None:
 
 def test_isolate_says_that_it_needs_linux(monkeypatch: pytest.MonkeyPatch) -> None:
     with headwater.Cluster(1) as cluster, monkeypatch.context() as patch:
-        patch.setattr(sys, "platform", "darwin")
+        patch.setattr("headwater._platform.IS_LINUX", False)
         with pytest.raises(headwater.MisuseError, match=r"only works on Linux.*\nhint: use pause\(0\)"):
             cluster.isolate(0)
         assert cluster.nodes[0].state == "running"
@@ -54,7 +33,7 @@ def test_all_dependencies_are_optional_and_part_of_the_extra_all() -> None:
     needed = list(map(Requirement, requires("headwater")))
 
     def installed_by(extra: str) -> set[str]:
-        setup = {"extra": extra}
+        setup = {"extra": extra, "sys_platform": "win32"}
         return {f"{one.name}{one.specifier}" for one in needed if not one.marker or one.marker.evaluate(setup)}
 
     assert installed_by("") == set()

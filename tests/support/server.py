@@ -6,15 +6,16 @@ import atexit
 import json
 import os
 import re
-import signal
 import socket
 import subprocess
 import sys
 import threading
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+
+from headwater import _platform
 
 START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 60
@@ -110,9 +111,16 @@ class Server:
             command += ["--join", self.join]
         for entry in [FULL_MEMORY, *self.config]:
             command += ["-c", entry]
-        self.process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-        )
+        streams = {
+            "stdin": subprocess.DEVNULL,
+            "stdout": subprocess.PIPE,
+            "stderr": subprocess.PIPE,
+            "encoding": "utf-8",
+        }
+        if _platform.IS_WINDOWS:
+            self.process = _platform.start_python(command[1:], {}, **streams)
+        else:
+            self.process = subprocess.Popen(command, **streams)
         self._log_reader = threading.Thread(target=self._keep_log, daemon=True)
         self._log_reader.start()
         timer = threading.Timer(START_SECONDS_MAX, self.process.kill)
@@ -147,34 +155,31 @@ class Server:
 
     def stop(self) -> int:
         """Stops the server with SIGTERM and returns its exit code."""
-        return self._end(signal.SIGTERM)
+        return self._end(_platform.terminate)
 
     def kill(self) -> int:
         """Kills the server with SIGKILL, without a clean shutdown."""
-        return self._end(signal.SIGKILL)
+        return self._end(subprocess.Popen.kill)
 
     def pause(self) -> None:
         """Pauses the server with SIGSTOP: connections stay open, but it does not respond."""
-        os.kill(self.pid, signal.SIGSTOP)
-        self.is_paused = True
+        self.is_paused = self.is_paused or _platform.pause(self.process)
 
     def resume(self) -> None:
-        os.kill(self.pid, signal.SIGCONT)
+        _platform.resume(self.process)
         self.is_paused = False
 
-    def _end(self, stop_signal: signal.Signals) -> int:
+    def _end(self, end: Callable[[subprocess.Popen[str]], None]) -> int:
         if self.process is None:
             return 0
-        self.process.send_signal(stop_signal)
+        end(self.process)
         try:
             code = self.process.wait(STOP_SECONDS_MAX)
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
             self.process = None
-            raise AssertionError(
-                f"the server did not exit after {stop_signal.name}; its log: {self.log_text()}"
-            ) from None
+            raise AssertionError(f"the server did not exit; its log: {self.log_text()}") from None
         self._log_reader.join(STOP_SECONDS_MAX)
         self.process.stdout.close()
         self.process = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import operator
-import sys
 import threading
 import time
 import weakref
@@ -14,7 +13,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from headwater import _html
+from headwater import _html, _platform
 from headwater._cluster.nodes import Nodes
 from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, changes, read_status
 from headwater._console import ConsoleLink
@@ -182,7 +181,7 @@ class Cluster:
             time.sleep(POLL_SECONDS)
 
     def kill(self, node: int) -> None:
-        """Kills a node with SIGKILL, like a crash. Its files stay. Does nothing if the node is down."""
+        """Kills the process of a node, like a crash. Its files stay. Does nothing if the node is down."""
         self._nodes.send("kill", [self._id(node)])
 
     def restart(self, node: int) -> None:
@@ -196,7 +195,7 @@ class Cluster:
         self._nodes.start([self._id(node)])
 
     def pause(self, node: int) -> None:
-        """Freezes a node with SIGSTOP, like a machine that hangs: its connections stay open, but it answers nothing.
+        """Freezes the process of a node, like a machine that hangs: its connections stay open, but it answers nothing.
 
         Raises:
             MisuseError: the node is down.
@@ -219,7 +218,7 @@ class Cluster:
         Raises:
             MisuseError: the node is down, or this system is not Linux.
         """
-        if sys.platform != "linux":
+        if not _platform.IS_LINUX:
             raise MisuseError(
                 "isolate() only works on Linux, where `/proc` shows which node has opened a connection",
                 hint=f"use pause({node}) or kill({node}) to make the node unreachable",

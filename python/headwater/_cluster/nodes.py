@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import itertools
 import json
 import os
@@ -27,9 +26,9 @@ from typing import Any, NamedTuple
 
 from headwater import _exit
 from headwater._cluster.status import POLL_SECONDS, NodeStatus
-from headwater._durable import sync
 from headwater._durations import real_clock
 from headwater._headwater import Broker, ConsoleServer
+from headwater._platform import lock_file, start_python, sync
 from headwater._secure import Secrets
 from headwater.errors import (
     ClosedError,
@@ -131,10 +130,10 @@ class Nodes:
         }
 
     def _start_supervisor(self) -> None:
-        start = [sys.executable, "-m", "headwater", "start", "--no-http"]
+        start = ["-m", "headwater", "start", "--no-http"]
         nodes = [
             {
-                "command": [*start, "--data", self._file(node), "--config", self._file(node, ".properties")],
+                "arguments": [*start, "--data", self._file(node), "--config", self._file(node, ".properties")],
                 "log_file": self._file(node, ".log"),
                 "delay_file": self._file(node, ".delay"),
                 "relay_port": ports.relay,
@@ -143,18 +142,15 @@ class Nodes:
             for node, ports in enumerate(self._ports)
         ]
         plan = {"parent": self._owner, "temporary": self._is_temporary and self.directory, "nodes": nodes}
-        script = Path(__file__).with_name("supervisor.py")
         with (self.directory / "supervisor.log").open("ab") as log:
-            self._supervisor = subprocess.Popen(
-                [sys.executable, "-I", "-S", script, json.dumps(plan, default=str)],
+            self._supervisor = start_python(
+                ["-P", "-m", "headwater._cluster.supervisor", json.dumps(plan, default=str)],
+                # The processes must find this package, even if the program has changed `sys.path` to import it.
+                {"PYTHONPATH": os.pathsep.join(map(str, sys.path))},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,
-                # The nodes must find this package, even if the program has changed `sys.path` to import it.
-                env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sys.path))},
-                # Shield the nodes from Ctrl-C and notebook interrupts, which signal the whole process group.
-                start_new_session=True,
             )
 
     def _file(self, node: int, suffix: str = "") -> Path:
@@ -179,7 +175,7 @@ class Nodes:
             assert self._supervisor.stdin is not None
             assert self._supervisor.stdout is not None
             number = next(self._numbers)
-            with contextlib.suppress(BrokenPipeError):
+            with contextlib.suppress(OSError):
                 print(json.dumps([number, command, list(nodes)]), file=self._supervisor.stdin, flush=True)
             # Skips the replies to calls that Ctrl-C has interrupted.
             for answered, error, reports in map(json.loads, self._supervisor.stdout):
@@ -231,7 +227,7 @@ class Nodes:
             reports = self.send("report")
 
     def _log(self, node: int) -> list[str]:
-        return self._file(node, ".log").read_text(errors="replace").splitlines()
+        return self._file(node, ".log").read_text("utf-8", "replace").splitlines()
 
     def _start_error(self, node: int, exit_code: int) -> HeadwaterError:
         lines = self._log(node)[-_LOG_LINES_SHOWN:]
@@ -279,8 +275,7 @@ def _lock(directory: Path, resources: contextlib.ExitStack) -> os.stat_result:
     """Locks a directory until `resources` is closed, and returns the identity of the lock file."""
     file = resources.enter_context((directory / ".lock").open("a+"))
     try:
-        # Unlike `flock`, this lock is not inherited by forked children.
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(file)
     except (BlockingIOError, PermissionError):
         file.seek(0)
         message = f"{directory} is locked by process {file.read()}"
@@ -330,6 +325,8 @@ def _is_free(port: int) -> bool:
 
 def _is_listening(port: int) -> bool:
     with socket.socket() as probe:
+        # Windows takes two seconds to give up.
+        probe.settimeout(POLL_SECONDS)
         return probe.connect_ex((_HOST, port)) == 0
 
 
@@ -341,7 +338,7 @@ def _check_settings(settings: dict[str, Any]) -> None:
     """Raises `ConfigError` for invalid settings. The nodes themselves would only warn about a misspelled one."""
     # No broker starts: `Broker` validates the settings first, and then fails because the path is not a directory.
     with contextlib.suppress(StorageError, ConnectionFailedError):
-        Broker(os.devnull, config=settings)
+        Broker(__file__, config=settings)
 
 
 def _write_settings(file: Path, settings: Mapping[str, Any]) -> None:

@@ -5,26 +5,28 @@
                     node ──▶ relay of another node ──▶ that node's listener for nodes
 
 It is a separate process, so that replication continues while Python holds the GIL or waits in a debugger, and so that
-something is left to clean up after `kill -9`. It runs as a script, has one thread, and uses only the standard library.
+something is left to clean up after `kill -9`. On Unix, it has one thread.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
+import functools
 import json
 import os
 import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
+
+from headwater import _platform
 
 HOST = "127.0.0.1"
-_PR_SET_PDEATHSIG = 1
 _CHUNK_BYTES = 1 << 18
 _PARENT_CHECK_SECONDS = 0.1
 
@@ -33,7 +35,7 @@ _PARENT_CHECK_SECONDS = 0.1
 class Node:
     """A node. Other nodes connect to `relay_port`, which leads to `listener_port`."""
 
-    command: list[str]
+    arguments: list[str]
     log_file: str
     delay_file: str
     relay_port: int
@@ -89,16 +91,16 @@ class Supervisor:
             return
         node.relay = await asyncio.start_server(lambda *ends: self._relay(node, *ends), HOST, node.relay_port)
         with Path(node.log_file).open("ab") as log:
-            node.process = subprocess.Popen(
-                node.command,
+            node.process = process = _platform.start_python(
+                node.arguments,
+                {"HEADWATER_SYNC_DELAY_FILE": node.delay_file},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                env={**os.environ, "HEADWATER_SYNC_DELAY_FILE": node.delay_file},
-                preexec_fn=_die_with_parent,  # noqa: PLW1509 (this process has one thread)
+                **_platform.end_with_this_process(),
             )
-        assert node.process.stdout is not None
-        asyncio.get_running_loop().add_reader(node.process.stdout, self._read_output, node)
+        assert process.stdout is not None
+        _read_pipe(process.stdout, functools.partial(self._receive_output, node, process))
 
     async def kill(self, node: Node) -> None:
         self._reap(node)
@@ -107,24 +109,17 @@ class Supervisor:
         await self.heal(node)
         await self.resume(node)
         if node.process is not None:
-            node.process.terminate()
+            _platform.terminate(node.process)
 
     async def pause(self, node: Node) -> None:
-        if node.process is not None:
-            os.kill(node.process.pid, signal.SIGSTOP)
-            if node.is_paused:
-                # The kernel reports a stop only once, so a second wait would never end.
-                return
-            # Wait until the process has stopped. The signal is asynchronous, so it could still answer a request.
-            _, status = os.waitpid(node.process.pid, os.WUNTRACED)
-            node.is_paused = os.WIFSTOPPED(status)
+        if node.process is not None and not node.is_paused:
+            node.is_paused = _platform.pause(node.process)
             if not node.is_paused:
-                node.process.returncode = os.waitstatus_to_exitcode(status)
                 self._reap(node)
 
     async def resume(self, node: Node) -> None:
         if node.process is not None:
-            node.process.send_signal(signal.SIGCONT)
+            _platform.resume(node.process)
             node.is_paused = False
 
     async def isolate(self, node: Node) -> None:
@@ -143,11 +138,11 @@ class Supervisor:
             if link.is_cut:
                 link.reset()
 
-    def _read_output(self, node: Node) -> None:
+    def _receive_output(self, node: Node, process: subprocess.Popen[bytes], output: bytes) -> None:
         """Updates the state of a node from its output: a line means that it serves, the end that it has exited."""
-        assert node.process is not None
-        assert node.process.stdout is not None
-        if os.read(node.process.stdout.fileno(), _CHUNK_BYTES):
+        if node.process is not process:
+            return
+        if output:
             node.is_serving = True
         else:
             self._reap(node)
@@ -156,13 +151,10 @@ class Supervisor:
         if node.process is None:
             return
         assert node.relay is not None
-        assert node.process.stdout is not None
         # Close the relay too: the other nodes fence this one at once if its address refuses connections.
         node.relay.close()
         node.process.kill()
         node.exit_code = node.process.wait()
-        asyncio.get_running_loop().remove_reader(node.process.stdout)
-        node.process.stdout.close()
         node.process, node.is_serving, node.is_paused = None, False, False
         if node.is_isolated:
             self._reconnect(node)
@@ -197,8 +189,8 @@ class Supervisor:
             return
         # Find the source of each link by the process that owns its socket. All nodes have the same IP address,
         # and TLS hides the node id in their messages.
-        sockets = _sockets_by_ports()
-        owners = {name: node for node in self.nodes if node.process for name in _open_files(node.process.pid)}
+        sockets = _platform.sockets_by_ports()
+        owners = {name: node for node in self.nodes if node.process for name in _platform.open_files(node.process.pid)}
         for link in links:
             source = owners.get(sockets.get((link.source_port, link.target.relay_port), ""))
             if link.target in isolated or source in isolated:
@@ -212,7 +204,7 @@ class Supervisor:
     async def serve(self) -> None:
         """Answers each command with the state of all nodes, until the input ends or says `exit`."""
         commands = asyncio.StreamReader()
-        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(commands), sys.stdin)
+        _read_pipe(sys.stdin, lambda data: commands.feed_data(data) if data else commands.feed_eof())
         while line := await commands.readline():
             number, command, node_ids = json.loads(line)
             if command == "exit":
@@ -226,33 +218,15 @@ class Supervisor:
             print(json.dumps([number, error, [node.report() for node in self.nodes]]), flush=True)
 
 
-def _sockets_by_ports() -> dict[tuple[int, int], str]:
-    """Returns the names of this machine's TCP sockets by their local and remote port."""
-    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    # Closed connections stay in the list for a while, with the inode 0.
-    return {(int(row[1][-4:], 16), int(row[2][-4:], 16)): f"socket:[{row[9]}]" for row in rows if row[9] != "0"}
-
-
-def _open_files(pid: int) -> list[str]:
-    names = []
-    # The process can close a file, or exit, at any time.
-    with contextlib.suppress(OSError):
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(OSError):
-                names.append(str(descriptor.readlink()))
-    return names
-
-
-def _die_with_parent() -> None:
-    """Makes the kernel kill a node, even a paused one, if the supervisor itself is killed."""
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+def _read_pipe(pipe: IO[Any], receive: Callable[[bytes], None]) -> None:
+    read = functools.partial(os.read, pipe.fileno(), _CHUNK_BYTES)
+    _platform.read_in_loop(asyncio.get_running_loop(), pipe, read, receive)
 
 
 async def _main(plan: dict[str, Any]) -> None:
     supervisor = Supervisor([Node(**node) for node in plan["nodes"]])
     serving = asyncio.create_task(supervisor.serve())
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, serving.cancel)
+    signal.signal(signal.SIGTERM, lambda *_: serving.cancel())
     # Also check that the parent is alive. After its death, a forked child of it can keep the input open.
     while not serving.done() and os.getppid() == plan["parent"]:
         await asyncio.wait([serving], timeout=_PARENT_CHECK_SECONDS)

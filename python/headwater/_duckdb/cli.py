@@ -15,6 +15,7 @@ from typing import Any
 from headwater._command import cluster_to_read, with_flags
 from headwater._duckdb.session import RESULT, Session, split_script, statements
 from headwater._notebook import note
+from headwater._platform import END_OF_INPUT, sync
 from headwater._sources.names import DECODED, RAW
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
@@ -26,13 +27,13 @@ TOPIC_OPTIONS = (
 TABLE_ROWS_MAX = 100
 # The typical width of a column of a topic, with its border.
 COLUMN_WIDTH = 16
-HELP = """\
+HELP = f"""\
 SHOW TABLES;                             list the topics
 DESCRIBE orders;                         show the columns of a topic
 SELECT * FROM "page-views" LIMIT 10;     read records; names with dots or dashes need double quotes
 SELECT * FROM current_state('orders');   read the last row of each key
 COPY (SELECT …) TO 'file.csv';           write a file
-End each statement with `;`. Ctrl-C cancels it, and Ctrl-D exits."""
+End each statement with `;`. Ctrl-C cancels it, and {END_OF_INPUT} exits."""
 
 
 def main(
@@ -130,14 +131,16 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
             raise StorageError(f"cannot write the result: {error}") from None
         except RuntimeError as error:
             raise error.__cause__ or error from None
-        with written.open("rb") as rows:
-            if path and is_file:
-                os.fsync(rows.fileno())
-                written.replace(path)
-                return
-            with path.open("wb") if path else contextlib.nullcontext(sys.stdout.buffer) as output:
-                shutil.copyfileobj(rows, output)
-                output.flush()
+        if path and is_file:
+            sync(written)
+            written.replace(path)
+            return
+        with (
+            written.open("rb") as rows,
+            path.open("wb") if path else contextlib.nullcontext(sys.stdout.buffer) as output,
+        ):
+            shutil.copyfileobj(rows, output)
+            output.flush()
 
 
 def _prompt(session: Session, format: str) -> None:
@@ -147,7 +150,10 @@ def _prompt(session: Session, format: str) -> None:
     # Unlike Ctrl-C, this must end the program.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     count = len(session.catalog.topics())
-    print(f"End each statement with `;`. `SHOW TABLES;` lists the topics ({count}). Ctrl-D exits.", file=sys.stderr)
+    print(
+        f"End each statement with `;`. `SHOW TABLES;` lists the topics ({count}). {END_OF_INPUT} exits.",
+        file=sys.stderr,
+    )
     unfinished = ""
     while True:
         try:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
+import socket
 import weakref
 from typing import Any
 
 from headwater._headwater import Operation, Wakeups
+from headwater._platform import read_in_loop
 
 _numbers = itertools.count()
 _by_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _Waiting] = weakref.WeakKeyDictionary()
@@ -17,9 +20,23 @@ class _Waiting:
     """The suspended operations of one event loop, by number."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.wakeups = Wakeups()
+        reader, writer = socket.socketpair()
+        self.wakeups = Wakeups(writer)
         self.operations: dict[int, tuple[Operation, asyncio.Future[None]]] = {}
-        loop.add_reader(self.wakeups.fileno(), self._wake)
+        weakref.finalize(self, reader.close).atexit = False
+        # Weak, because a thread may wait for the socket until this object is dropped.
+        wake, process = weakref.WeakMethod(self._wake), os.getpid()
+
+        def read() -> bytes:
+            if os.getpid() != process:
+                raise RuntimeError("this event loop was created before the process forked; create a new one here")
+            return reader.recv(1)
+
+        def receive(_: bytes) -> None:
+            if method := wake():
+                method()
+
+        read_in_loop(loop, reader, read, receive)
 
     def _wake(self) -> None:
         for number in self.wakeups.drain():

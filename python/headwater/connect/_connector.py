@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Literal, NamedTuple
 
 from headwater._durations import Duration
 from headwater._headwater import Admin, Record
+from headwater._platform import volume_id
 from headwater._runtime.worker import is_temporary
 from headwater._types import Position
 from headwater.errors import HeadwaterError, TransactionError
@@ -34,7 +35,7 @@ class BadRecordError(PipelineError):
 
 def file_id(path: Path) -> tuple[int, int] | None:
     """Returns the ids of the file system and the file, which stay when another container mounts the same volume."""
-    return (os.statvfs(path).f_fsid, path.stat().st_ino) if path.exists() else None
+    return (volume_id(path), path.stat().st_ino) if path.exists() else None
 
 
 class Message(NamedTuple):

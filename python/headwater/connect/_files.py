@@ -14,6 +14,7 @@ from typing import Any, BinaryIO, Literal
 
 from headwater._durations import Duration, seconds
 from headwater._extras import require
+from headwater._platform import open_shared, read_at
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
@@ -87,7 +88,7 @@ class FileSource(Source):
                 with waiting("new files to stay unchanged for `stable_for`"):
                     sleep(seconds("stable_for", self.stable_for))
             for index, name in enumerate(changed):
-                with Path(self.path, name).open("rb") as file:
+                with open_shared(Path(self.path, name)) as file:
                     if _version(os.fstat(file.fileno())) == versions[name]:
                         for messages, entry in self._read_file(file, name, known.get(name), context):
                             yield Batch(messages, {name: entry}, lag=len(changed) - index)
@@ -101,7 +102,7 @@ class FileSource(Source):
             if not path.is_file() or any(part.startswith((".", "_")) for part in name.parts):
                 continue
             if self.format or path.suffix.lower() in _FORMATS:
-                yield str(name), _version(path.stat())
+                yield name.as_posix(), _version(path.stat())
             else:
                 context.warn(f"ignoring files that do not end in {', '.join(_FORMATS)}: set `format` or `pattern`")
 
@@ -189,5 +190,5 @@ def _version(stat: os.stat_result) -> list[int]:
 def _checksum(file: BinaryIO, size: int) -> int:
     checksum = 0
     for start in range(0, size, BATCH_BYTES_MAX):
-        checksum = zlib.crc32(os.pread(file.fileno(), min(BATCH_BYTES_MAX, size - start), start), checksum)
+        checksum = zlib.crc32(read_at(file.fileno(), min(BATCH_BYTES_MAX, size - start), start), checksum)
     return checksum

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headwater._durations import Duration
+from headwater._platform import open_shared, read_at
 from headwater.connect._connector import Batch, Context, Message, Source, file_id
 
 _HEAD_BYTES = 4096
@@ -51,10 +52,10 @@ class _File:
         if not live.head.startswith(self.head):
             return False
         length = min(_HEAD_BYTES, self.stat.st_size)
-        ours, theirs = (os.pread(file.descriptor, length, self.stat.st_size - length) for file in (self, live))
+        ours, theirs = (read_at(file.descriptor, length, self.stat.st_size - length) for file in (self, live))
         # If the live file was truncated just now, the next round decides.
         has_shrunk = os.fstat(live.descriptor).st_size < live.stat.st_size
-        return ours == theirs or has_shrunk or os.pread(live.descriptor, len(live.head), 0) != live.head
+        return ours == theirs or has_shrunk or read_at(live.descriptor, len(live.head), 0) != live.head
 
     def mark(self) -> _Mark:
         may_have_more = self.is_live or self.offset < self.stat.st_size
@@ -122,9 +123,9 @@ class LogSource(Source):
             listed, files = self._list(), []
             # The live file first: if it is already truncated, its copy is complete.
             for path in reversed(listed):
-                descriptor = stack.enter_context(path.open("rb")).fileno()
+                descriptor = stack.enter_context(open_shared(path)).fileno()
                 stat = os.fstat(descriptor)
-                files.append(_File(descriptor, stat, os.pread(descriptor, _HEAD_BYTES, 0), path == Path(self.path)))
+                files.append(_File(descriptor, stat, read_at(descriptor, _HEAD_BYTES, 0), path == Path(self.path)))
             if self._list() == listed:
                 return sorted(reversed(files), key=lambda file: (file.is_live, file.stat.st_mtime_ns))
             stack.close()
@@ -132,8 +133,8 @@ class LogSource(Source):
     def _lines(self, file: _File, context: Context) -> list[bytes]:
         """Reads the next complete lines, and advances the offset of the file."""
         size_max = self.record_bytes_max - len(Path(self.path).name.encode())
-        data = os.pread(file.descriptor, max(0, min(size_max, file.stat.st_size - file.offset)), file.offset)
-        if not data or os.pread(file.descriptor, len(file.head), 0) != file.head:
+        data = read_at(file.descriptor, max(0, min(size_max, file.stat.st_size - file.offset)), file.offset)
+        if not data or read_at(file.descriptor, len(file.head), 0) != file.head:
             return []
         if b"\n" in data:
             data = data[: data.rindex(b"\n") + 1]

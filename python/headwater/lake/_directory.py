@@ -27,10 +27,10 @@ from datetime import date
 from posixpath import basename, dirname
 from typing import IO, Any
 
-from headwater._durable import sync
 from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
+from headwater._platform import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, scratch_directory
+from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, scratch_directory, sync
 from headwater.lake._table import OWN_NAME, ConflictError, DataFile, NewFile, State, Table, warn
 
 MANIFEST = "table.parquet"
@@ -160,7 +160,7 @@ class ParquetDirectory(Table):
     def _publish(self, folder: str, staged: dict[str, str]) -> None:
         replaced = {path for path in self._manifest["replaced"] if dirname(path) == folder}
         removed = {path for path in replaced if path not in self._manifest["files"]}
-        if isinstance(self._store, LocalStore) and replaced:
+        if isinstance(self._store, LocalStore) and replaced and CAN_EXCHANGE_PATHS:
             try:
                 _exchange_folder(self._store, folder, staged, removed)
                 return
@@ -182,7 +182,7 @@ def replacing(table: Table) -> Iterator[Table]:
 
     def check_has_only_own_files() -> None:
         for path in (file.relative_to(store.root) for file in store.root.rglob("*") if not file.is_dir()):
-            if path.parts[0] != OWN_FOLDER and not OWN_FILE.fullmatch(str(path)):
+            if path.parts[0] != OWN_FOLDER and not OWN_FILE.fullmatch(path.as_posix()):
                 raise MisuseError(f"`{table.name}` contains `{path}`, which no export has written", hint="move it away")
 
     check_has_only_own_files()

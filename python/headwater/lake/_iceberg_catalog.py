@@ -24,9 +24,8 @@ from pyiceberg.table.update import (
     update_table_metadata,
 )
 
-from headwater._durable import sync
 from headwater.errors import MisuseError
-from headwater.lake._store import S3Store, Store, make_directory
+from headwater.lake._store import S3Store, Store, make_directory, sync
 from headwater.lake._table import ConflictError
 
 HINT = "metadata/version-hint.text"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import io
 import os
 import re
@@ -13,13 +12,13 @@ import time
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import IO, TypeVar, cast
 
-from headwater._durable import sync
+from headwater import _platform
 from headwater._headwater import S3Client, exchange_paths
-from headwater._runtime.waits import wait_while, waiting
+from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._table import SLOW_SECONDS, ConflictError
 
@@ -33,6 +32,8 @@ READ_BYTES_MIN = 1 << 20
 SCHEME = re.compile(r".*?://|[^/]+:(/|$)|s3:")
 # The pauses between the attempts of a request to S3.
 RETRY_SECONDS = (0.1, 0.5, 2, 4)
+# How long to wait for another program to close a file, and how often to try again meanwhile.
+HELD_SECONDS_MAX, HELD_RETRY_SECONDS = 60, 0.05
 T = TypeVar("T")
 
 
@@ -115,7 +116,10 @@ def store_at(location: str) -> Store:
     if location.startswith("s3://"):
         return S3Store(location)
     path = re.sub(r"^file:(//|(?=/))", "", location)
-    if (scheme := SCHEME.match(path)) or not path:
+    if Path(path[1:]).drive:
+        # As in `file:///C:/data`.
+        path = path.removeprefix("/")
+    if (scheme := None if Path(path).drive else SCHEME.match(path)) or not path:
         # The rest of a URL may contain credentials.
         shown = f"{scheme[0]}…" if scheme else location
         raise MisuseError(
@@ -127,9 +131,34 @@ def store_at(location: str) -> Store:
         raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
     if not store.root.exists() and store.beside("replaced").exists():
         # `replace_with` was killed between its two renames.
-        store.beside("replaced").rename(store.root)
+        rename(store.beside("replaced"), store.root)
         sync(store.root.parent)
     return store
+
+
+def when_closed(change: Callable[[], T], path: Path) -> T:
+    """Runs `change`, and repeats it while Windows refuses it because another program has a file open."""
+    deadline = time.monotonic() + HELD_SECONDS_MAX
+    with waiting(f"another program to close `{path}`"):
+        while True:
+            try:
+                return change()
+            except OSError as error:
+                if not _platform.is_held(error):
+                    raise
+                if time.monotonic() > deadline:
+                    hint = "close the program that has it open, or check the permissions, and export again"
+                    raise StorageError(f"cannot change `{path}`: {error.strerror}", retriable=True, hint=hint) from None
+            sleep(HELD_RETRY_SECONDS)
+
+
+def sync(path: Path) -> None:
+    when_closed(lambda: _platform.sync(path), path)
+
+
+def rename(source: Path, target: Path) -> Path:
+    """Renames a file or a directory, and replaces a file with the new name."""
+    return when_closed(lambda: source.replace(target), target if target.exists() else source)
 
 
 def make_directory(path: Path) -> None:
@@ -146,23 +175,17 @@ def locked_directory(directory: Path, *, waits: bool = True) -> Iterator[None]:
 
     def is_taken() -> bool:
         with suppress(BlockingIOError) if waits else nullcontext():
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            locked.append(lock.enter_context(_platform.lock_directory(directory)))
             return False
         return True
 
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
+    locked = [directory.stat()]
+    with ExitStack() as lock:
         wait_while(is_taken, f"another exporter to finish its commit to `{directory.parent}`; it may be paused")
-        if not os.path.samestat(os.fstat(descriptor), directory.stat()):
+        if not all(os.path.samestat(earlier, directory.stat()) for earlier in locked):
             # The other exporter has overwritten the table.
             raise ConflictError
-        try:
-            yield
-        finally:
-            # A forked child would otherwise keep the lock.
-            fcntl.flock(descriptor, fcntl.LOCK_UN)
-    finally:
-        os.close(descriptor)
+        yield
 
 
 def remove_unfinished(parent: Path) -> None:
@@ -181,7 +204,7 @@ def scratch_directory(parent: Path | None) -> Iterator[Path]:
     remove_unfinished(parent)
     path = Path(tempfile.mkdtemp(prefix=".headwater-new-", dir=parent))
     with locked_directory(path):
-        path = path.rename(parent / f".headwater-unfinished-{uuid.uuid4().hex}")
+        path = rename(path, parent / f".headwater-unfinished-{uuid.uuid4().hex}")
         try:
             yield path
         finally:
@@ -195,7 +218,7 @@ def scratch_directory(parent: Path | None) -> Iterator[Path]:
 class LocalStore(Store):
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.location = str(root)
+        self.location = root.as_posix()
         self.scratch = root / OWN_FOLDER
 
     def beside(self, purpose: str) -> Path:
@@ -210,12 +233,12 @@ class LocalStore(Store):
             # Some file systems, such as NFS, cannot exchange two names.
             shutil.rmtree(aside := self.beside("replaced"), ignore_errors=True)
             for source, target in [(self.root, aside), (new, self.root), (aside, new)]:
-                source.rename(target)
+                rename(source, target)
                 sync(self.root.parent)
         sync(self.root.parent)
 
     def open(self, path: str) -> IO[bytes]:
-        return (self.root / path).open("rb")
+        return _platform.open_shared(self.root / path)
 
     def names(self, folder: str, prefix: str = "") -> list[str]:
         with suppress(FileNotFoundError), os.scandir(self.root / folder) as entries:
@@ -224,7 +247,7 @@ class LocalStore(Store):
 
     def paths(self) -> set[str]:
         folders = ((Path(folder).relative_to(self.root), names) for folder, _, names in os.walk(self.root))
-        return {str(folder / name) for folder, names in folders for name in names}
+        return {(folder / name).as_posix() for folder, names in folders for name in names}
 
     @contextmanager
     def _temporary(self, content: bytes) -> Iterator[Path]:
@@ -255,7 +278,7 @@ class LocalStore(Store):
     def upload(self, local: Path, path: str) -> None:
         target = self.root / path
         make_directory(target.parent)
-        local.replace(target)
+        rename(local, target)
         sync(target.parent)
 
     def move(self, source: str, path: str) -> None:
@@ -265,7 +288,7 @@ class LocalStore(Store):
 
     def delete(self, path: str) -> None:
         with suppress(FileNotFoundError):
-            (self.root / path).unlink()
+            when_closed((self.root / path).unlink, self.root / path)
             sync((self.root / path).parent)
 
     def delete_if_empty(self, folder: str) -> None:

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use headwater_controller::{BrokerError, JoinError, METADATA_DIRECTORY, Membership, OpenError, ProposeError};
-use headwater_env::{LockError, is_full};
+use headwater_env::{LockError, is_full, is_held};
 use headwater_error::{Explain, Explanation};
 use headwater_log::{OpenDirError, StorageError};
 use headwater_record::Uuid;
@@ -80,9 +80,21 @@ const REPLACE: &str = "restore the data directory from a backup; if other nodes 
 const UPGRADE: &str = "start with the version of Headwater that last used the data directory, or a newer one";
 
 impl StartError {
+    /// Returns whether the cause is a file that another program holds.
+    pub fn is_held(&self) -> bool {
+        match self {
+            Self::Directory(OpenDirError::Storage(error)) => error.is_held(),
+            Self::Directory(OpenDirError::Lock(LockError::Io { source, .. }))
+            | Self::Metadata(OpenError::Io { source, .. })
+            | Self::File { source, .. } => is_held(source),
+            _ => false,
+        }
+    }
+
     /// Returns the way out, unless the message already has it.
     pub fn hint(&self) -> Option<&'static str> {
         Some(match self {
+            _ if self.is_held() => "close the program that has this file open, then start again",
             StartError::Directory(error) => directory_hint(error),
             StartError::Metadata(error) => metadata_hint(error),
             StartError::Listen { source, .. } => match source.kind() {
@@ -129,7 +141,7 @@ fn directory_hint(error: &OpenDirError) -> &'static str {
         }
         OpenDirError::Foreign { .. } => "choose another directory with `--data`",
         OpenDirError::Malformed { .. } | OpenDirError::Storage(StorageError::Damaged(_)) => REPLACE,
-        OpenDirError::Storage(StorageError::StorageFull { .. }) => FREE_SPACE,
+        OpenDirError::Storage(StorageError::Temporary { .. }) => FREE_SPACE,
         OpenDirError::Missing { .. } | OpenDirError::Storage(_) => CHECK_ACCESS,
     }
 }

@@ -14,6 +14,7 @@ const SLOW_FAILURE: Duration = Duration::from_secs(2);
 
 /// Runs one command to its end, unless Python must run it.
 pub(crate) fn run(arguments: Arguments) -> Outcome {
+    headwater_env::process::enable_escape_sequences();
     log_to_stderr(&log_filter(&arguments));
     run_command(arguments.command).unwrap_or_else(|failure| {
         failure.print();

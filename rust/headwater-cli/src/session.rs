@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use headwater_client::{Bootstrap, SecuritySettings};
 use headwater_env::Env;
+use headwater_env::process::StopSignals;
 use tokio::runtime::Builder;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::failure::Failure;
@@ -99,17 +99,12 @@ pub(crate) fn run(
 }
 
 fn listen_to_signals(session: &Session, force: CancellationToken) -> Result<(), Failure> {
-    let failed = |error| Failure::io("cannot listen for signals", &error);
-    let mut interrupts = signal(SignalKind::interrupt()).map_err(failed)?;
-    let mut terminations = signal(SignalKind::terminate()).map_err(failed)?;
+    let mut signals =
+        StopSignals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let (first, name) = (session.interrupt.clone(), Arc::clone(&session.signal));
     let listening = async move {
         loop {
-            let received = tokio::select! {
-                _ = interrupts.recv() => "SIGINT",
-                _ = terminations.recv() => "SIGTERM",
-            };
-            if name.set(received).is_err() {
+            if name.set(signals.next().await).is_err() {
                 force.cancel();
             }
             first.cancel();

@@ -3,16 +3,19 @@
 //! All calls are synchronous, because a write into the page cache is cheaper than passing it to another thread. Files
 //! have no cursor, so several threads can use them concurrently. Content is durable after [`DiskFile::sync`]; a
 //! created, renamed or removed name only after [`Disk::sync_dir`] of its directory. [`crate::crashsafe`] has the usual
-//! combinations.
+//! combinations. On Windows, a call waits briefly for a file that another program holds, and then fails with an error
+//! for which [`crate::is_held`] is true.
 
 use std::fmt;
 use std::io;
 use std::ops::Deref;
-use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::dispatch;
+use crate::held::{self, PATIENCE};
+use crate::net::Descriptor;
 use crate::real::{RealDisk, RealFile};
 #[cfg(feature = "sim")]
 use crate::sim;
@@ -65,7 +68,7 @@ pub(crate) type SyncDir<'a> = Box<dyn Fn() -> io::Result<()> + 'a>;
 
 /// A file system. Cheap to clone; clones refer to the same disk.
 #[derive(Debug, Clone)]
-pub struct Disk(pub(crate) DiskKind);
+pub struct Disk(pub(crate) DiskKind, pub(crate) Duration);
 
 #[derive(Debug, Clone)]
 pub(crate) enum DiskKind {
@@ -76,11 +79,11 @@ pub(crate) enum DiskKind {
 
 impl Disk {
     /// The file system of this machine, for code that never runs in a simulation.
-    pub const REAL: Self = Self(DiskKind::Real(RealDisk));
+    pub const REAL: Self = Self(DiskKind::Real(RealDisk), PATIENCE);
 
     /// Opens a file. A created file's name is durable only after [`Disk::sync_dir`] of its directory.
     pub fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
-        dispatch!(DiskKind, self.open(path, mode))
+        self.retry(&|| dispatch!(DiskKind, self.open(path, mode)))
     }
 
     /// Creates a directory and its missing parents. Does nothing if it exists. Not durable by itself, see
@@ -89,9 +92,12 @@ impl Disk {
         dispatch!(DiskKind, self.create_dir_all(path))
     }
 
-    /// Renames a file or directory. Atomically replaces an existing file or empty directory with the new name.
+    /// Renames a file or directory. Atomically replaces an existing file with the new name.
+    ///
+    /// On Windows, that file, or any file in a renamed directory, is held even by the handles of this process. See
+    /// [`Disk::displace`].
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        dispatch!(DiskKind, self.rename(from, to))
+        self.retry(&|| dispatch!(DiskKind, self.rename(from, to)))
     }
 
     /// Atomically exchanges the names of two files or directories.
@@ -102,19 +108,31 @@ impl Disk {
         dispatch!(DiskKind, self.exchange(one, other))
     }
 
-    /// Removes a file. Open handles remain usable.
+    /// Removes a file. Open handles remain usable, and the name is free at once.
     pub fn remove_file(&self, path: &Path) -> io::Result<()> {
-        dispatch!(DiskKind, self.remove_file(path))
+        if self.holds_files() {
+            self.remove_open_file(path)
+        } else {
+            dispatch!(DiskKind, self.remove_file(path))
+        }
     }
 
     /// Removes a directory with its content. Not atomic: after an error or a crash, any part may remain.
     pub fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        dispatch!(DiskKind, self.remove_dir_all(path))
+        self.retry(&|| match dispatch!(DiskKind, self.remove_dir_all(path)) {
+            // A removed file stays in its directory until it is closed.
+            Err(error) if self.holds_files() && error.kind() == io::ErrorKind::DirectoryNotEmpty => {
+                Err(io::Error::new(io::ErrorKind::ResourceBusy, error))
+            }
+            outcome => outcome,
+        })
     }
 
     /// Returns the entries of a directory, sorted by name.
     pub fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        dispatch!(DiskKind, self.read_dir(path))
+        let mut entries = dispatch!(DiskKind, self.read_dir(path))?;
+        entries.retain(|entry| !self.is_removed(path, &entry.name));
+        Ok(entries)
     }
 
     /// Returns whether a file or directory exists.
@@ -189,12 +207,18 @@ impl DiskFile {
         dispatch!(FileKind, self.write_all_at(buffer, position))
     }
 
-    /// Truncates the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros. On Windows, a file that is mapped into memory is held.
     pub fn set_len(&self, length: u64) -> io::Result<()> {
-        dispatch!(FileKind, self.set_len(length))
+        self.set_len_within(length, PATIENCE)
     }
 
-    /// Makes content and length durable. After an error it is unknown what was written since the last successful sync,
+    /// Like [`DiskFile::set_len`], but waits this long for a held file.
+    pub fn set_len_within(&self, length: u64, patience: Duration) -> io::Result<()> {
+        let pause = |duration| dispatch!(FileKind, self.pause(duration));
+        held::retry(patience, &pause, &|| dispatch!(FileKind, self.set_len(length)))
+    }
+
+    /// Makes content and length durable. The file must be open for writing. After an error it is unknown what was written since the last successful sync,
     /// even if a second attempt succeeds. Stop using the file then.
     pub fn sync(&self) -> io::Result<()> {
         dispatch!(FileKind, self.sync())
@@ -228,34 +252,25 @@ impl DiskFile {
         dispatch!(FileKind, self.map())
     }
 
-    /// Returns the file descriptor, for [`crate::net::sendfile`]; `None` in simulations.
-    pub fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
+    /// Returns the file descriptor, for [`crate::net::sendfile`]; `None` except on Linux.
+    pub fn raw_fd(&self) -> Option<Descriptor<'_>> {
         dispatch!(FileKind, self.raw_fd())
     }
 
     /// Returns whether the process was short of descriptors when it opened this file, which should therefore be closed
     /// soon. See [`crate::descriptors`].
     pub fn is_scarce(&self) -> bool {
-        self.raw_fd().is_some_and(crate::descriptors::is_scarce)
+        dispatch!(FileKind, self.is_scarce())
     }
 }
 
 /// The content of a file in memory. Clones share it.
 #[derive(Clone)]
-pub struct FileMap(Arc<MapContent>);
-
-enum MapContent {
-    Mapped(memmap2::Mmap),
-    Copied(Vec<u8>),
-}
+pub struct FileMap(Arc<dyn AsRef<[u8]> + Send + Sync>);
 
 impl FileMap {
-    pub(crate) fn mapped(map: memmap2::Mmap) -> Self {
-        Self(Arc::new(MapContent::Mapped(map)))
-    }
-
-    pub(crate) fn copied(bytes: Vec<u8>) -> Self {
-        Self(Arc::new(MapContent::Copied(bytes)))
+    pub(crate) fn new(content: impl AsRef<[u8]> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(content))
     }
 }
 
@@ -263,10 +278,7 @@ impl Deref for FileMap {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        match &*self.0 {
-            MapContent::Mapped(map) => map,
-            MapContent::Copied(bytes) => bytes,
-        }
+        (*self.0).as_ref()
     }
 }
 
@@ -345,4 +357,13 @@ pub enum LockError {
         /// The error of the operating system.
         source: io::Error,
     },
+}
+
+/// Returns the path in a URL such as `file:///data`, `file:/data` or `file:///C:/data`.
+pub fn path_of_file_url(url: &str) -> Option<&str> {
+    let path = url.strip_prefix("file:")?;
+    let path = path.strip_prefix("//").unwrap_or(path);
+    let with_drive =
+        path.strip_prefix('/').filter(|rest| !rest.starts_with('/') && Path::new(rest).is_absolute());
+    Some(with_drive.unwrap_or(path))
 }

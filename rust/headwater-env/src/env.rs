@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use crate::disk::Disk;
 use crate::real::RealEnv;
 use crate::task::TaskHandle;
-use crate::{dispatch, net};
+use crate::{dispatch, net, os};
 
 /// Blocking work whose result type is erased, so that tokio's task machinery is compiled once instead of once per
 /// caller. The allocations cost far less than waking the thread that runs the work.
@@ -121,8 +121,7 @@ impl Env {
     /// # Errors
     /// If the shell cannot be started, as in a simulation.
     pub fn run_command(&self, line: &str) -> BoxFuture<'static, io::Result<process::Output>> {
-        let (mut shell, is_real) = (process::Command::new("/bin/sh"), matches!(self.0, EnvKind::Real(_)));
-        shell.args(["-c", line]);
+        let (mut shell, is_real) = (os::shell(line), matches!(self.0, EnvKind::Real(_)));
         Box::pin(
             self.blocking(
                 move || if is_real { shell.output() } else { Err(io::ErrorKind::Unsupported.into()) },

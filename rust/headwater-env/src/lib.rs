@@ -14,8 +14,8 @@
 //! ```
 //!
 //! Timers and `tokio::sync` are used directly, because they also work with the virtual clock. Libraries that cannot
-//! use an `Env` get tasks and randomness from [`ambient`]. This crate also hides platform differences (Linux, macOS).
-//! [`sync`] has the locks of all crates, and [`time`] their backoff.
+//! use an `Env` get tasks and randomness from [`ambient`]. This crate also hides the differences between Linux,
+//! macOS and Windows. [`sync`] has the locks of all crates, and [`time`] their backoff.
 //! Deliberately absent: anything about logs, messages or brokers.
 
 pub mod ambient;
@@ -25,9 +25,12 @@ pub mod crashsafe;
 pub mod descriptors;
 mod disk;
 mod env;
+mod held;
 mod io_error;
 mod latencies;
 pub mod net;
+mod os;
+pub mod process;
 pub mod real;
 #[cfg(feature = "sim")]
 pub mod sim;
@@ -37,11 +40,13 @@ pub mod time;
 
 pub use disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,
-    OpenMode,
+    OpenMode, path_of_file_url,
 };
 pub use env::{CLOCK_TOLERANCE_MS, ClockEstimate, Env, TimeRange};
-pub use io_error::{is_full, is_out_of_descriptors};
+pub use held::{Claim, LONG_PATIENCE};
+pub use io_error::{is_device_error, is_full, is_held, is_out_of_descriptors, is_temporary};
 pub use latencies::Latencies;
+pub use os::is_linux;
 pub use task::{TaskError, TaskHandle, panic_message};
 
 /// Calls a method of the real or the simulated implementation. Without the feature `sim`, the enum has one variant, so

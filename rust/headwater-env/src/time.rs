@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+pub use crate::os::coarse_time;
+
 /// Exponential backoff: each pause is twice as long as the last one, up to a limit.
 ///
 /// There is no jitter. Callers that need it draw from their [`Env`](crate::Env), so that a simulation repeats exactly.

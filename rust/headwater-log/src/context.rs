@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, Latencies, OpenMode, is_full, is_out_of_descriptors};
+use headwater_env::{Claim, Env, Latencies, OpenMode, is_full, is_held, is_out_of_descriptors, is_temporary};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -87,23 +87,28 @@ impl Context {
         Ok(move || sync().map_err(|error| self.fsync_failed(folder, error)))
     }
 
+    /// Claims the files that a change will rename or remove, so that no other program can interrupt the change.
+    pub(crate) fn claim(&self, mut paths: impl Iterator<Item = PathBuf>) -> Result<Vec<Claim>, StorageError> {
+        self.env.disk().claim(&mut paths).map_err(|(path, error)| open_failed(&path, error))
+    }
+
     /// Syncs a folder for a caller that can retry; see [`Context::sync_failed`].
     pub(crate) fn try_sync_dir(&self, folder: &Path) -> Result<(), StorageError> {
         self.env.disk().sync_dir(folder).map_err(|error| self.sync_failed(folder, error))
     }
 
-    /// Converts a failure to open and sync a path. Running out of file descriptors is harmless, because nothing was
-    /// synced; any other error takes the data directory offline.
+    /// Converts a failure to open and sync a path. A lack of file descriptors or a held file is harmless, because
+    /// nothing was synced; any other error takes the data directory offline.
     pub(crate) fn sync_failed(&self, path: &Path, error: io::Error) -> StorageError {
-        if is_out_of_descriptors(&error) {
-            StorageError::StorageFull { path: path.to_owned(), error: Arc::new(error) }
+        if is_out_of_descriptors(&error) || is_held(&error) {
+            StorageError::Temporary { path: path.to_owned(), error: Arc::new(error) }
         } else {
             self.fsync_failed(path, error)
         }
     }
 
-    /// Converts a failed write that left no partial change. A full disk can be retried; other errors take the
-    /// directory offline.
+    /// Converts a failed write that left no partial change. A full disk and a held file can be retried; other
+    /// errors take the directory offline.
     pub(crate) fn write_failed(
         &self,
         path: &Path,
@@ -111,21 +116,23 @@ impl Context {
         error: io::Error,
     ) -> StorageError {
         if is_full(&error) {
-            let error = StorageError::StorageFull { path: path.to_owned(), error: Arc::new(error) };
+            let error = StorageError::Temporary { path: path.to_owned(), error: Arc::new(error) };
             self.reserve.iter().for_each(|reserve| reserve.make_room_for_retry());
             *self.health.last_lack_of_space.lock() = Some((self.env.now(), error.clone()));
             error
+        } else if is_held(&error) {
+            StorageError::Temporary { path: path.to_owned(), error: Arc::new(error) }
         } else {
             self.health.fail(path, operation, error)
         }
     }
 }
 
-/// Converts a failure to open a file or folder before changing it. Like a full disk, a lack of descriptors is
-/// temporary.
+/// Converts a failure to open a file or folder before changing it. Like a full disk, a lack of descriptors and a
+/// held file are temporary.
 pub(crate) fn open_failed(path: &Path, error: io::Error) -> StorageError {
-    if is_full(&error) {
-        StorageError::StorageFull { path: path.to_owned(), error: Arc::new(error) }
+    if is_temporary(&error) {
+        StorageError::Temporary { path: path.to_owned(), error: Arc::new(error) }
     } else {
         read_failed(path, error)
     }

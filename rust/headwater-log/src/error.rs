@@ -4,6 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use headwater_env::{is_device_error, is_held, is_out_of_descriptors};
+
 /// Bytes on disk that differ from what was written, for example because of bit rot. They are never served.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is damaged at byte {position}: {reason}", file.display())]
@@ -34,9 +36,10 @@ pub struct DirectoryFailure {
 /// Storage errors that any operation can return.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
-    /// No disk space, quota or file descriptor left. Nothing was lost; retry later. KAFKA_STORAGE_ERROR.
-    #[error("out of {} while writing {}: {error}", lacking(error), path.display())]
-    StorageFull {
+    /// No disk space, quota or file descriptor is left, or another program holds a file. Nothing was lost; retry later.
+    /// KAFKA_STORAGE_ERROR.
+    #[error("{} {}: {error}", obstacle(error), path.display())]
+    Temporary {
         /// The file that could not be written.
         path: PathBuf,
         /// The error of the operating system.
@@ -69,11 +72,26 @@ pub enum StorageError {
     },
 }
 
-fn lacking(error: &io::Error) -> &'static str {
-    if headwater_env::is_out_of_descriptors(error) { "file descriptors" } else { "disk space" }
+fn obstacle(error: &io::Error) -> &'static str {
+    match error {
+        _ if is_held(error) => "waiting for another program to close",
+        _ if is_out_of_descriptors(error) => "out of file descriptors while writing",
+        _ => "out of disk space while writing",
+    }
 }
 
 impl StorageError {
+    /// Returns whether the cause is a file that another program holds.
+    pub fn is_held(&self) -> bool {
+        match self {
+            Self::Temporary { error, .. } | Self::Write { error, .. } | Self::Read { error, .. } => {
+                is_held(error)
+            }
+            Self::Offline(failure) => is_held(&failure.error),
+            Self::Closed | Self::Damaged(_) => false,
+        }
+    }
+
     /// Returns the damage that this error shows: wrong bytes, a bad sector, or a file that is too short or missing.
     pub fn as_damage(&self) -> Option<Damage> {
         match self {
@@ -88,9 +106,7 @@ impl StorageError {
 
 /// Returns whether a failed read means that data is lost. It does not if a permission is missing, for example.
 pub(crate) fn is_damage(error: &io::Error) -> bool {
-    const EIO: i32 = 5;
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
-        || error.raw_os_error() == Some(EIO)
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) || is_device_error(error)
 }
 
 /// Why a log could not be opened. Other logs of the directory are not affected.

@@ -36,3 +36,11 @@ pub(crate) fn parse_name(name: &str) -> Option<(i64, &str)> {
 pub(crate) fn base_of(file: &Path) -> Option<i64> {
     parse_name(file.file_name()?.to_str()?).map(|(base, _)| base)
 }
+
+/// Returns the paths of all files that can belong to the segment at this offset, including its snapshot.
+pub(crate) fn segment_paths(folder: &Path, base: i64) -> impl Iterator<Item = PathBuf> {
+    FileKind::ALL
+        .into_iter()
+        .map(move |kind| file_path(folder, base, kind))
+        .chain([snapshot_path(folder, base)])
+}

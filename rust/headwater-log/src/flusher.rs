@@ -186,7 +186,7 @@ impl Flusher {
             tokio::select! {
                 biased;
                 Some(ended) = running.next(), if !running.is_empty() => match ended {
-                    Some((log, Err(error @ StorageError::StorageFull { .. }))) => {
+                    Some((log, Err(error @ StorageError::Temporary { .. }))) => {
                         tracing::warn!(%error, "flush failed, retrying");
                         if waiting_for_room.is_empty() {
                             retry_at = env.now() + FULL_RETRY;
@@ -246,7 +246,7 @@ impl Flusher {
             }
             Job::SyncJournaled(logs) => {
                 for log in logs.into_iter().take_while(|_| !self.is_stopping()) {
-                    if let Err(error @ StorageError::StorageFull { .. }) = log.sync_files() {
+                    if let Err(error @ StorageError::Temporary { .. }) = log.sync_files() {
                         // The periodic checkpoint repeats this. Until then, flushes may bypass the journal.
                         tracing::warn!(%error, "failed to sync journaled records");
                     }
@@ -300,7 +300,7 @@ impl Flusher {
                     tails.push(tail);
                     guards.push(guard);
                 }
-                Ok(FlushPlan::Tail(_) | FlushPlan::Files) | Err(StorageError::StorageFull { .. }) => {
+                Ok(FlushPlan::Tail(_) | FlushPlan::Files) | Err(StorageError::Temporary { .. }) => {
                     files.push(log.clone());
                 }
                 // A closed log needs nothing; an offline directory was reported when it failed.

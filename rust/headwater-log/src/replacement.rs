@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use headwater_env::Disk;
 
 use crate::descriptors::FileKind;
-use crate::file_names::{cleaned_path, file_path, parse_name, snapshot_path};
+use crate::file_names::{cleaned_path, file_path, parse_name, segment_paths};
 
 /// A new segment for the offsets `base..end`.
 #[derive(Clone, Copy, Debug)]
@@ -53,16 +53,13 @@ impl Replacement {
         sync_folder()?;
         for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
             let (from, to) = (cleaned_path(folder, self.base, kind), file_path(folder, self.base, kind));
-            ignore_missing(disk.rename(&from, &to))?;
+            ignore_missing(disk.displace(&from, &to))?;
         }
-        for offset in offsets.range(self.base + 1..self.end) {
-            for kind in FileKind::ALL {
-                ignore_missing(disk.remove_file(&file_path(folder, *offset, kind)))?;
-            }
-            ignore_missing(disk.remove_file(&snapshot_path(folder, *offset)))?;
+        for path in offsets.range(self.base + 1..self.end).flat_map(|offset| segment_paths(folder, *offset)) {
+            ignore_missing(disk.remove_file(&path))?;
         }
         sync_folder()?;
-        disk.rename(&self.path(folder), &file_path(folder, self.base, FileKind::Log))?;
+        disk.displace(&self.path(folder), &file_path(folder, self.base, FileKind::Log))?;
         sync_folder()
     }
 }

@@ -220,6 +220,11 @@ impl Segment {
         Ok(Segment::new(folder, base_offset, 0, 0, Some(file), indexes))
     }
 
+    /// Returns the paths that [`Segment::move_into_place`] renames.
+    pub(crate) fn temporary_paths(&self) -> impl Iterator<Item = PathBuf> {
+        FileKind::ALL.into_iter().map(|kind| with_suffix(self.path(kind), TEMPORARY_SUFFIX))
+    }
+
     /// Gives the files of a segment from [`Segment::create_temporary`] their names. After a failure, the data directory
     /// is offline.
     pub(crate) fn move_into_place(&self, context: &Context) -> Result<(), StorageError> {

@@ -15,9 +15,6 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
-use std::io::{Read, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +23,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use headwater_env::net::WakeupSocket;
 use headwater_env::sync::Mutex;
+use headwater_env::time::coarse_time;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use pyo3::pyclass::boolean_struct::True;
@@ -79,18 +78,6 @@ pub(crate) fn run_blocking<T>(future: impl Future<Output = PyResult<T>>) -> PyRe
 #[expect(clippy::disallowed_methods, reason = "deadlines on the caller's own thread")]
 pub(crate) fn now() -> Instant {
     Instant::now()
-}
-
-/// Returns a monotonic time that may lag by a few milliseconds, and is cheap enough to read for each record.
-fn coarse_time() -> Duration {
-    #[cfg(target_os = "linux")]
-    const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC_COARSE;
-    #[cfg(not(target_os = "linux"))]
-    const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the call only writes to `time`.
-    unsafe { libc::clock_gettime(CLOCK, &raw mut time) };
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// How the methods of one client wait. Blocking by default.
@@ -275,11 +262,10 @@ pub(crate) struct Wakeups {
     owner: OwnerProcess,
 }
 
-/// The socket holds one byte exactly if there are `numbers`, so neither end ever blocks.
+/// The first of the `numbers` sends a byte, and the loop reads it before it takes them. So the socket never blocks.
 struct Channel {
     numbers: Mutex<Vec<u64>>,
-    reader: UnixStream,
-    writer: UnixStream,
+    socket: WakeupSocket,
 }
 
 struct Wakeup(Arc<Channel>, u64);
@@ -290,7 +276,7 @@ impl Wake for Wakeup {
         let mut numbers = channel.numbers.lock();
         numbers.push(*number);
         if numbers.len() == 1 {
-            (&channel.writer).write_all(&[1]).ok();
+            channel.socket.wake();
         }
     }
 }
@@ -298,22 +284,14 @@ impl Wake for Wakeup {
 #[pymethods]
 impl Wakeups {
     #[new]
-    fn new() -> PyResult<Self> {
-        let (reader, writer) = UnixStream::pair()?;
-        let channel = Arc::new(Channel { numbers: Mutex::default(), reader, writer });
-        Ok(Self { channel, owner: OwnerProcess::current() })
+    fn new(socket: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let number = socket.call_method0("detach")?.extract()?;
+        // SAFETY: Python's object has given up the socket.
+        let channel = Channel { numbers: Mutex::default(), socket: unsafe { WakeupSocket::new(number) } };
+        Ok(Self { channel: Arc::new(channel), owner: OwnerProcess::current() })
     }
 
-    fn fileno(&self) -> i32 {
-        self.channel.reader.as_raw_fd()
-    }
-
-    fn drain(&self) -> PyResult<Vec<u64>> {
-        self.owner.check("event loop")?;
-        let mut numbers = self.channel.numbers.lock();
-        if !numbers.is_empty() {
-            (&self.channel.reader).read_exact(&mut [0])?;
-        }
-        Ok(std::mem::take(&mut *numbers))
+    fn drain(&self) -> Vec<u64> {
+        std::mem::take(&mut *self.channel.numbers.lock())
     }
 }

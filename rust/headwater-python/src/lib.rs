@@ -24,6 +24,7 @@ mod dropped;
 mod errors;
 mod hints;
 mod outage;
+mod platform;
 mod producer;
 mod runtime;
 mod signals;
@@ -68,6 +69,8 @@ mod _headwater {
     #[pymodule_export]
     use super::errors::error_codes;
     #[pymodule_export]
+    use super::platform::{exchange_paths, is_linux, local_time_zone, sync_path};
+    #[pymodule_export]
     use super::producer::delivery::{Delivery, RecordMetadata};
     #[pymodule_export]
     use super::producer::open_producers::{deliver_at_exit, deliver_on_sigterm};
@@ -85,8 +88,7 @@ mod _headwater {
     use super::tables::engine::forget_inferences;
     #[pymodule_export]
     use super::tables::export::{
-        Migration, TableColumns, TableFile, TableReader, TableRows, exchange_paths, manifest_file,
-        manifest_text,
+        Migration, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
     };
     #[pymodule_export]
     use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};

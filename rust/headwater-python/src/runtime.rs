@@ -39,8 +39,7 @@ extern "C" fn forked_child() {
 /// Registers the fork handler. Called once, when the module is imported.
 pub(crate) fn watch_forks() -> PyResult<()> {
     // SAFETY: the handler is a plain function without captured state and does only async-signal-safe work.
-    let failed = unsafe { libc::pthread_atfork(None, None, Some(forked_child)) };
-    if failed == 0 { Ok(()) } else { Err(PyRuntimeError::new_err("cannot register the fork handler")) }
+    Ok(unsafe { headwater_env::process::after_fork(forked_child) }?)
 }
 
 /// Returns the runtime of this process; the first call creates it.

@@ -6,6 +6,7 @@ use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use headwater_env::process::exported_symbol;
 use pyo3::prelude::*;
 
 use crate::errors::IntoPyErr;
@@ -54,12 +55,9 @@ pub(crate) fn may_hold_gil() -> bool {
     type Check = unsafe extern "C" fn() -> c_int;
     // CPython exports the function, but the stable ABI does not promise that, so it is looked up at run time.
     static CHECK: OnceLock<Option<Check>> = OnceLock::new();
-    // SAFETY: the name is a C string, and a symbol of that name has this type. `Option<Check>` is a nullable pointer.
+    // SAFETY: a symbol of that name has this type. `Option<Check>` is a nullable pointer.
     let check = CHECK.get_or_init(|| unsafe {
-        std::mem::transmute::<*mut c_void, Option<Check>>(libc::dlsym(
-            libc::RTLD_DEFAULT,
-            c"PyGILState_Check".as_ptr(),
-        ))
+        std::mem::transmute::<*mut c_void, Option<Check>>(exported_symbol(c"PyGILState_Check"))
     });
     // SAFETY: any thread may call it at any time.
     check.is_none_or(|check| unsafe { check() } != 0)

@@ -10,7 +10,7 @@ confirmed a later LSN. The stream must then contain that commit, and no other on
 
 from __future__ import annotations
 
-import select
+import selectors
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -95,9 +95,6 @@ class Stream:
 
     def _receive(self, database: Postgres, cursor: Any, messages: list[Message]) -> None:
         size, deadline = 0, time.monotonic() + _POLL_SECONDS
-        readable = select.poll()
-        readable.register(cursor, select.POLLIN)
-        readable.register(database.connection, select.POLLIN)
         while len(messages) < BATCH_RECORDS_MAX and size < BATCH_BYTES_MAX and time.monotonic() < deadline:
             if received := cursor.read_message():
                 for message in self._decode(received.payload, received.data_start):
@@ -105,10 +102,10 @@ class Stream:
                     size += len(message.value or b"")
                 continue
             self._follow_keepalive(cursor)
-            ready = dict(readable.poll(1000 * (_LINGER_SECONDS if messages else _POLL_SECONDS)))
+            ready = _readable([cursor, database.connection], _LINGER_SECONDS if messages else _POLL_SECONDS)
             # A server that shuts down first ends ordinary sessions, and then demands an answer to a keepalive. Reading
             # that would move the slot past the stored position.
-            if not ready or database.connection.fileno() in ready:
+            if not ready or database.connection in ready:
                 return
 
     def _decode(self, data: bytes, lsn: int) -> list[Message]:
@@ -145,3 +142,11 @@ class Stream:
             return [event for table in tables for event in table.truncated(self._transaction, lsn)]
         table = self._tables[pgoutput.table_id(data)]
         return table.changed(op, *pgoutput.change(data), self._transaction, lsn) if table else []
+
+
+def _readable(sockets: list[Any], seconds: float) -> list[Any]:
+    """Waits until some of the sockets have data, and returns those."""
+    with selectors.DefaultSelector() as selector:
+        for socket in sockets:
+            selector.register(socket, selectors.EVENT_READ)
+        return [key.fileobj for key, _ in selector.select(seconds)]

@@ -17,9 +17,9 @@ import json
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
+from headwater._platform import machine_id
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.status import read_status
 
@@ -35,7 +35,7 @@ def _digest(value: object) -> str:
 def _machine() -> object:
     # Host names such as `ubuntu` are not unique.
     with suppress(OSError):
-        return socket.gethostname(), Path("/etc/machine-id").read_text()
+        return socket.gethostname(), machine_id()
     return socket.gethostname()
 
 

@@ -20,7 +20,7 @@ pub(crate) fn unavailable(error: Unavailable) -> ErrorCode {
 pub(crate) fn storage(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::Closed => ErrorCode::NotLeaderOrFollower,
-        StorageError::StorageFull { .. }
+        StorageError::Temporary { .. }
         | StorageError::Offline(_)
         | StorageError::Damaged(_)
         | StorageError::Write { .. }

@@ -41,8 +41,8 @@ use headwater_client::{Admin, AdminConfig, Bootstrap};
 use headwater_controller::{
     AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
-use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
+use headwater_env::{Env, LONG_PATIENCE};
 use headwater_log::{Log, LogDir, LogDirOptions, OpenDirError, StorageError, compaction_keys_in};
 use headwater_macros::boxed;
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
@@ -72,6 +72,8 @@ use crate::server::Server;
 use crate::start_error::StartError;
 use crate::tasks::BrokerFailure;
 
+/// The pause before another attempt to start, if another program holds a file.
+const HELD_START_RETRY: Duration = Duration::from_secs(1);
 /// Logs opened concurrently per configured recovery thread. Opening a log mostly waits for the disk.
 const LOGS_PER_RECOVERY_THREAD: usize = 8;
 /// The subject of the problem that this node cannot vote.
@@ -95,11 +97,19 @@ impl Broker {
         config: BrokerConfig,
         memory: Option<MemoryNetwork>,
     ) -> Result<BrokerHandle, StartError> {
+        let mut held_since = None;
         loop {
             match Box::pin(Broker::start_once(env.with_checked_clock(), config.clone(), memory.clone())).await
             {
                 Err(StartError::Recovered(membership)) => {
                     recovery::replace_metadata(&env, config.data_dir(), membership).await?;
+                }
+                Err(error)
+                    if error.is_held()
+                        && env.now() < *held_since.get_or_insert(env.now()) + LONG_PATIENCE =>
+                {
+                    tracing::warn!(%error, "starting again, because another program holds a file");
+                    tokio::time::sleep(HELD_START_RETRY).await;
                 }
                 outcome => return outcome,
             }

@@ -40,10 +40,11 @@ impl TcpTransport {
             let turn = left.min(SENDFILE_BYTES_MAX);
             warm_page_cache(&self.env, &range, position, turn).await?;
             let Some(file) = range.file.raw_fd() else {
-                // Files without a descriptor are copied.
-                let rest: FileRange = FileRange { file: range.file, position, length: left };
-                self.write_bytes(&mut VecDeque::from([rest.read_now()?])).await?;
-                return Ok(());
+                // Only Linux has `sendfile`.
+                let piece: FileRange = FileRange { file: range.file.clone(), position, length: turn };
+                self.write_bytes(&mut VecDeque::from([piece.read_now()?])).await?;
+                (position, left) = (position + turn as u64, left - turn);
+                continue;
             };
             let sent = self.limits.written(sendfile(&self.stream, file, &mut position, turn)).await?;
             left -= sent;

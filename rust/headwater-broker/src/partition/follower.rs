@@ -52,7 +52,7 @@ impl FollowError {
         let (FollowError::Append(AppendError::Storage(error)) | FollowError::Storage(error)) = self else {
             return false;
         };
-        matches!(error, StorageError::StorageFull { .. })
+        matches!(error, StorageError::Temporary { .. })
     }
 }
 

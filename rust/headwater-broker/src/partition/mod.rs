@@ -228,7 +228,7 @@ impl Partition {
 
     /// Lets another replica lead if the disk is full.
     fn note_failed_append(&self, error: &AppendError) {
-        if let AppendError::Storage(StorageError::StorageFull { .. }) = error {
+        if let AppendError::Storage(StorageError::Temporary { .. }) = error {
             *self.full_at.lock() = Some(self.env.now());
             self.apply(|_| Event::DiskFull);
         }

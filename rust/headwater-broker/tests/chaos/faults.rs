@@ -73,6 +73,10 @@ faults! {
     BlockedInbound,
     /// Those between it and one other node are blocked, in one direction.
     BlockedLink,
+    /// Another program has all files open, with the rules of Windows.
+    HeldFiles,
+    /// A virus scanner holds random files for longer than a call waits.
+    SlowScanner,
 }
 
 use Fault::*;
@@ -84,6 +88,7 @@ struct Injected {
     node: usize,
     /// The machines that it cannot reach.
     peers: Vec<IpAddr>,
+    _hold: Option<sim::Hold>,
     until: Instant,
 }
 
@@ -218,6 +223,8 @@ impl Faults {
                 // A disk without a size has no reserve, so the writes themselves fail, as with a quota.
                 node.env.disk().set_capacity(if room < 700 { 0 } else { space.total - space.usable + room });
             }
+            HeldFiles => {}
+            SlowScanner => node.env.disk().set_slow_scanner(true),
             FailedSync => {
                 node.may_fail = true;
                 let failure = sim::Fault::new(Operation::Sync, ErrorKind::Other);
@@ -231,7 +238,9 @@ impl Faults {
             RestoredBackup => self.copies.back_up(node, duration).await,
             CopyBesideOriginal => self.copies.start_beside(node),
         }
-        self.injected.push(Injected { fault, node: index, peers, until: env.now() + duration });
+        let disk = nodes.all[index].env.disk();
+        let _hold = (fault == HeldFiles && disk.is_strict()).then(|| disk.hold(Path::new("/")));
+        self.injected.push(Injected { fault, node: index, peers, _hold, until: env.now() + duration });
     }
 }
 
@@ -239,7 +248,7 @@ async fn lose(node: &mut Node, folder: &Path, downtime: Duration) {
     node.cut_power(downtime).await;
     let disk = node.env.disk();
     if disk.exists(folder).unwrap() {
-        disk.remove_dir_all(folder).unwrap();
+        disk.with_patience(headwater_env::LONG_PATIENCE).remove_dir_all(folder).unwrap();
         disk.sync_dir(folder.parent().unwrap()).unwrap();
     }
 }
@@ -256,6 +265,7 @@ async fn repair(injected: &Injected, node: &mut Node) {
         WrongClock => node.env.set_wall_skew_ms(0),
         HungDisk => node.env.set_disk_hangs(false),
         FullDisk => node.env.disk().remove_capacity_limit(),
+        SlowScanner => node.env.disk().set_slow_scanner(false),
         // A data directory stays offline until the broker is restarted.
         FailedSync => {
             node.env.disk().clear_faults();

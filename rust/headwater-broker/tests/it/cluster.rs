@@ -10,6 +10,7 @@ mod failing_disks;
 mod folder_names;
 mod full_disks;
 mod health;
+mod held_files;
 mod isolated_brokers;
 mod lagging_replicas;
 mod librdkafka;

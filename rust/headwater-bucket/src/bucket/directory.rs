@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, LockError, OpenMode, crashsafe, is_full, is_out_of_descriptors};
+use headwater_env::{Env, LockError, OpenMode, crashsafe, is_full, is_held, is_out_of_descriptors};
 use headwater_error::Explain;
 use headwater_record::Recycler;
 
@@ -67,7 +67,7 @@ impl Directory {
         let (files, owned) = (self.files.clone(), key.to_owned());
         self.files.env.blocking(move || work(&files, &owned)).await.map_err(|error| {
             let text = format!("cannot access `{}`: {error}", self.files.root.join(key).display());
-            if error.kind() == ErrorKind::WouldBlock || is_out_of_descriptors(&error) {
+            if error.kind() == ErrorKind::WouldBlock || is_out_of_descriptors(&error) || is_held(&error) {
                 Error::Unavailable(text.into())
             } else if is_full(&error) {
                 Error::Full(text.with_hint("free some space there, or run again with a shorter retention"))

@@ -8,11 +8,12 @@ pub(crate) mod s3;
 pub(crate) mod simulated;
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use headwater_env::Env;
+use headwater_env::{Env, path_of_file_url};
 
 use crate::{Error, Result};
 
@@ -61,9 +62,10 @@ pub fn bucket_at(env: &Env, location: &str) -> Result<Arc<dyn Bucket>> {
     if let Some(path) = location.strip_prefix("s3://") {
         return Ok(Arc::new(s3::S3::new(env, path.trim_end_matches('/'))?));
     }
-    let path = location.strip_prefix("file://").unwrap_or(location);
+    let path = path_of_file_url(location).unwrap_or(location);
     // A URL can have a single slash: `dbfs:/mnt` has one, and libraries for paths turn `s3://` into `s3:/`.
-    let scheme = path.split_once(":/").filter(|(scheme, _)| !scheme.contains('/'));
+    let scheme =
+        path.split_once(":/").filter(|(scheme, _)| !scheme.contains('/') && !Path::new(path).is_absolute());
     if path.is_empty() || scheme.is_some() || path.starts_with("s3:") {
         // The rest of a URL may contain credentials.
         let end =

@@ -13,8 +13,6 @@ use headwater_client::config::properties;
 use headwater_env::real::private;
 use headwater_env::{Disk, OpenMode, crashsafe};
 use headwater_error::Explain;
-use rustix::process::Signal;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::environment;
 use crate::failure::{Failure, print_to_stderr};
@@ -266,7 +264,7 @@ impl Server {
 /// fails instead of killing the process.
 fn prepare_process() {
     headwater_env::descriptors::raise_limit();
-    if let Err(error) = signal(SignalKind::from_raw(Signal::XFSZ.as_raw())) {
+    if let Err(error) = headwater_env::process::survive_file_size_limit() {
         tracing::debug!(%error, "could not handle SIGXFSZ");
     }
 }

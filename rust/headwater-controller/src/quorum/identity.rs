@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::{Disk, Env, LONG_PATIENCE, crashsafe};
 use headwater_record::{Uuid, crc32c};
 
 use super::scan::{damaged, io_error};
@@ -74,7 +74,7 @@ pub(crate) fn read(disk: &Disk, directory: &Path) -> Result<Option<Identity>, Op
 
 pub(super) fn write(disk: &Disk, directory: &Path, identity: &Identity) -> Result<(), OpenError> {
     let path = directory.join(FILE_NAME);
-    crashsafe::write_file(disk, &path, format(identity).as_bytes())
+    crashsafe::write_file(&disk.with_patience(LONG_PATIENCE), &path, format(identity).as_bytes())
         .map_err(|source| io_error("write", &path, source))
 }
 

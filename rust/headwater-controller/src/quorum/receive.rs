@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use headwater_env::is_full;
+use headwater_env::is_temporary;
 use headwater_env::sync::Mutex;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{SnapshotResponse, VoteResponse};
@@ -131,7 +131,7 @@ fn check_terms(request: &Request, own_term: u64) -> Result<(), PeerError> {
 /// message, because it would stop; the leader sends it again. Other errors do stop openraft when it writes.
 fn lacks_space(reserved: io::Result<()>) -> bool {
     match reserved {
-        Err(error) if is_full(&error) => {
+        Err(error) if is_temporary(&error) => {
             tracing::warn!(%error, "no disk space for new metadata: this node falls behind until there is some");
             true
         }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::{Disk, Env, LONG_PATIENCE, crashsafe};
 use headwater_record::{Uuid, crc32c};
 use openraft::storage::SnapshotMeta;
 
@@ -235,7 +235,7 @@ impl SnapshotStore {
             return Ok(());
         }
         let (path, received) = (self.path(meta, SUFFIX), self.path(meta, RECEIVED_SUFFIX));
-        let (disk, target) = (self.env.disk().clone(), path.clone());
+        let (disk, target) = (self.env.disk().with_patience(LONG_PATIENCE), path.clone());
         self.env
             .blocking(move || match disk.exists(&received)? {
                 true => crashsafe::rename(&disk, &received, &target),

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_env::{DirLock, Disk, DiskFile, Env, crashsafe, is_full};
+use headwater_env::{DirLock, Disk, DiskFile, Env, crashsafe, is_held, is_temporary};
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::Notify;
@@ -473,7 +473,7 @@ impl State {
         let segment = match created {
             Ok(segment) => segment,
             // The current segment stays in use, and the next purge tries again.
-            Err(error) if is_full(&error) => {
+            Err(error) if is_temporary(&error) => {
                 tracing::warn!(%error, "cannot create a new segment of the metadata log");
                 return Ok(());
             }
@@ -487,7 +487,11 @@ impl State {
             && oldest.number != number
             && oldest.last_index <= purged
         {
-            crashsafe::remove_file_durably(disk, &oldest.path)?;
+            match crashsafe::remove_file_durably(disk, &oldest.path) {
+                // It is removed after the next segment.
+                Err(error) if is_held(&error) => break,
+                removed => removed?,
+            }
             self.content.segments.pop_front();
         }
         Ok(())

@@ -99,7 +99,7 @@ impl Cluster {
     pub(crate) async fn roll_back(&mut self, files: &[(PathBuf, Vec<u8>)]) {
         self.crash(0).await;
         let disk = self.machines[0].disk();
-        disk.remove_dir_all("/data".as_ref()).unwrap();
+        disk.with_patience(headwater_env::LONG_PATIENCE).remove_dir_all("/data".as_ref()).unwrap();
         for (path, content) in files {
             crashsafe::create_dir_all(disk, path.parent().unwrap()).unwrap();
             crashsafe::write_file(disk, path, content).unwrap();

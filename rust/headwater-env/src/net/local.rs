@@ -3,7 +3,7 @@
 //! They are Unix sockets in Linux's abstract namespace, which leave no file behind and are visible to all processes of
 //! the same network namespace. Both ends check that the other one belongs to the same user. Files are sent as
 //! read-only descriptors. This protects against accidents, but not against a malicious process of the same user, which
-//! can reopen the file for writing. On other systems, listening and connecting fail with `Unsupported`.
+//! can reopen the file for writing.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -176,7 +176,6 @@ impl ReadOnlyFile {
     }
 }
 
-#[cfg(target_os = "linux")]
 mod system {
     use std::io::{self, IoSlice, IoSliceMut};
     use std::mem::MaybeUninit;
@@ -200,6 +199,9 @@ mod system {
     const BACKLOG: i32 = 1024;
 
     fn socket() -> io::Result<Socket> {
+        if !crate::is_linux() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         Ok(socket)
@@ -264,42 +266,5 @@ mod system {
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         Ok(received.bytes)
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod system {
-    use std::io;
-    use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-    use std::os::unix::net::{UnixListener, UnixStream};
-
-    use super::ReadOnlyFile;
-
-    fn unsupported<T>() -> io::Result<T> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    pub(super) fn listen(_name: &str) -> io::Result<UnixListener> {
-        unsupported()
-    }
-
-    pub(super) fn connect(_name: &str) -> io::Result<UnixStream> {
-        unsupported()
-    }
-
-    pub(super) fn reopen(_file: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-        unsupported()
-    }
-
-    pub(super) fn send(_stream: impl AsFd, _bytes: &[u8], _file: BorrowedFd<'_>) -> io::Result<usize> {
-        unsupported()
-    }
-
-    pub(super) fn receive(
-        _stream: impl AsFd,
-        _buffer: &mut [u8],
-        _files: &mut impl Extend<ReadOnlyFile>,
-    ) -> io::Result<usize> {
-        unsupported()
     }
 }

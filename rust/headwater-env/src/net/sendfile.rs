@@ -1,8 +1,7 @@
 //! Sends file ranges directly from the page cache to a socket.
 //!
 //! `sendfile` runs on the connection's own task. If a page is not in memory, it blocks the worker thread and all its
-//! tasks. So check with [`is_cached`] first, and load missing ranges with [`read_ahead`] on the blocking pool. On
-//! macOS, whose `sendfile` is very different, a buffer is read and written instead.
+//! tasks. So check with [`is_cached`] first, and load missing ranges with [`read_ahead`] on the blocking pool.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -10,35 +9,18 @@ use std::os::fd::BorrowedFd;
 use tokio::io::Interest;
 
 use super::tcp::TcpStream;
+use super::{SENDFILE_BYTES_MAX, SendFileError};
 
-/// Maximum number of bytes that one call of [`sendfile`] sends, so that other connections on the same thread can
-/// continue in between.
-pub const SENDFILE_BYTES_MAX: usize = 256 * 1024;
+/// The descriptor of an open file.
+pub type Descriptor<'a> = BorrowedFd<'a>;
 
 /// Distance between the samples of [`is_cached`]: the kernel's default read-ahead. The kernel usually evicts these
 /// pages together, so a wrong result is rare, and only costs one wait for the device. With 32 KiB, the samples took a
 /// fifth of a broker's time in long fetches.
-#[cfg(target_os = "linux")]
 const PROBE_STRIDE: u64 = 128 * 1024;
 
 /// The size of the reads of [`read_ahead`].
 const READ_AHEAD_BYTES: usize = 128 * 1024;
-
-/// Why a file range could not be sent.
-#[derive(Debug, thiserror::Error)]
-pub enum SendFileError {
-    /// The file ends before the range does. The peer was promised more bytes, so the connection must be closed.
-    #[error("the file ends at {position}, {missing} bytes before the end of the range")]
-    FileTooShort {
-        /// The end of the file.
-        position: u64,
-        /// The number of missing bytes.
-        missing: usize,
-    },
-    /// Reading the file or writing the socket failed. Close the connection.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
 
 /// Sends the first part of `length` bytes at `position` of the file. Waits until the socket is writable, sends at most
 /// [`SENDFILE_BYTES_MAX`] bytes, advances `position`, and returns the number of bytes sent (0 only if `length` is 0).
@@ -63,22 +45,9 @@ pub async fn sendfile(
     }
 }
 
-#[cfg(target_os = "linux")]
 fn send_once(stream: &TcpStream, file: BorrowedFd<'_>, position: &mut u64, turn: usize) -> io::Result<usize> {
     // The kernel advances `position`.
     Ok(rustix::io::retry_on_intr(|| rustix::fs::sendfile(&**stream, file, Some(&mut *position), turn))?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn send_once(stream: &TcpStream, file: BorrowedFd<'_>, position: &mut u64, turn: usize) -> io::Result<usize> {
-    let mut buffer = vec![0; turn];
-    let count = rustix::io::retry_on_intr(|| rustix::io::pread(file, &mut buffer[..], *position))?;
-    if count == 0 {
-        return Ok(0);
-    }
-    let sent = rustix::io::retry_on_intr(|| rustix::io::write(&**stream, &buffer[..count]))?;
-    *position += sent as u64;
-    Ok(sent)
 }
 
 /// Returns whether the range is in the page cache, based on samples. If not, reading it waits for the device. Returns
@@ -90,13 +59,11 @@ pub fn is_cached(file: BorrowedFd<'_>, position: u64, length: usize) -> bool {
     probes(position, last).all(|position| is_byte_cached(file, position))
 }
 
-#[cfg(target_os = "linux")]
 fn probes(first: u64, last: u64) -> impl Iterator<Item = u64> {
     let stride = usize::try_from(PROBE_STRIDE).unwrap_or(usize::MAX);
     (first..last).step_by(stride).chain(std::iter::once(last))
 }
 
-#[cfg(target_os = "linux")]
 fn is_byte_cached(file: BorrowedFd<'_>, position: u64) -> bool {
     use rustix::io::{Errno, ReadWriteFlags, preadv2};
     let mut byte = [0];
@@ -105,21 +72,10 @@ fn is_byte_cached(file: BorrowedFd<'_>, position: u64) -> bool {
     !matches!(read, Err(Errno::AGAIN))
 }
 
-#[cfg(not(target_os = "linux"))]
-fn probes(_first: u64, last: u64) -> impl Iterator<Item = u64> {
-    std::iter::once(last)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn is_byte_cached(_file: BorrowedFd<'_>, _position: u64) -> bool {
-    true
-}
-
 /// Loads the range into the page cache. Blocks, so call it on the blocking pool. Stops silently at the end of the file.
 pub fn read_ahead(file: BorrowedFd<'_>, position: u64, length: usize) -> io::Result<()> {
     // The advice returns before the pages are loaded, and may be ignored under memory pressure. So also read the
     // range. The small buffer stays in the processor's cache.
-    #[cfg(target_os = "linux")]
     rustix::fs::fadvise(
         file,
         position,

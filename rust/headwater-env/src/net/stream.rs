@@ -2,20 +2,20 @@
 
 use std::io;
 use std::ops::Deref;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::AsyncWrite;
 
 use super::fork::ProcessOwned;
+use crate::os::AsSocket;
 
 /// A connected socket. Dereferences to tokio's socket, for `readable`, `try_read`, `try_write_vectored` and so on.
 /// Dropping it ends the connection, even if a forked child process has a copy of the descriptor.
 #[derive(Debug)]
-pub struct Stream<S: AsFd>(pub(super) ProcessOwned<S>);
+pub struct Stream<S: AsSocket>(pub(super) ProcessOwned<S>);
 
-impl<S: AsFd> Deref for Stream<S> {
+impl<S: AsSocket> Deref for Stream<S> {
     type Target = S;
 
     fn deref(&self) -> &S {
@@ -23,7 +23,7 @@ impl<S: AsFd> Deref for Stream<S> {
     }
 }
 
-impl<S: AsFd + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
+impl<S: AsSocket + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

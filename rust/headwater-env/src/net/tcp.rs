@@ -3,20 +3,19 @@
 #![expect(clippy::disallowed_methods, reason = "this module implements network access")]
 
 use std::io;
-use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, ReadBuf};
-use tokio::net::{ToSocketAddrs, lookup_host};
+use tokio::net::{TcpSocket, ToSocketAddrs, lookup_host};
 
 use super::fork::ProcessOwned;
 use super::staggered::first_success;
 use super::stream::Stream;
-use crate::descriptors;
+use crate::{descriptors, os};
 
 /// How many connections can wait to be accepted.
 const BACKLOG: i32 = 1024;
@@ -50,9 +49,22 @@ pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
 /// Connects to the first address of `host` that answers.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let addresses = lookup_host((host, port)).await?;
-    let stream =
-        first_success(addresses, NEXT_ADDRESS_AFTER, no_address(), tokio::net::TcpStream::connect).await?;
+    let stream = first_success(addresses, NEXT_ADDRESS_AFTER, no_address(), connect_to).await?;
     TcpStream::new(stream)
+}
+
+async fn connect_to(mut address: SocketAddr) -> io::Result<tokio::net::TcpStream> {
+    // On Unix, `0.0.0.0` and `[::]` mean this machine. Windows rejects them.
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        });
+    }
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    os::prepare_connection(&socket, address);
+    socket.connect(address).await
 }
 
 fn no_address() -> io::Error {
@@ -61,8 +73,7 @@ fn no_address() -> io::Error {
 
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // Otherwise a restart fails for a minute, until the connections of the previous process have expired.
-    socket.set_reuse_address(true)?;
+    os::prepare_listener(&socket, address)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
@@ -84,8 +95,9 @@ impl TcpListener {
     }
 }
 
-impl AsFd for TcpListener {
-    fn as_fd(&self) -> BorrowedFd<'_> {
+#[cfg(unix)]
+impl std::os::fd::AsFd for TcpListener {
+    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
         self.0.as_fd()
     }
 }

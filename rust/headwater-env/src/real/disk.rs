@@ -1,14 +1,12 @@
 //! The real file system.
 //!
-//! Differences between platforms: `sync` is fdatasync on Linux and F_FULLFSYNC on macOS, where fsync leaves data in
-//! the drive's cache. Only Linux has direct I/O, `write_back` and `is_last_reference`.
+//! `sync` is fdatasync on Linux, `FlushFileBuffers` on Windows, and F_FULLFSYNC on macOS, where fsync leaves data in the
+//! drive's cache. Only Linux has direct I/O, `write_back` and `is_last_reference`.
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -18,6 +16,10 @@ use crate::disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, DiskFile, DiskSpace, FileKind, FileMap, LockError, OpenMode,
     SyncDir,
 };
+use crate::held::Claim;
+use crate::net::Descriptor;
+use crate::os::{self, mark_held, mark_held_name, native};
+use crate::{descriptors, is_linux};
 
 /// The real file system.
 #[derive(Debug, Clone)]
@@ -37,7 +39,33 @@ fn delay_sync() {
     }
 }
 
+/// Makes the content of a file, or the names in a directory, durable.
+pub fn sync_path(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        RealDisk.open_dir(path)?()
+    } else {
+        os::open_to_sync(path).map_err(mark_held)?.sync_all()
+    }
+}
+
+#[cfg_attr(unix, expect(clippy::needless_borrow, reason = "`native` returns a new path on Windows"))]
 impl RealDisk {
+    pub(crate) fn holds_files(&self) -> bool {
+        os::HOLDS_FILES
+    }
+
+    pub(crate) fn claim(&self, path: &Path) -> io::Result<Claim> {
+        os::claim(&native(path)?).map(Claim::new).map_err(mark_held)
+    }
+
+    pub(crate) fn pause(&self, duration: Duration) {
+        std::thread::sleep(duration);
+    }
+
+    pub(crate) fn unique_number(&self) -> u64 {
+        crate::ambient::random_u64()
+    }
+
     pub(crate) fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(mode.is_writable());
@@ -47,44 +75,32 @@ impl RealDisk {
             OpenMode::CreateNew => options.create_new(true),
             OpenMode::Truncate => options.create(true).truncate(true),
         };
-        options.open(path).map(|file| DiskFile(FileKind::Real(RealFile(file))))
+        options.open(native(path)?).map(|file| DiskFile(FileKind::Real(RealFile(file)))).map_err(mark_held)
     }
 
     pub(crate) fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        fs::create_dir_all(native(path)?)
     }
 
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        fs::rename(native(from)?, native(to)?).map_err(mark_held_name)
     }
 
-    #[cfg(any(target_os = "linux", target_os = "macos"))]
     pub(crate) fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        use rustix::fs::{CWD, RenameFlags, renameat_with};
-        use rustix::io::Errno;
-        // Old kernels and some file systems do not support this. The last two codes differ only on macOS.
-        let unsupported = [Errno::NOSYS, Errno::INVAL, Errno::OPNOTSUPP, Errno::NOTSUP];
-        renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(|error| {
-            if unsupported.contains(&error) { io::ErrorKind::Unsupported.into() } else { error.into() }
-        })
-    }
-
-    #[cfg(not(any(target_os = "linux", target_os = "macos")))]
-    pub(crate) fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
+        os::exchange(one, other)
     }
 
     pub(crate) fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        fs::remove_file(native(path)?).map_err(mark_held_name)
     }
 
     pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
+        fs::remove_dir_all(native(path)?).map_err(mark_held_name)
     }
 
     pub(crate) fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(path)? {
+        for entry in fs::read_dir(native(path)?)? {
             let entry = entry?;
             let kind = entry.file_type()?;
             // Broken links and everything else that is not a directory are listed as files.
@@ -96,20 +112,18 @@ impl RealDisk {
     }
 
     pub(crate) fn exists(&self, path: &Path) -> io::Result<bool> {
-        path.try_exists()
+        native(path)?.try_exists()
     }
 
     pub(crate) fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        let status = rustix::fs::statvfs(path)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(status.f_frsize);
-        Ok(DiskSpace { total: bytes(status.f_blocks), usable: bytes(status.f_bavail) })
+        os::space(&native(path)?)
     }
 
     pub(crate) fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
-        let directory = File::open(path)?;
+        let directory = os::open_dir(&native(path)?).map_err(mark_held)?;
         Ok(Box::new(move || {
             delay_sync();
-            directory.sync_all()
+            os::sync_dir(&directory)
         }))
     }
 
@@ -119,18 +133,6 @@ impl RealDisk {
 }
 
 impl RealFile {
-    #[cfg(target_os = "linux")]
-    fn set_direct(&self, is_direct: bool) -> io::Result<()> {
-        let mut flags = rustix::fs::fcntl_getfl(&self.0)?;
-        flags.set(rustix::fs::OFlags::DIRECT, is_direct);
-        Ok(rustix::fs::fcntl_setfl(&self.0, flags)?)
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn set_direct(&self, _is_direct: bool) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
     pub(crate) fn len(&self) -> io::Result<u64> {
         self.0.metadata().map(|metadata| metadata.len())
     }
@@ -138,7 +140,7 @@ impl RealFile {
     pub(crate) fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
-            match self.0.read_at(&mut buffer[done..], position + done as u64) {
+            match os::read_at(&self.0, &mut buffer[done..], position + done as u64) {
                 Ok(0) => break,
                 Ok(count) => done += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -149,38 +151,82 @@ impl RealFile {
     }
 
     pub(crate) fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()> {
-        match self.0.write_all_at(buffer, position) {
+        match os::write_all_at(&self.0, buffer, position) {
             // Direct I/O rejects writes that are not aligned as the device requires.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput && self.set_direct(false).is_ok() => {
-                self.0.write_all_at(buffer, position)
+            Err(error)
+                if error.kind() == io::ErrorKind::InvalidInput
+                    && linux::set_direct(&self.0, false).is_ok() =>
+            {
+                os::write_all_at(&self.0, buffer, position)
             }
-            outcome => outcome,
+            outcome => outcome.map_err(mark_held),
         }
     }
 
     pub(crate) fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
+        self.0.set_len(length).map_err(mark_held)
     }
 
-    #[cfg(not(target_os = "macos"))]
+    pub(crate) fn pause(&self, duration: Duration) {
+        RealDisk.pause(duration);
+    }
+
     pub(crate) fn sync(&self) -> io::Result<()> {
         delay_sync();
         self.0.sync_data()
     }
 
-    #[cfg(target_os = "macos")]
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        delay_sync();
-        Ok(rustix::fs::fcntl_fullfsync(&self.0)?)
+    pub(crate) fn write_back(&self, position: u64, length: u64) -> io::Result<()> {
+        if is_linux() { linux::write_back(&self.0, position, length) } else { Ok(()) }
     }
 
-    #[cfg(target_os = "linux")]
-    pub(crate) fn write_back(&self, position: u64, length: u64) -> io::Result<()> {
-        use std::os::fd::AsRawFd;
+    pub(crate) fn is_last_reference(&self) -> bool {
+        is_linux() && linux::is_last_reference(&self.0)
+    }
+
+    pub(crate) fn enable_direct_io(&self) -> usize {
+        if is_linux() && linux::set_direct(&self.0, true).is_ok() { DIRECT_BLOCK_BYTES } else { 1 }
+    }
+
+    pub(crate) fn map(&self) -> io::Result<FileMap> {
+        if self.len()? == 0 {
+            // mmap does not accept a length of zero.
+            return Ok(FileMap::new([]));
+        }
+        // SAFETY: callers of `DiskFile::map` guarantee that the file never changes again, neither its content nor its
+        // length.
+        unsafe { memmap2::Mmap::map(&self.0) }.map(FileMap::new)
+    }
+
+    pub(crate) fn raw_fd(&self) -> Option<Descriptor<'_>> {
+        linux::descriptor(&self.0).filter(|_| is_linux())
+    }
+
+    pub(crate) fn is_scarce(&self) -> bool {
+        descriptors::is_scarce(os::file_number(&self.0))
+    }
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::fs::File;
+    use std::io;
+    use std::os::fd::{AsFd, AsRawFd};
+    use std::os::unix::fs::MetadataExt;
+
+    use crate::net::Descriptor;
+
+    pub(super) fn set_direct(file: &File, is_direct: bool) -> io::Result<()> {
+        let mut flags = rustix::fs::fcntl_getfl(file)?;
+        flags.set(rustix::fs::OFlags::DIRECT, is_direct);
+        Ok(rustix::fs::fcntl_setfl(file, flags)?)
+    }
+
+    pub(super) fn write_back(file: &File, position: u64, length: u64) -> io::Result<()> {
         let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         let (position, length) = (position.cast_signed(), length.cast_signed());
         // SAFETY: the descriptor is open, and the call takes no pointers.
-        if unsafe { libc::sync_file_range(self.0.as_raw_fd(), position, length, flags) } == 0 {
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), position, length, flags) } == 0 {
             return Ok(());
         }
         let error = io::Error::last_os_error();
@@ -191,48 +237,44 @@ impl RealFile {
         }
     }
 
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
-        Ok(())
-    }
-
-    #[cfg(target_os = "linux")]
-    pub(crate) fn is_last_reference(&self) -> bool {
-        use std::os::fd::AsRawFd;
-        use std::os::unix::fs::MetadataExt;
+    pub(super) fn is_last_reference(file: &File) -> bool {
         /// Missing from the libc crate.
         const F_SETSIG: libc::c_int = 10;
         // SAFETY: the descriptor is open, and these commands take an integer.
-        let set =
-            |command, value: libc::c_int| unsafe { libc::fcntl(self.0.as_raw_fd(), command, value) } == 0;
+        let set = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
         // Linux grants a write lease only to the sole user of a file. An open during the lease would end this process
         // with SIGIO, so first choose a signal that is ignored by default.
-        self.0.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
+        file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
             && set(F_SETSIG, libc::SIGURG)
             && set(libc::F_SETLEASE, libc::F_WRLCK)
             && set(libc::F_SETLEASE, libc::F_UNLCK)
     }
 
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn is_last_reference(&self) -> bool {
+    pub(super) fn descriptor(file: &File) -> Option<Descriptor<'_>> {
+        Some(file.as_fd())
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod linux {
+    use std::fs::File;
+    use std::io;
+
+    use crate::net::Descriptor;
+
+    pub(super) fn set_direct(_file: &File, _is_direct: bool) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(super) fn write_back(_file: &File, _position: u64, _length: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(super) fn is_last_reference(_file: &File) -> bool {
         false
     }
 
-    pub(crate) fn enable_direct_io(&self) -> usize {
-        self.set_direct(true).map_or(1, |()| DIRECT_BLOCK_BYTES)
-    }
-
-    pub(crate) fn map(&self) -> io::Result<FileMap> {
-        if self.len()? == 0 {
-            // mmap does not accept a length of zero.
-            return Ok(FileMap::copied(Vec::new()));
-        }
-        // SAFETY: callers of `DiskFile::map` guarantee that the file never changes again, neither its content nor its
-        // length.
-        unsafe { memmap2::Mmap::map(&self.0) }.map(FileMap::mapped)
-    }
-
-    pub(crate) fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+    pub(super) fn descriptor(_file: &File) -> Option<Descriptor<'_>> {
+        None
     }
 }

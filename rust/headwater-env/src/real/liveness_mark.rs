@@ -1,6 +1,6 @@
 //! [`LivenessMark`]: a locked file that shows whether the process that owns a directory is still alive.
 //!
-//! It uses `flock` instead of the `fcntl` lock of [`super::lock`], because closing another descriptor of the file does
+//! On Unix, it uses `flock` instead of the `fcntl` lock of [`super::lock`], because closing another descriptor of the file does
 //! not release it. A forked child that inherits the lock only makes a dead process look alive for longer. The file is
 //! locked before it gets its final name, so it is never visible without its lock. It contains the path of its
 //! directory, because the file may be copied, and the boot id, because locks are not visible across machines that
@@ -9,16 +9,11 @@
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, OFlags, flock};
-use rustix::io::Errno;
-use rustix::process::geteuid;
-
-use super::system::boot_id;
+use crate::disk::Disk;
+use crate::os::{self, FileId};
 
 /// A locked mark. The lock ends when this is dropped or the process ends, even if it is killed.
 #[derive(Debug)]
@@ -33,9 +28,11 @@ impl LivenessMark {
         let path = directory.join(name);
         let unnamed = directory.join(format!("{name}.new"));
         let file = OpenOptions::new().write(true).create_new(true).open(&unnamed)?;
-        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        file.write_all_at(&identity(directory)?, 0)?;
-        fs::rename(&unnamed, &path)?;
+        if !os::try_lock_for_handle(&file)? {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        os::write_all_at(&file, &identity(directory)?, 0)?;
+        Disk::REAL.rename(&unnamed, &path)?;
         Ok(LivenessMark { path, file })
     }
 
@@ -44,24 +41,20 @@ impl LivenessMark {
     pub fn of_dead(directory: &Path, name: &str) -> io::Result<Option<LivenessMark>> {
         let identity = identity(directory)?;
         let path = directory.join(name);
-        let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
-        let file = OpenOptions::new().read(true).custom_flags(flags.cast_signed()).open(&path)?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Ok(None),
-            Err(error) => return Err(error.into()),
+        let file = os::open_plain(&path)?;
+        if !os::try_lock_for_handle(&file)? {
+            return Ok(None);
         }
         let mut stored = vec![0; identity.len()];
         let is_whole = file.metadata()?.len() == identity.len() as u64;
-        Ok((is_whole && file.read_exact_at(&mut stored, 0).is_ok() && stored == identity)
+        Ok((is_whole && (&file).read_exact(&mut stored).is_ok() && stored == identity)
             .then_some(LivenessMark { path, file }))
     }
 
     /// Returns whether the mark still exists under its name. Removing the file invalidates it.
     pub fn is_in_place(&self) -> io::Result<bool> {
-        let this = self.file.metadata()?;
-        match fs::symlink_metadata(&self.path) {
-            Ok(there) => Ok((there.dev(), there.ino()) == (this.dev(), this.ino())),
+        match FileId::of(&self.path) {
+            Ok(there) => Ok(there == FileId::of_open(&self.file)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
         }
@@ -74,10 +67,10 @@ fn identity(directory: &Path) -> io::Result<Vec<u8>> {
     if !metadata.is_dir() {
         return Err(io::ErrorKind::NotADirectory.into());
     }
-    if metadata.uid() != geteuid().as_raw() {
+    if !os::is_own(&metadata) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    let boot_id = boot_id()?;
-    let numbers = format!("{} {}\n", metadata.dev(), metadata.ino());
-    Ok([&boot_id, numbers.as_bytes(), fs::canonicalize(directory)?.as_os_str().as_bytes()].concat())
+    let (boot_id, FileId { device, number }) = (os::boot_id()?, FileId::of(directory)?);
+    let numbers = format!("{device} {number}\n");
+    Ok([&boot_id, numbers.as_bytes(), fs::canonicalize(directory)?.as_os_str().as_encoded_bytes()].concat())
 }

@@ -1,6 +1,6 @@
 //! The lock that prevents two brokers from using the same data directory.
 //!
-//! It uses `fcntl(F_SETLK)` instead of `flock`. An flock belongs to the open file, so a forked child that inherits it
+//! On Unix, it uses `fcntl(F_SETLK)` instead of `flock`. An flock belongs to the open file, so a forked child that inherits it
 //! keeps the directory locked after its owner has died. An fcntl lock belongs to the process and ends with it, and
 //! `F_GETLK` returns its holder. But it has two pitfalls:
 //! - The process that holds the lock can acquire it again. [`HELD`] prevents this.
@@ -12,23 +12,16 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process;
 
-use rustix::fs::{FlockOperation, fcntl_lock};
-use rustix::io::Errno;
-use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};
-
 use crate::crashsafe::parent;
 use crate::disk::{DirLock, LockError, LockHolder};
+use crate::os;
 use crate::sync::{Mutex, MutexGuard};
 
 /// Longest command line in error messages, in characters. Notebook kernels have long ones.
 const COMMAND_CHARACTERS_MAX: usize = 120;
-
-/// How often to retry if the lock is held, but the holder has released it before it could be identified.
-const ATTEMPTS_MAX: usize = 16;
 
 /// Canonical paths of the locks that this process holds, with its process id. Entries with another id were inherited
 /// by a forked child and do not count. The mutex is never held during a system call.
@@ -53,9 +46,15 @@ pub(super) fn acquire(path: &Path) -> Result<DirLock, LockError> {
         holder: LockHolder { pid, command: None },
         path: path.to_owned(),
     })?;
-    let file =
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(failed)?;
-    if let Some(pid) = try_lock(&file).map_err(failed)? {
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)
+        .map_err(os::mark_held)
+        .map_err(failed)?;
+    if let Some(pid) = os::try_lock_for_process(&file).map_err(failed)? {
         let holder = LockHolder { pid, command: command(pid) };
         return Err(LockError::Held { holder, path: path.to_owned() });
     }
@@ -64,30 +63,10 @@ pub(super) fn acquire(path: &Path) -> Result<DirLock, LockError> {
     Ok(DirLock::new(path.to_owned(), Box::new(Held { _file: file, _claim: claim })))
 }
 
-/// Acquires the lock, or returns the id of the process that holds it (0 if it is not visible from here).
-fn try_lock(file: &File) -> io::Result<Option<u32>> {
-    for _ in 0..ATTEMPTS_MAX {
-        match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => return Ok(None),
-            Err(Errno::AGAIN | Errno::ACCESS) => {}
-            Err(error) => return Err(error.into()),
-        }
-        // `None` means that the holder has released the lock between the two calls.
-        if let Some(holder) = fcntl_getlk(file, &Flock::from(FlockType::WriteLock))? {
-            return Ok(Some(holder.pid.map_or(0, pid_number)));
-        }
-    }
-    Ok(Some(0))
-}
-
-fn pid_number(pid: Pid) -> u32 {
-    pid.as_raw_nonzero().get().unsigned_abs()
-}
-
 /// Returns the command line of another process from Linux's `/proc`; `None` on other systems. It is not stored in the
 /// lock file, because it may contain secrets.
 fn command(pid: u32) -> Option<String> {
-    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let line = os::is_linux().then(|| fs::read(format!("/proc/{pid}/cmdline")))?.ok()?;
     let words: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
     let text = words.join(" ").replace(|of: char| of.is_control(), " ");
     let text = text.trim_end();
@@ -97,10 +76,10 @@ fn command(pid: u32) -> Option<String> {
     }
 }
 
-/// Writes the process id for people who look at the file. It is never read.
+/// Writes the process id for people who look at the file, and for systems that do not name the holder of a lock.
 fn write_pid(file: &File, pid: u32) -> io::Result<()> {
     file.set_len(0)?;
-    file.write_all_at(format!("{pid}\n").as_bytes(), 0)
+    os::write_all_at(file, format!("{pid}\n").as_bytes(), 0)
 }
 
 /// Returns the canonical path of a file that may not exist yet, so that links cannot hide that two paths are the same

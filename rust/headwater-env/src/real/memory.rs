@@ -1,13 +1,10 @@
-//! How much memory this process may use: that of the machine, or the lowest limit of its control groups on Linux.
+//! The memory limit of the control groups of this process, on Linux.
 
 use std::path::Path;
 
-/// Returns the limit in bytes.
-pub(super) fn limit() -> u64 {
-    // SAFETY: `sysconf` takes no pointer.
-    let value = |name| u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(u64::MAX);
-    let of_machine = value(libc::_SC_PHYS_PAGES).saturating_mul(value(libc::_SC_PAGESIZE));
-    of_cgroups(&|path| std::fs::read_to_string(path).ok()).map_or(of_machine, |limit| limit.min(of_machine))
+/// Returns the limit in bytes, if there is one.
+pub(super) fn limit() -> Option<u64> {
+    of_cgroups(&|path| std::fs::read_to_string(path).ok())
 }
 
 /// Returns the lowest limit of the process's groups and their parents, in version 1 or 2.

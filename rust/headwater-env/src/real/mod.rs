@@ -5,7 +5,6 @@ mod liveness_mark;
 mod lock;
 mod memory;
 pub mod private;
-mod system;
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,18 +12,19 @@ use std::panic;
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub use disk::sync_path;
 pub(crate) use disk::{RealDisk, RealFile};
 use futures_util::future::BoxFuture;
 pub use liveness_mark::LivenessMark;
 use rand::TryRng;
 use rand::rngs::SysRng;
-pub use system::ProcessUsage;
 use tokio::runtime::Handle;
 
 use crate::disk::Disk;
 use crate::env::{Outcome, Work};
-use crate::net;
+pub use crate::os::{FileId, ProcessUsage};
 use crate::task::TaskHandle;
+use crate::{net, os};
 
 /// Returns the certificates that the operating system trusts, in DER, or those that the environment variables
 /// `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Skips those that cannot be read.
@@ -69,7 +69,7 @@ impl RealEnv {
     }
 
     pub(crate) fn uptime_ms(&self) -> i64 {
-        system::uptime_ms()
+        os::uptime_ms()
     }
 
     pub(crate) fn spawn<T: Send + 'static>(
@@ -104,12 +104,13 @@ impl RealEnv {
     }
 
     pub(crate) fn boot_id(&self) -> Option<String> {
-        let text = system::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
+        let text = os::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
         Some(text.trim_end().to_owned())
     }
 
     pub(crate) fn memory_limit(&self) -> u64 {
-        memory::limit()
+        let of_groups = if os::is_linux() { memory::limit() } else { None };
+        of_groups.unwrap_or(u64::MAX).min(os::memory_bytes())
     }
 
     pub(crate) fn fill_random(&self, buffer: &mut [u8]) {

@@ -2,25 +2,24 @@
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use crate::{Disk, crashsafe};
+use crate::{Disk, crashsafe, os};
 
 /// Durably creates a directory. Its missing parents get the usual permissions. Does nothing if it exists.
 pub fn create_directory(path: &Path) -> io::Result<()> {
     crashsafe::create_dir_all(&Disk::REAL, crashsafe::parent(path))?;
     if !path.is_dir() {
-        DirBuilder::new().mode(0o700).create(path)?;
+        os::create_private_directory(path)?;
     }
     Disk::REAL.sync_dir(crashsafe::parent(path))
 }
 
 /// Durably creates a file. Fails with `AlreadyExists` if the name exists, also as a link.
 pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = os::create_private_file(path)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     // Best effort: the first error is the one to report.
     written.inspect_err(|_| drop(fs::remove_file(path)))?;
@@ -29,9 +28,7 @@ pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Returns whether `path` is a file as [`create_file`] makes it: not a link, and only for the user of this process.
 pub fn is_private_file(path: &Path) -> io::Result<bool> {
-    let metadata = fs::symlink_metadata(path)?;
-    let is_own = metadata.uid() == rustix::process::geteuid().as_raw();
-    Ok(metadata.is_file() && is_own && metadata.mode() & 0o777 == 0o600)
+    Ok(fs::symlink_metadata(path)?.is_file() && os::is_private(path)?)
 }
 
 /// Atomically and durably creates or replaces a file.

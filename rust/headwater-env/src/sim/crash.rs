@@ -13,6 +13,7 @@ use std::ops::Range;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
+use super::strict::Strict;
 use super::world::{Change, NameChange, Node, NodeId, ROOT, World, overlay, set_length};
 
 /// The unit that disks write atomically.
@@ -49,6 +50,7 @@ impl World {
     /// Changes the disk to its state after a power failure.
     pub(super) fn crash(&mut self) {
         self.restart();
+        self.strict.iter_mut().for_each(Strict::crash);
         self.faults.clear();
         self.crash_after = None;
 

@@ -2,19 +2,22 @@
 
 use std::io;
 use std::ops::Deref;
-use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use super::faults::{Counters, Fault, Operation};
+use super::strict::Strict;
 use super::world::{NodeId, World, power_lost};
 use crate::disk::{
     DirEntry, DirLock, Disk, DiskFile, DiskKind, DiskSpace, FileKind, FileMap, LockError, LockHolder,
     OpenMode, SyncDir,
 };
+use crate::held::{Claim, PATIENCE};
+use crate::net::Descriptor;
 use crate::sync::{Mutex, MutexGuard};
 
 /// The process id of all processes on simulated machines.
@@ -45,6 +48,12 @@ pub(crate) struct SimFile {
     path: PathBuf,
     is_writable: bool,
     handle: Arc<()>,
+}
+
+/// Files that another program has open, until this is dropped. See [`SimDisk::hold`].
+#[derive(Debug)]
+pub struct Hold {
+    _handles: Vec<Arc<()>>,
 }
 
 impl SimDisk {
@@ -116,6 +125,34 @@ impl SimDisk {
         self.mount.any_world().ignores_case = true;
     }
 
+    /// Applies the strictest rules of Windows and macOS: names ignore case, open files restrict renames and removals,
+    /// and a scanner holds random files briefly.
+    pub fn be_strict(&self) {
+        let mut world = self.mount.any_world();
+        let seed = world.random.clone().random();
+        world.ignores_case = true;
+        world.strict.get_or_insert_with(|| Strict::new(seed));
+    }
+
+    /// Returns whether [`SimDisk::be_strict`] was called.
+    pub fn is_strict(&self) -> bool {
+        self.mount.holds_files()
+    }
+
+    /// Lets the scanner of a strict disk hold files for longer than a call waits, until the next power failure.
+    pub fn set_slow_scanner(&self, is_slow: bool) {
+        self.mount.any_world().strict.iter_mut().for_each(|strict| strict.is_slow = is_slow);
+    }
+
+    /// Opens a file, or all files below a directory, as most programs on Windows do: they can still be read and
+    /// written, but neither renamed nor removed. This outlasts the end of the process, but not a power failure.
+    ///
+    /// # Panics
+    /// If the disk is not strict, or the path does not exist.
+    pub fn hold(&self, path: &Path) -> Hold {
+        Hold { _handles: self.mount.any_world().hold(path) }
+    }
+
     /// Limits the total size of all files. Larger writes are truncated and fail with ENOSPC.
     pub fn set_capacity(&self, limit_bytes: u64) {
         self.mount.any_world().capacity = Some(limit_bytes);
@@ -136,18 +173,18 @@ impl SimDisk {
     pub fn snapshot(&self, seed: u64) -> Self {
         let mut world = self.mount.any_world().clone();
         world.random = SmallRng::seed_from_u64(seed);
-        world.locked.clear();
+        world.forget_handles();
         let generation = world.generation;
         Self::mounted(Arc::new(Mutex::new(world)), generation)
     }
 
-    pub(super) fn count_pause(&self, duration: std::time::Duration) {
+    pub(super) fn count_pause(&self, duration: Duration) {
         self.mount.any_world().counters.paused += duration;
     }
 
     fn mounted(world: Arc<Mutex<World>>, generation: u64) -> Self {
         let mount = Mount { world, generation };
-        Self { disk: Disk(DiskKind::Simulated(mount.clone())), mount }
+        Self { disk: Disk(DiskKind::Simulated(mount.clone()), PATIENCE), mount }
     }
 }
 
@@ -167,15 +204,34 @@ impl Mount {
 
     /// Returns the state, or an error if the power is off or this disk has been replaced.
     fn world(&self) -> io::Result<MutexGuard<'_, World>> {
-        let world = self.any_world();
-        if world.powered && world.generation == self.generation { Ok(world) } else { Err(power_lost()) }
+        let mut world = self.any_world();
+        if !world.powered || world.generation != self.generation {
+            return Err(power_lost());
+        }
+        world.finish_removals();
+        Ok(world)
+    }
+
+    pub(crate) fn holds_files(&self) -> bool {
+        self.any_world().strict.is_some()
+    }
+
+    pub(crate) fn claim(&self, path: &Path) -> io::Result<Claim> {
+        self.world()?.claim(path).map(Claim::new)
+    }
+
+    /// Does nothing, because the scanner counts calls instead of time.
+    pub(crate) fn pause(&self, _duration: Duration) {}
+
+    pub(crate) fn unique_number(&self) -> u64 {
+        self.any_world().strict.as_mut().map_or(0, Strict::unique_number)
     }
 
     pub(crate) fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
         let mut world = self.world()?;
         let node = match world.resolve(path) {
             Ok(_) if mode == OpenMode::CreateNew => {
-                return Err(io::Error::from_raw_os_error(libc::EEXIST));
+                return Err(io::ErrorKind::AlreadyExists.into());
             }
             Ok(node) => {
                 world.open_existing(path, node)?;
@@ -279,7 +335,7 @@ impl Drop for SimLock {
 
 impl SimFile {
     fn writable_world(&self) -> io::Result<MutexGuard<'_, World>> {
-        if self.is_writable { self.disk.world() } else { Err(io::Error::from_raw_os_error(libc::EBADF)) }
+        if self.is_writable { self.disk.world() } else { Err(io::ErrorKind::PermissionDenied.into()) }
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
@@ -296,13 +352,18 @@ impl SimFile {
 
     pub(crate) fn set_len(&self, length: u64) -> io::Result<()> {
         if !self.is_writable {
-            return Err(io::Error::from_raw_os_error(libc::EINVAL));
+            return Err(io::ErrorKind::InvalidInput.into());
         }
         self.disk.world()?.set_length(&self.path, self.node, length)
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.disk.world()?.sync(&self.path, self.node)
+        let mut world = if self.disk.holds_files() { self.writable_world() } else { self.disk.world() }?;
+        world.sync(&self.path, self.node)
+    }
+
+    pub(crate) fn pause(&self, duration: Duration) {
+        self.disk.pause(duration);
     }
 
     pub(crate) fn write_back(&self, _position: u64, length: u64) -> io::Result<()> {
@@ -312,9 +373,8 @@ impl SimFile {
     }
 
     pub(crate) fn is_last_reference(&self) -> bool {
-        // The node itself has the other clone.
-        Arc::strong_count(&self.handle) == 2
-            && self.disk.world().is_ok_and(|world| !world.has_name(self.node))
+        Arc::strong_count(&self.handle) == 1
+            && self.disk.world().is_ok_and(|world| world.strict.is_none() && !world.has_name(self.node))
     }
 
     pub(crate) fn enable_direct_io(&self) -> usize {
@@ -323,10 +383,27 @@ impl SimFile {
     }
 
     pub(crate) fn map(&self) -> io::Result<FileMap> {
-        self.disk.world()?.read_whole(&self.path, self.node).map(FileMap::copied)
+        let mut world = self.disk.world()?;
+        let bytes = world.read_whole(&self.path, self.node)?;
+        Ok(FileMap::new(SimMap { bytes, _mapped: world.note_mapped(self.node) }))
     }
 
-    pub(crate) fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
+    pub(crate) fn raw_fd(&self) -> Option<Descriptor<'_>> {
         None
+    }
+
+    pub(crate) fn is_scarce(&self) -> bool {
+        false
+    }
+}
+
+struct SimMap {
+    bytes: Vec<u8>,
+    _mapped: Arc<()>,
+}
+
+impl AsRef<[u8]> for SimMap {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }

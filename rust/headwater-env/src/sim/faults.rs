@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::current::is_async_task;
+use crate::os;
 
 /// A kind of call to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -118,7 +119,7 @@ impl Fault {
 
     /// Makes the next call of `operation` fail because there are too many open files.
     pub fn out_of_descriptors(operation: Operation) -> Self {
-        Self { code: Some(libc::EMFILE), ..Self::new(operation, io::ErrorKind::Other) }
+        Self { code: Some(os::OUT_OF_DESCRIPTORS[0]), ..Self::new(operation, io::ErrorKind::Other) }
     }
 
     /// Fails the `n`th matching call instead, counted from 1.
@@ -176,22 +177,11 @@ pub(super) fn injected_error(
     Some(error)
 }
 
-/// Returns the error as the operating system would, with its code if there is one.
+/// Returns an error of this kind. `Other` stands for an error of the device.
 pub(super) fn error_of(kind: io::ErrorKind) -> io::Error {
-    let code = match kind {
-        io::ErrorKind::StorageFull => libc::ENOSPC,
-        io::ErrorKind::QuotaExceeded => libc::EDQUOT,
-        io::ErrorKind::PermissionDenied => libc::EACCES,
-        io::ErrorKind::ReadOnlyFilesystem => libc::EROFS,
-        io::ErrorKind::NotFound => libc::ENOENT,
-        io::ErrorKind::AlreadyExists => libc::EEXIST,
-        io::ErrorKind::IsADirectory => libc::EISDIR,
-        io::ErrorKind::NotADirectory => libc::ENOTDIR,
-        io::ErrorKind::DirectoryNotEmpty => libc::ENOTEMPTY,
-        io::ErrorKind::InvalidInput => libc::EINVAL,
-        io::ErrorKind::Interrupted => libc::EINTR,
-        io::ErrorKind::Other => libc::EIO,
-        other => return other.into(),
-    };
-    io::Error::from_raw_os_error(code)
+    match kind {
+        io::ErrorKind::Other => io::Error::from_raw_os_error(os::DEVICE_ERRORS[0]),
+        io::ErrorKind::StorageFull => io::Error::new(kind, "No space left on device"),
+        kind => kind.into(),
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! [`run`] executes a scenario on a single-threaded runtime with a paused clock. When all tasks are waiting, the clock
 //! jumps to the next timer. Polls are randomly delayed, which produces task orders that a fair scheduler never shows.
-//! The disk is a [`SimDisk`].
+//! The disk is a [`SimDisk`]. With an odd seed, it follows the rules of Windows ([`SimDisk::be_strict`]).
 //!
 //! A scenario can have several machines ([`SimEnv::new_machine`]). They are connected by a [`SimNetwork`], which
 //! delays, stalls and breaks connections. Each machine can be paused, killed or lose its power.
@@ -17,6 +17,7 @@ mod network;
 mod process;
 mod relay;
 mod schedule;
+mod strict;
 mod world;
 
 use std::io;
@@ -28,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use current::current_machine;
-pub use disk::SimDisk;
+pub use disk::{Hold, SimDisk};
 pub(crate) use disk::{Mount, SimFile};
 pub use faults::{Counters, Fault, Operation};
 use futures_util::future::BoxFuture;
@@ -161,6 +162,9 @@ impl SimEnv {
     pub fn new(seed: u64) -> Self {
         let mut seeds = SmallRng::seed_from_u64(seed);
         let disk = SimDisk::new(seeds.next_u64());
+        if seed % 2 == 1 {
+            disk.be_strict();
+        }
         let random_seed = seeds.next_u64();
         let schedule = Schedule::new(seeds.next_u64());
         let handle = Handle::current();
@@ -174,6 +178,9 @@ impl SimEnv {
     /// Creates another machine of the same scenario. It shares clock and network, and has its own empty disk.
     pub fn new_machine(&self) -> Self {
         let disk = SimDisk::new(self.random_u64());
+        if self.disk().is_strict() {
+            disk.be_strict();
+        }
         let network = self.network();
         let machine = self.inherit(network.add_machine(), network.new_boot_id(), disk);
         Self::of(Arc::new(machine))

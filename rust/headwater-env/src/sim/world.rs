@@ -11,13 +11,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::crash::apply_surviving_changes;
 use super::faults::{Counters, Fault, Operation, error_of, injected_error};
+use super::strict::{Strict, check_name};
 
 /// Largest simulated file. Larger writes fail with EFBIG instead of allocating memory.
 const FILE_BYTES_MAX: u64 = 1 << 32;
@@ -33,12 +34,16 @@ pub(super) struct World {
     pub(super) generation: u64,
     pub(super) powered: bool,
     pub(super) ignores_case: bool,
+    /// Present if the rules of Windows apply.
+    pub(super) strict: Option<Strict>,
     pub(super) random: SmallRng,
     pub(super) nodes: BTreeMap<NodeId, Node>,
     next_node: NodeId,
     /// Unsynced name changes in order.
     pub(super) name_changes: Vec<NameChange>,
     pub(super) locked: BTreeSet<NodeId>,
+    /// The files that this process has opened. Each open handle has a clone of the value.
+    pub(super) handles: BTreeMap<NodeId, Weak<()>>,
     pub(super) faults: Vec<Fault>,
     pub(super) counters: Counters,
     /// Maximum total size of all files in bytes.
@@ -58,8 +63,6 @@ pub(super) struct FileNode {
     pub(super) durable: Vec<u8>,
     pub(super) content: Vec<u8>,
     pub(super) unsynced: Vec<Change>,
-    /// Each open handle has a clone.
-    handle: Arc<()>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -109,17 +112,29 @@ pub(super) fn power_lost() -> io::Error {
     io::Error::other("the simulated machine has lost power")
 }
 
+/// Returns a clone of the value that the handles of a file share.
+pub(super) fn shared_handle(handles: &mut BTreeMap<NodeId, Weak<()>>, id: NodeId) -> Arc<()> {
+    let known = handles.entry(id).or_default();
+    known.upgrade().unwrap_or_else(|| {
+        let new = Arc::new(());
+        *known = Arc::downgrade(&new);
+        new
+    })
+}
+
 impl World {
     pub(super) fn new(random: SmallRng) -> Self {
         Self {
             generation: 0,
             powered: true,
             ignores_case: false,
+            strict: None,
             random,
             nodes: BTreeMap::from([(ROOT, Node::Dir(DirNode::default()))]),
             next_node: ROOT + 1,
             name_changes: Vec::new(),
             locked: BTreeSet::new(),
+            handles: BTreeMap::new(),
             faults: Vec::new(),
             counters: Counters::default(),
             capacity: None,
@@ -131,7 +146,13 @@ impl World {
     pub(super) fn restart(&mut self) {
         self.generation += 1;
         self.powered = true;
+        self.forget_handles();
+    }
+
+    pub(super) fn forget_handles(&mut self) {
         self.locked.clear();
+        self.handles.clear();
+        self.strict.iter_mut().for_each(Strict::forget_handles);
     }
 
     /// Begins a call that has no effect if a fault applies.
@@ -205,8 +226,9 @@ impl World {
         }
     }
 
-    pub(super) fn handle(&self, id: NodeId) -> io::Result<Arc<()>> {
-        Ok(Arc::clone(&self.file(id)?.handle))
+    pub(super) fn handle(&mut self, id: NodeId) -> io::Result<Arc<()>> {
+        self.file(id)?;
+        Ok(shared_handle(&mut self.handles, id))
     }
 
     pub(super) fn has_name(&self, id: NodeId) -> bool {
@@ -247,10 +269,12 @@ impl World {
             self.dir(node)?.names.get(name).copied().ok_or_else(|| error_of(io::ErrorKind::NotFound))
         })?;
         self.dir(dir)?;
+        self.strict.iter().try_for_each(|_| check_name(&name))?;
         Ok(Name { dir, name })
     }
 
     pub(super) fn open_existing(&mut self, path: &Path, node: NodeId) -> io::Result<()> {
+        self.check_open(node)?;
         self.begin(Operation::Open, &[path])?;
         self.file(node)?;
         Ok(())
@@ -298,7 +322,7 @@ impl World {
         position: u64,
     ) -> io::Result<()> {
         if position.checked_add(buffer.len() as u64).is_none_or(|end| end > FILE_BYTES_MAX) {
-            return Err(io::Error::from_raw_os_error(libc::EFBIG));
+            return Err(error_of(io::ErrorKind::FileTooLarge));
         }
         if let Some(fault) = self.begin_faulty(Operation::Write, &[path])? {
             let part = self.random.random_range(0..=buffer.len());
@@ -351,7 +375,10 @@ impl World {
 
     pub(super) fn set_length(&mut self, path: &Path, node: NodeId, length: u64) -> io::Result<()> {
         if length > FILE_BYTES_MAX {
-            return Err(io::Error::from_raw_os_error(libc::EFBIG));
+            return Err(error_of(io::ErrorKind::FileTooLarge));
+        }
+        if length < self.length(node)? {
+            self.check_truncation(node)?;
         }
         self.begin(Operation::SetLength, &[path])?;
         let file = self.file_mut(node)?;
@@ -384,6 +411,7 @@ impl World {
                 Some(_) if depth + 1 == names.len() => return Err(error_of(io::ErrorKind::AlreadyExists)),
                 Some(_) => return Err(error_of(io::ErrorKind::NotADirectory)),
                 None => {
+                    self.strict.iter().try_for_each(|_| check_name(name))?;
                     self.begin(Operation::CreateDir, &[path])?;
                     let name = Name { dir, name: name.clone() };
                     let created = self.insert(Node::Dir(DirNode::default()), name);
@@ -411,6 +439,7 @@ impl World {
                 _ => {}
             }
         }
+        self.check_rename(node, self.resolve(to).ok().filter(|replaced| *replaced != node))?;
         self.begin(Operation::Rename, &[from, to])?;
         if source != target {
             self.names(source.dir)?.remove(&source.name);
@@ -424,8 +453,9 @@ impl World {
         let node = self.resolve(path)?;
         self.file(node)?;
         let name = self.locate(path)?;
+        self.check_removal(node)?;
         self.begin(Operation::RemoveFile, &[path])?;
-        self.unlink(name, node)
+        if self.delays_removal(&name, node) { self.finish(()) } else { self.unlink(name, node) }
     }
 
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
@@ -435,13 +465,19 @@ impl World {
             self.dir(node)?.names.iter().map(|(name, node)| (name.clone(), *node)).collect();
         for (child, id) in children {
             let below = path.join(child);
+            if self.is_being_removed(id) {
+                continue;
+            }
             if self.is_dir(id) { self.remove_dir_all(&below) } else { self.remove_file(&below) }?;
+        }
+        if !self.dir(node)?.names.is_empty() {
+            return Err(error_of(io::ErrorKind::DirectoryNotEmpty));
         }
         self.begin(Operation::RemoveDir, &[path])?;
         self.unlink(name, node)
     }
 
-    fn unlink(&mut self, name: Name, node: NodeId) -> io::Result<()> {
+    pub(super) fn unlink(&mut self, name: Name, node: NodeId) -> io::Result<()> {
         self.names(name.dir)?.remove(&name.name);
         self.name_changes.push(NameChange::Unlink { name, node });
         self.finish(())

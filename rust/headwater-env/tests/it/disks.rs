@@ -2,14 +2,16 @@
 
 use std::path::Path;
 
+use headwater_env::OpenMode;
 use headwater_env::conformance::check_disk;
 use headwater_env::sim::SimDisk;
-use headwater_env::{Disk, OpenMode};
 
+/// Windows has other errors and more rules, which `held` tests.
+#[cfg(unix)]
 #[test]
 fn the_real_disk_conforms() {
     let directory = tempfile::tempdir().unwrap();
-    check_disk(&Disk::REAL, directory.path());
+    check_disk(&headwater_env::Disk::REAL, directory.path());
 }
 
 #[test]
@@ -29,7 +31,8 @@ fn relative_paths_start_at_the_simulated_root() {
 #[test]
 fn a_handle_is_the_last_reference_only_without_names_readers_and_maps() {
     let directory = tempfile::tempdir().unwrap();
-    let (disk, path, link) = (Disk::REAL, directory.path().join("file"), directory.path().join("link"));
+    let (disk, path, link) =
+        (headwater_env::Disk::REAL, directory.path().join("file"), directory.path().join("link"));
     let check = |share: &dyn Fn() -> Box<dyn std::any::Any>| {
         let file = disk.open(&path, OpenMode::CreateNew).unwrap();
         file.write_all_at(b"content", 0).unwrap();

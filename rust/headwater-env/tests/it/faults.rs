@@ -12,7 +12,7 @@ fn the_chosen_call_fails_once() {
     let file = disk.open(Path::new("file"), OpenMode::Create).unwrap();
     disk.fail_nth(Operation::Sync, 2, ErrorKind::Other);
     file.sync().unwrap();
-    assert_eq!(file.sync().unwrap_err().raw_os_error(), Some(libc::EIO));
+    assert!(headwater_env::is_device_error(&file.sync().unwrap_err()));
     file.sync().unwrap();
 }
 
@@ -23,7 +23,7 @@ fn a_fault_can_be_lasting_and_limited_to_a_path() {
     disk.fail(Fault::new(Operation::Write, ErrorKind::QuotaExceeded).on(".log").lasting());
     for _ in 0..3 {
         index.write_all_at(b"x", 0).unwrap();
-        assert_eq!(log.write_all_at(b"x", 0).unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+        assert_eq!(log.write_all_at(b"x", 0).unwrap_err().kind(), ErrorKind::QuotaExceeded);
     }
     disk.clear_faults();
     log.write_all_at(b"x", 0).unwrap();
@@ -88,7 +88,7 @@ fn a_full_disk_writes_what_fits_and_recovers() {
     let other = disk.open(Path::new("other"), OpenMode::Create).unwrap();
     other.write_all_at(&[1; 400], 0).unwrap();
     let error = file.write_all_at(&[2; 700], 0).unwrap_err();
-    assert_eq!((error.kind(), error.raw_os_error()), (ErrorKind::StorageFull, Some(libc::ENOSPC)));
+    assert_eq!(error.kind(), ErrorKind::StorageFull);
     assert_eq!(file.len().unwrap(), 600);
     file.write_all_at(&[3; 600], 0).expect("overwriting needs no space");
     disk.remove_file(Path::new("other")).unwrap();

@@ -1,9 +1,9 @@
 //! Liveness marks of directories. `tests/broker/test_temporary_data.py` tests them with killed brokers.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use headwater_env::Disk;
 use headwater_env::real::LivenessMark;
 
 const NAME: &str = ".alive";
@@ -27,14 +27,16 @@ fn a_mark_lives_as_long_as_it_is_held() {
     let dead = LivenessMark::of_dead(&directory, NAME).unwrap().expect("the mark is not locked");
     assert!(!is_dead(&directory), "only one process can take it over");
     assert!(dead.is_in_place().unwrap());
-    fs::remove_file(directory.join(NAME)).unwrap();
+    Disk::REAL.remove_file(&directory.join(NAME)).unwrap();
     assert!(!dead.is_in_place().unwrap());
     fs::write(directory.join(NAME), "").unwrap();
     assert!(!dead.is_in_place().unwrap(), "another file has its name");
 }
 
+#[cfg(unix)]
 #[test]
 fn a_mark_is_only_valid_for_its_directory() {
+    use std::os::unix::fs::symlink;
     let place = tempfile::tempdir().unwrap();
     let [one, copy, renamed, link] = ["one", "copy", "renamed", "link"].map(|name| place.path().join(name));
     fs::create_dir(&one).unwrap();

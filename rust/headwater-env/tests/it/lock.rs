@@ -73,6 +73,7 @@ fn a_lock_excludes_other_processes_and_names_its_holder() {
     Disk::REAL.lock(&path).expect("the lock of a killed process is taken over");
 }
 
+#[cfg(unix)]
 #[test]
 fn a_link_does_not_hide_the_lock() {
     let directory = tempfile::tempdir().unwrap();
@@ -84,6 +85,7 @@ fn a_link_does_not_hide_the_lock() {
 }
 
 /// A forked child that drops the lock it inherited must not take it from its parent.
+#[cfg(unix)]
 #[test]
 fn a_forked_child_releases_nothing() {
     let directory = tempfile::tempdir().unwrap();

@@ -5,7 +5,9 @@
 mod crash;
 mod disks;
 mod faults;
+#[cfg(unix)]
 mod fork;
+mod held;
 mod liveness_mark;
 #[cfg(target_os = "linux")]
 mod local;
@@ -16,6 +18,7 @@ mod memory;
 mod memory_limit;
 mod network;
 mod processes;
+#[cfg(target_os = "linux")]
 mod sendfile;
 mod staggered;
 mod sync;

@@ -85,7 +85,6 @@ async fn a_closed_peer_is_an_error() {
     assert!(matches!(outcome, SendFileError::Io(_)), "{outcome:?}");
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 fn uncached_pages_are_detected_and_loaded() {
     use headwater_env::net::{is_cached, read_ahead};

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use headwater_env::LONG_PATIENCE;
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{
     BatchError, BatchHeader, BatchView, DecompressBuffer, NO_TIMESTAMP, TimestampType, batches, patch,
@@ -36,10 +37,10 @@ impl Log {
     /// Checks that `writer` may add this many bytes to the disk, and counts them. Call this before an append.
     ///
     /// # Errors
-    /// [`StorageError::StorageFull`] if the remaining space is reserved for others.
+    /// [`StorageError::Temporary`] if the remaining space is reserved for others.
     pub fn claim_space(&self, writer: Writer, bytes: usize) -> Result<(), StorageError> {
         let Some(reserve) = &self.0.context.reserve else { return Ok(()) };
-        reserve.claim(writer, bytes as u64).map_err(|error| StorageError::StorageFull {
+        reserve.claim(writer, bytes as u64).map_err(|error| StorageError::Temporary {
             path: self.folder().to_owned(),
             error: Arc::new(error),
         })
@@ -245,7 +246,7 @@ impl Log {
         let file = active.writable_file(context)?;
         let Err(error) = file.write_all_at(bytes, position) else { return Ok(()) };
         let path = active.path(FileKind::Log);
-        match file.set_len(position) {
+        match file.set_len_within(position, LONG_PATIENCE) {
             Ok(()) => Err(context.write_failed(&path, "write", error)),
             // A partial batch remains at the end and cannot be removed, so nothing may be appended after it.
             Err(cut) => Err(context.health.fail(&path, "truncate", cut)),

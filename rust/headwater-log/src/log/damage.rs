@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use headwater_env::{Disk, OpenMode, is_full};
+use headwater_env::{Disk, OpenMode, is_temporary};
 
 use super::repair::remove_if_there;
 use super::{Inner, Log};
@@ -120,7 +120,7 @@ impl Inner {
         match self.write_range(*range, next) {
             Ok(()) => *range = Some(next),
             // The old range is still true, and the next flush tries again.
-            Err(error) if is_full(&error) => {}
+            Err(error) if is_temporary(&error) => {}
             Err(error) => return Err(self.context.write_failed(&next.path(&self.folder), "rename", error)),
         }
         Ok(())

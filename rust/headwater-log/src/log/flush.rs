@@ -157,7 +157,7 @@ impl Log {
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let outcome = self.flush_work(self.config().flushes_active_segment());
-        let is_full = matches!(outcome, Err(StorageError::StorageFull { .. }));
+        let is_full = matches!(outcome, Err(StorageError::Temporary { .. }));
         self.0.lacks_space.store(is_full, Ordering::Release);
         if is_full {
             self.0.notify(Moved::Flushed);

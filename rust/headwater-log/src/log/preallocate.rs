@@ -69,7 +69,7 @@ impl Log {
         match written.map_err(|error| context.write_failed(&state.active.path(FileKind::Log), "write", error))
         {
             // There is no room for the zeros. Remove them and continue, because the batch alone may still fit.
-            Err(StorageError::StorageFull { .. }) => self.trim(state),
+            Err(StorageError::Temporary { .. }) => self.trim(state),
             outcome => outcome,
         }
     }

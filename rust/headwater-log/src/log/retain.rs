@@ -128,9 +128,7 @@ impl Log {
             let recorded = self.move_log_start(expired);
             let going = match &recorded {
                 Ok(going) => Some(going.clone()),
-                Err(StorageError::StorageFull { .. }) => {
-                    self.removable_unrecorded().map(|oldest| vec![oldest])
-                }
+                Err(StorageError::Temporary { .. }) => self.removable_unrecorded().map(|oldest| vec![oldest]),
                 Err(_) => None,
             };
             let Some(going) = going else { break recorded.map(drop) };

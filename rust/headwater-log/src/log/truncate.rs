@@ -14,6 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use headwater_env::{Claim, LONG_PATIENCE};
 use headwater_env::{OpenMode, crashsafe};
 
 use super::append::marker_of;
@@ -24,7 +25,7 @@ use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::StorageError;
-use crate::file_names::{parse_name, snapshot_path};
+use crate::file_names::{parse_name, segment_paths, snapshot_path};
 use crate::producer_state::Producers;
 use crate::scan::Walk;
 use crate::segment::Segment;
@@ -87,6 +88,7 @@ impl Log {
         let restored = self.producers_at(kept, end)?;
         let outdated: BTreeSet<i64> = self.snapshots()?.into_iter().filter(|offset| *offset > end).collect();
         let sync_folder = self.0.context.open_folder(&self.0.folder)?;
+        let _claims = self.claim(removed, &outdated)?;
         self.0.shrink_range(0, active.base_offset())?;
         self.announce_truncation()?;
         self.record_truncation(state, end)?;
@@ -100,7 +102,11 @@ impl Log {
             .and_then(|()| sync_folder())
             .map_err(|error| self.fail_halfway(error))?;
         active.unpin_if_scarce();
-        remove_if_there(&self.0.context, &self.0.folder.join(TRUNCATION_FILE))?;
+        match remove_if_there(&self.0.context, &self.0.folder.join(TRUNCATION_FILE)) {
+            // The file only makes the next open sync the log again.
+            Err(error) if error.is_held() => {}
+            removed => removed?,
+        }
         state.dir_changes_synced = state.dir_changes;
         drop(guard);
         drop(flush_guard);
@@ -128,6 +134,10 @@ impl Log {
         let snapshots = self.snapshots()?;
         let sync_folder = self.0.context.open_folder(&self.0.folder)?;
         let segment = Segment::create_temporary(&self.0.context, &self.0.folder, offset)?;
+        let _claims = (
+            self.claim(&self.0.segments.load(), &snapshots)?,
+            self.0.context.claim(segment.temporary_paths())?,
+        );
         // Remove the file of leader epochs instead of rewriting it, which would need disk space. After a crash,
         // recovery rebuilds the epochs from the log, including those of deleted records that a lower log start makes
         // visible again.
@@ -185,6 +195,16 @@ impl Log {
             self.0.is_start_outdated.store(false, Ordering::Release);
         }
         Ok(())
+    }
+
+    /// Claims the files of the segments and snapshots that are about to be removed.
+    fn claim(
+        &self,
+        segments: &[Arc<Segment>],
+        snapshots: &BTreeSet<i64>,
+    ) -> Result<Vec<Claim>, StorageError> {
+        let offsets = segments.iter().map(|segment| segment.base_offset()).chain(snapshots.iter().copied());
+        self.0.context.claim(offsets.flat_map(|offset| segment_paths(&self.0.folder, offset)))
     }
 
     /// Returns the offset after the last batch before `position`, which the next open would find as the log end.
@@ -336,7 +356,9 @@ impl Log {
         }
         let path = active.path(FileKind::Log);
         let file = active.pin(context)?;
-        file.set_len(position).map_err(|error| context.health.fail(&path, "truncate", error))?;
+        // A claim does not keep other programs from mapping the file, so this has to wait for them.
+        file.set_len_within(position, LONG_PATIENCE)
+            .map_err(|error| context.health.fail(&path, "truncate", error))?;
         active.sync_log(context)?;
         let base = active.base_offset();
         {

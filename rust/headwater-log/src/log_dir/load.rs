@@ -94,7 +94,7 @@ impl LogDir {
     /// are flushed, unless the disk is full. Call this only once.
     ///
     /// # Errors
-    /// Errors that affect the whole directory. Logs that cannot be opened are in [`LoadedLogs::failed`].
+    /// Errors that affect the whole directory, and held files. Other logs that cannot be opened are in [`LoadedLogs::failed`].
     pub async fn load(
         &self,
         place: impl Fn(&FoundLog) -> Placement + Send + 'static,
@@ -129,6 +129,14 @@ impl LogDir {
                     shared.note_failure(failure.topic_partition.clone(), &failure.error);
                     loaded.failed.push(failure);
                 }
+            }
+        }
+        // A held file is no reason to take a partition offline, or to copy it again.
+        for failure in &loaded.failed {
+            if let OpenError::Storage(error) = &failure.error
+                && error.is_held()
+            {
+                return Err(error.clone().into());
             }
         }
         if has_failed && loaded.failed.is_empty() {
@@ -205,7 +213,7 @@ impl LogDir {
         offsets::unmark_clean(&self.0.own_context(), &self.0.directory)?;
         self.0.is_loaded.store(true, Ordering::Release);
         match self.0.update_checkpoints(true) {
-            Err(error @ StorageError::StorageFull { .. }) => {
+            Err(error @ StorageError::Temporary { .. }) => {
                 // The old checkpoints are still valid, and retention may free space.
                 tracing::warn!(%error, "failed to write checkpoints");
                 Ok(())

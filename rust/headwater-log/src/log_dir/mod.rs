@@ -19,6 +19,7 @@ mod load;
 mod metadata;
 mod offsets;
 mod read_only;
+mod removal;
 mod scrubbing;
 mod temporary;
 
@@ -40,6 +41,7 @@ pub use read_only::{ReadOnlyDir, ReadOnlyLog};
 pub use temporary::{LIVENESS_MARK, LOCK_FILE, lock_to_keep};
 use tokio::sync::{Notify, watch};
 
+use self::removal::Removal;
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::{Context, Counters, Health};
 use crate::descriptors::{DescriptorCache, OPEN_FILES_MAX};
@@ -185,6 +187,7 @@ pub(crate) struct Shared {
     /// The logs that could not be opened, with the damage if that was the reason. The directory is not marked as cleanly
     /// closed while there are any.
     unopened: Mutex<BTreeMap<TopicPartition, Option<Damage>>>,
+    delayed: Mutex<removal::Delayed>,
     lock: Mutex<Option<DirLock>>,
     tasks: Mutex<Vec<TaskHandle<()>>>,
     /// How often to check for logs to compact, unless compaction is disabled.
@@ -260,6 +263,7 @@ impl LogDir {
                 last_write_failed: false,
             }),
             unopened: Mutex::default(),
+            delayed: Mutex::default(),
             lock: Mutex::new(Some(lock)),
             tasks: Mutex::new(Vec::new()),
             closing: watch::Sender::new(false),
@@ -367,6 +371,7 @@ impl LogDir {
         shared.health.check()?;
         let partition = identity.topic_partition();
         let folder = shared.directory.join(partition.to_string());
+        shared.finish_removal(shared.env.disk(), &partition)?;
         match shared.folder_of(&partition)? {
             Some(other) if other != folder => return Err(OpenError::NameTaken { folder, other }),
             Some(folder) => return Err(OpenError::Exists { folder }),
@@ -393,15 +398,12 @@ impl LogDir {
     }
 
     /// Deletes a partition: closes its log and durably renames its folder. The files are removed in the background.
-    /// Does nothing if there is no folder. Blocking.
+    /// Does nothing if there is no folder. If another program holds a file, the rename follows later. Blocking.
     ///
     /// # Errors
     /// [`StorageError`].
     pub fn delete_log(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        if let Some(deleted) = self.0.move_folder(partition, "delete")? {
-            self.0.flusher.pacer.remove_folder(deleted);
-        }
-        Ok(())
+        self.0.remove_folder(partition, Removal::Delete).map(drop)
     }
 
     /// Closes the log of an unknown topic, if it is open, and renames its folder to `….<uuid>-stray`. The records are
@@ -414,7 +416,7 @@ impl LogDir {
             // Journal entries refer to the folder by name, so they cannot be restored after the rename.
             log.flush()?;
         }
-        self.0.move_folder(partition, "stray")
+        self.0.remove_folder(partition, Removal::SetAside)
     }
 
     /// Writes all checkpoints, and the indexes and snapshots that shorten the next recovery. Blocking. Also runs
@@ -471,6 +473,8 @@ impl LogDir {
                 .await
                 .into_iter()
                 .collect::<Result<Vec<()>, StorageError>>();
+        let removing = Arc::clone(shared);
+        shared.env.blocking(move || removing.finish_removals()).await;
         shared.flusher.pacer.finish_deletions().await;
         shared.env.blocking(move || closing.finish_closing(outcome.map(|_| ()))).await
     }
@@ -564,40 +568,6 @@ impl Shared {
         Ok(Some(stored.map_or(folder, |entry| self.directory.join(entry.name))))
     }
 
-    /// Removes a log from the map, closes it, and durably renames its folder.
-    fn move_folder(
-        self: &Arc<Self>,
-        partition: &TopicPartition,
-        why: &str,
-    ) -> Result<Option<PathBuf>, StorageError> {
-        self.health.check()?;
-        let log = self.logs().remove(partition);
-        if let Some(log) = log {
-            log.abandon();
-        }
-        let folder = self.directory.join(partition.to_string());
-        let disk = self.env.disk();
-        if self.folder_of(partition)?.is_none_or(|found| found != folder) {
-            return Ok(None);
-        }
-        self.reserve.make_room();
-        let moved = self.directory.join(name_of_moved(partition, &metadata::random_uuid(&self.env), why));
-        let context = self.own_context();
-        crashsafe::rename(disk, &folder, &moved)
-            .map_err(|error| context.write_failed(&folder, "rename", error))?;
-        self.checkpoints().carried.remove(partition);
-        self.unopened.lock().remove(partition);
-        match self.write_checkpoints() {
-            // The folder is already renamed. Continue, because deleting it may free the space that the checkpoints
-            // need.
-            Err(error @ StorageError::StorageFull { .. }) => {
-                tracing::warn!(%error, "disk full, writing checkpoints later")
-            }
-            other => other?,
-        }
-        Ok(Some(moved))
-    }
-
     fn finish_closing(&self, closed: Result<(), StorageError>) -> Result<(), StorageError> {
         if !self.is_loaded.load(Ordering::Acquire) && self.logs().is_empty() {
             // Nothing was opened, so leave the checkpoints and the marker as they are.
@@ -626,23 +596,4 @@ impl Drop for Shared {
             task.abort();
         }
     }
-}
-
-/// Returns `<topic>-<partition>.<uuid in hex>-<why>`, with the topic truncated to fit into a file name.
-fn name_of_moved(partition: &TopicPartition, id: &Uuid, why: &str) -> String {
-    use std::fmt::Write;
-    let mut suffix = String::from(".");
-    for byte in id.as_bytes() {
-        // Writing into a String cannot fail.
-        write!(suffix, "{byte:02x}").ok();
-    }
-    suffix.push('-');
-    suffix.push_str(why);
-    let mut name = partition.to_string();
-    let mut length = name.len().min(NAME_LENGTH_MAX - suffix.len());
-    while !name.is_char_boundary(length) {
-        length -= 1;
-    }
-    name.truncate(length);
-    name + &suffix
 }

@@ -10,13 +10,14 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_env::{Disk, DiskFile, OpenMode};
+use headwater_env::{Disk, DiskFile, OpenMode, is_held};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use super::{PAUSE_MAX, Pacer};
+use super::{HELD_RETRY, PAUSE_MAX, Pacer};
 use crate::context::Context;
 use crate::descriptors::FileKind;
 use crate::segment::Segment;
@@ -67,7 +68,7 @@ impl Pacer {
     fn start(self: &Arc<Self>, mut deletion: Deletion) {
         let (pacer, wait_until) = (Arc::clone(self), self.context.env.now() + READER_WAIT_MAX);
         self.context.env.spawn("log-delete", async move {
-            let _turn = pacer.deleting.lock().await;
+            let turn = pacer.deleting.lock().await;
             while deletion.file.is_some() || deletion.folder.is_some() {
                 let own_pacer = Arc::clone(&pacer);
                 let step = move || (deletion.step(&own_pacer, wait_until), deletion);
@@ -75,6 +76,13 @@ impl Pacer {
                 (pause, deletion) = pacer.context.env.blocking(step).await;
                 if !pause.is_zero() {
                     sleep(pause).await;
+                }
+            }
+            drop(turn);
+            if let Some(folder) = deletion.held_folder {
+                sleep(HELD_RETRY).await;
+                if !pacer.is_stopped.load(Ordering::Relaxed) {
+                    pacer.remove_folder(folder);
                 }
             }
         });
@@ -89,13 +97,17 @@ struct Deletion {
     folder: Option<PathBuf>,
     /// The remaining files of the folder, once it has been listed.
     paths: Option<Vec<PathBuf>>,
+    /// The folder, if another program holds one of its files.
+    held_folder: Option<PathBuf>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Deletion {
     /// Does one step, or all that is left if work is not paced. Returns the pause after it. Blocking.
     fn step(&mut self, pacer: &Pacer, wait_until: Instant) -> Duration {
-        let (disk, started) = (pacer.context.env.disk(), pacer.context.env.now());
+        // Other deletions wait for this one, so it does not wait for held files.
+        let (disk, started) =
+            (&pacer.context.env.disk().with_patience(Duration::ZERO), pacer.context.env.now());
         if !pacer.is_pacing() {
             self.finish(disk);
             return Duration::ZERO;
@@ -152,10 +164,13 @@ impl Deletion {
     /// Frees all that is left at once.
     fn finish(&mut self, disk: &Disk) {
         self.file = None;
-        if let Some(folder) = self.folder.take()
-            && let Err(error) = disk.remove_dir_all(&folder)
-        {
-            tracing::warn!(folder = %folder.display(), %error, "failed to remove folder of deleted partition, retrying at the next start");
+        let Some(folder) = self.folder.take() else { return };
+        match disk.remove_dir_all(&folder) {
+            Ok(()) => {}
+            Err(error) if is_held(&error) => self.held_folder = Some(folder),
+            Err(error) => {
+                tracing::warn!(folder = %folder.display(), %error, "failed to remove folder of deleted partition, retrying at the next start");
+            }
         }
     }
 }

@@ -29,6 +29,8 @@ use tokio::time::Instant;
 pub(crate) use self::deletion::HeldSegments;
 use crate::context::Context;
 
+/// How often to try again to rename or remove a folder in which another program holds a file.
+pub(crate) const HELD_RETRY: Duration = Duration::from_secs(1);
 /// The bytes that one step writes to the disk.
 const PIECE_BYTES: u64 = 512 << 10;
 /// A pause is this many times as long as its step.

@@ -51,6 +51,10 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
+    pub(super) fn close(&mut self) {
+        self.file = None;
+    }
+
     pub(super) fn open(files: &LogFiles, base: i64) -> io::Result<Scanner> {
         let path = file_path(&files.folder, base, FileKind::Log);
         let (file, length) = match Buffered::open(files.context.env.disk(), &path) {

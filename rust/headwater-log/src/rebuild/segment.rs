@@ -272,7 +272,9 @@ impl SegmentRebuild {
 
     /// Replaces the old file with the finished new one, and removes its indexes. The log must be closed, and the
     /// journal must have no entries for it.
-    pub(crate) fn install(self) -> Result<(), StorageError> {
+    pub(crate) fn install(mut self) -> Result<(), StorageError> {
+        // Windows cannot replace an open file.
+        self.old.close();
         let path = |kind| file_path(&self.folder, self.base, kind);
         let install = || {
             if self.may_lose_tail {

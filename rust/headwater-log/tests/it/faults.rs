@@ -39,7 +39,7 @@ fn a_full_disk_rejects_appends_and_recovers() {
             let mut rejected = 0;
             for _ in 0..3 {
                 match append(&log) {
-                    Err(AppendError::Storage(StorageError::StorageFull { .. })) => rejected += 1,
+                    Err(AppendError::Storage(StorageError::Temporary { .. })) => rejected += 1,
                     other => assert!(other.is_ok(), "{other:?}"),
                 }
             }
@@ -293,7 +293,7 @@ fn retention_stops_at_a_file_that_cannot_be_deleted_and_retries_it_later() {
         log.set_high_watermark(log.log_end());
         let all = read_all(&log, 0);
         env.disk().fail(Fault::new(Operation::RemoveFile, ErrorKind::StorageFull).on(".log").nth(2));
-        assert!(matches!(log.apply_retention(env.wall_ms()), Err(StorageError::StorageFull { .. })));
+        assert!(matches!(log.apply_retention(env.wall_ms()), Err(StorageError::Temporary { .. })));
         let rest = read_all(&log, log.log_start());
         assert!(
             rest.len() >= 2 * 4096 && all.ends_with(&rest),
@@ -311,7 +311,7 @@ fn retention_stops_at_a_file_that_cannot_be_deleted_and_retries_it_later() {
 
 #[test]
 fn left_over_segments_of_retention_do_not_mix_with_a_restarted_log() {
-    sim::run(9, |env| async move {
+    sim::run(8, |env| async move {
         let log = open(&env, LogConfig { retention_bytes: 2 * 4096, ..small() });
         for _ in 0..60 {
             append(&log).unwrap();
@@ -345,12 +345,12 @@ fn a_truncation_that_a_full_disk_prevents_can_be_repeated() {
         let full = |name| env.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(name));
 
         full("recovery-point-offset-checkpoint");
-        assert!(matches!(log.truncate_to(100), Err(StorageError::StorageFull { .. })));
+        assert!(matches!(log.truncate_to(100), Err(StorageError::Temporary { .. })));
         assert_eq!((log.flushed(), log.log_end()), (200, 200));
         assert_eq!(log.truncate_to(100).unwrap(), 100);
 
         full("log-start-offset-checkpoint");
-        assert!(matches!(log.restart_at(500), Err(StorageError::StorageFull { .. })));
+        assert!(matches!(log.restart_at(500), Err(StorageError::Temporary { .. })));
         assert_eq!((log.log_start(), log.flushed(), log.log_end()), (0, 100, 100));
         assert_eq!(read_all(&log, 0), all[..all.len() / 2]);
         log.restart_at(500).unwrap();
@@ -424,7 +424,7 @@ fn a_truncated_batch_is_not_a_duplicate_after_a_full_disk() {
         log.flush().unwrap();
         let full = Fault::new(Operation::Write, ErrorKind::StorageFull);
         env.disk().fail(full.on("leader-epoch-checkpoint"));
-        assert!(matches!(log.truncate_to(10), Err(StorageError::StorageFull { .. })));
+        assert!(matches!(log.truncate_to(10), Err(StorageError::Temporary { .. })));
         assert!(send(10, 1).duplicate, "nothing was truncated");
         assert_eq!(log.truncate_to(10).unwrap(), 10);
         let again = send(10, 2);
@@ -434,7 +434,7 @@ fn a_truncated_batch_is_not_a_duplicate_after_a_full_disk() {
 
 #[test]
 fn a_partition_can_be_deleted_on_a_full_disk() {
-    sim::run(7, |env| async move {
+    sim::run(6, |env| async move {
         let (directory, _) = start(&env).await;
         let log = directory.create_log(identity(), small()).unwrap();
         for _ in 0..30 {

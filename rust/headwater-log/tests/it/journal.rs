@@ -137,7 +137,7 @@ fn without_space_to_restore_records_the_journal_is_kept() {
                 LogDir::open(env.clone().into(), "/data".as_ref(), LogDirOptions::new(1)).unwrap();
             match directory.load(|_| Placement::Ignore).await {
                 Ok(_) => {} // The segment had survived completely.
-                Err(OpenDirError::Storage(StorageError::StorageFull { .. })) => {}
+                Err(OpenDirError::Storage(StorageError::Temporary { .. })) => {}
                 Err(error) => panic!("{error}"),
             }
             drop(directory);
@@ -156,7 +156,7 @@ fn a_log_without_new_records_does_not_keep_waiting_for_space() {
         let log = create_journaled(&directory).await;
         env.disk().set_capacity(0);
         log.assign_leader_epoch(9, log.log_end());
-        assert!(matches!(log.flush(), Err(StorageError::StorageFull { .. })));
+        assert!(matches!(log.flush(), Err(StorageError::Temporary { .. })));
         env.disk().remove_capacity_limit();
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(!log.is_waiting_for_space());

@@ -8,6 +8,7 @@ mod damage;
 mod directory;
 mod faults;
 mod golden;
+mod held_files;
 mod invariants;
 mod journal;
 mod merging;

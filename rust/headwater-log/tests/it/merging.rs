@@ -332,7 +332,8 @@ fn every_operation_can_fail() {
     for operation in [Create, Write, Sync, SyncDir, Rename, RemoveFile] {
         for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
             let completes = |nth: u64| {
-                sim::run(nth, |env| {
+                // With the rules of Windows, a file is renamed first, and a failure to remove it then is harmless.
+                sim::run(if operation == RemoveFile { 2 * nth } else { nth }, |env| {
                     interrupt(env, move |env| env.disk().fail_nth(operation, nth, kind), nth % 4)
                 })
             };

@@ -12,6 +12,8 @@ use tokio::time::sleep;
 use crate::faults::start;
 use crate::support::{TOPIC_ID, identity, read_all, small};
 
+/// An even seed, because only Linux frees files in steps.
+const LINUX: u64 = 0;
 const MIB: u64 = 1 << 20;
 const TICK: Duration = Duration::from_millis(1);
 const FIRST_SEGMENT: &str = "/data/flights-0/00000000000000000000.log";
@@ -71,7 +73,7 @@ fn has_deleted_folder(env: &SimEnv) -> bool {
 #[test]
 fn a_removed_segment_is_freed_in_steps_with_pauses() {
     for remove in REMOVALS {
-        sim::run(1, |env| async move {
+        sim::run(LINUX, |env| async move {
             let (directory, log) = filled(&env).await;
             remove(&directory, &log);
             assert_eq!(truncations(&env, 500).await, [1; 4]);
@@ -85,7 +87,7 @@ fn a_segment_is_not_truncated_under_a_reader() {
     for (remove, reading_ms, steps) in
         REMOVALS.into_iter().flat_map(|remove| [(remove, 500, 4), (remove, 3000, 0)])
     {
-        sim::run(1, |env| async move {
+        sim::run(LINUX, |env| async move {
             let (directory, log) = filled(&env).await;
             let slice = log.read(8, 1 << 20, true, Isolation::LogEnd).unwrap();
             remove(&directory, &log);
@@ -101,7 +103,7 @@ fn a_segment_is_not_truncated_under_a_reader() {
 #[test]
 fn the_background_check_closes_a_removed_segment() {
     for remove in REMOVALS {
-        sim::run(1, |env| async move {
+        sim::run(LINUX, |env| async move {
             let (directory, log) = filled(&env).await;
             // The check begins after 10 s, and needs over a second for the segment.
             sleep(10_100 * TICK).await;
@@ -127,7 +129,7 @@ fn leave_little_space(env: &SimEnv) {
 
 #[test]
 fn a_small_volume_with_enough_space_is_paced() {
-    sim::run(1, |env| async move {
+    sim::run(LINUX, |env| async move {
         let (directory, log) = filled(&env).await;
         env.disk().set_capacity(1024 * MIB);
         delete(&directory, &log);
@@ -138,7 +140,7 @@ fn a_small_volume_with_enough_space_is_paced() {
 #[test]
 fn nothing_is_paced_without_producers_or_on_a_nearly_full_disk() {
     for (remove, is_full) in REMOVALS.into_iter().flat_map(|remove| [(remove, false), (remove, true)]) {
-        sim::run(1, |env| async move {
+        sim::run(LINUX, |env| async move {
             let (directory, log) = filled(&env).await;
             if is_full {
                 leave_little_space(&env);
@@ -156,7 +158,7 @@ fn nothing_is_paced_without_producers_or_on_a_nearly_full_disk() {
 #[test]
 fn a_running_deletion_ends_at_once_if_the_disk_fills_or_the_directory_closes() {
     for closes in [false, true] {
-        sim::run(1, |env| async move {
+        sim::run(LINUX, |env| async move {
             let (directory, log) = filled(&env).await;
             delete(&directory, &log);
             while truncations(&env, 1).await.is_empty() {
@@ -175,7 +177,7 @@ fn a_running_deletion_ends_at_once_if_the_disk_fills_or_the_directory_closes() {
 
 #[test]
 fn pauses_shrink_when_producers_write_faster_than_paced_work_would() {
-    sim::run(1, |env| async move {
+    sim::run(LINUX, |env| async move {
         let (directory, log) = filled(&env).await;
         let config = LogConfig { flush: false, ..LogConfig::default() };
         let busy = directory.create_log(LogIdentity::new("flights", TOPIC_ID, 1), config).unwrap();
@@ -189,7 +191,7 @@ fn pauses_shrink_when_producers_write_faster_than_paced_work_would() {
 
 #[test]
 fn compaction_writes_in_steps_with_pauses() {
-    sim::run(1, |env| async move {
+    sim::run(LINUX, |env| async move {
         let (directory, log) = filled(&env).await;
         compact(&directory, &log);
         let counters = env.disk().counters();
@@ -199,7 +201,7 @@ fn compaction_writes_in_steps_with_pauses() {
 
 #[test]
 fn journaled_records_are_written_back_as_they_arrive() {
-    sim::run(1, |env| async move {
+    sim::run(LINUX, |env| async move {
         let (directory, _) = start(&env).await;
         let log = directory.create_log(identity(), config()).unwrap();
         for key in 0..30 {

@@ -1,13 +1,13 @@
 //! The brokers that run in this process. `Broker` objects for the same directory share one of them.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 use headwater_broker::BrokerHandle;
 use headwater_env::net::MemoryNetwork;
+use headwater_env::real::FileId;
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_log::LOCK_FILE;
@@ -50,17 +50,9 @@ pub(crate) struct Embedded {
     pub(crate) owner: OwnerProcess,
 }
 
-/// Identifies a file, whatever path leads to it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FileId {
-    device: u64,
-    inode: u64,
-}
-
 /// Identifies the lock file of a data directory without opening it, which would release the lock.
 pub(crate) fn lock_file(directory: &Path) -> Option<FileId> {
-    let metadata = directory.join(LOCK_FILE).metadata().ok()?;
-    Some(FileId { device: metadata.dev(), inode: metadata.ino() })
+    FileId::of(&directory.join(LOCK_FILE)).ok()
 }
 
 /// Remembers a new broker until it is dropped.

@@ -415,7 +415,11 @@ impl IntoPyErr for StartError {
                 let message = message.with_hint(&hint);
                 ExceptionClass::ConnectionFailed.error(py, &message, None, true, true)
             }
-            Self::Directory(OpenDirError::Storage(StorageError::StorageFull { .. })) => {
+            _ if self.is_held() => {
+                let message = message.with_hint("close the program that has this file open");
+                ExceptionClass::Storage.error(py, &message, None, true, true)
+            }
+            Self::Directory(OpenDirError::Storage(StorageError::Temporary { .. })) => {
                 let message = message.with_hint("free some disk space, or use another directory");
                 ExceptionClass::Storage.error(py, &message, None, true, true)
             }

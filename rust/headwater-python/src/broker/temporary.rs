@@ -7,9 +7,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use headwater_env::Disk;
 use headwater_env::real::LivenessMark;
+use headwater_env::{Disk, is_held};
 use headwater_log::{LIVENESS_MARK, LOCK_FILE};
 
 use crate::runtime::OwnerProcess;
@@ -68,6 +69,8 @@ impl Temporary {
 impl Drop for Temporary {
     fn drop(&mut self) {
         if self.owner.is_current() {
+            // Windows cannot remove a directory with an open file.
+            self.mark = None;
             remove(&self.directory);
         }
     }
@@ -77,16 +80,26 @@ impl Drop for Temporary {
 fn take(left: &Path, to: &Path) -> io::Result<bool> {
     let Some(mark) = LivenessMark::of_dead(left, LIVENESS_MARK)? else { return Ok(false) };
     // A broker that opens the directory by name takes the lock first and then removes the mark.
-    let Ok(_lock) = Disk::REAL.lock(&left.join(LOCK_FILE)) else { return Ok(false) };
+    let Ok(lock) = Disk::REAL.lock(&left.join(LOCK_FILE)) else { return Ok(false) };
     if !mark.is_in_place()? {
         return Ok(false);
     }
-    Disk::REAL.rename(left, to)?;
+    let rename = || Disk::REAL.with_patience(Duration::ZERO).rename(left, to);
+    match rename() {
+        // Windows only renames a directory in which no file is open, so the lock is not needed there.
+        Err(error) if is_held(&error) => {
+            drop((mark, lock));
+            rename()?;
+        }
+        renamed => renamed?,
+    }
     Ok(true)
 }
 
 fn remove(directory: &Path) {
-    if let Err(error) = Disk::REAL.remove_dir_all(directory) {
+    if let Err(error) = Disk::REAL.remove_dir_all(directory)
+        && error.kind() != io::ErrorKind::NotFound
+    {
         tracing::warn!(%error, data = %directory.display(), "could not remove temporary directory");
     }
 }

@@ -1,14 +1,10 @@
 //! Delivers the records of producers that the program forgot to close: before a broker of this process stops, and
 //! before the process ends. `headwater._exit` knows the ways in which that happens.
 
-use std::ffi::{CString, c_int};
-use std::io::{self, Read, Write};
-use std::os::fd::IntoRawFd;
-use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
+use std::ffi::CString;
+use std::io::{self, Write};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use std::{process, ptr, thread};
 
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Producer};
@@ -122,56 +118,16 @@ pub(crate) fn deliver_at_exit(py: Python<'_>) -> PyResult<()> {
     Ok(())
 }
 
-/// The process that has installed [`on_sigterm`], and the socket that wakes its thread.
-static SIGTERM_PROCESS: AtomicU32 = AtomicU32::new(0);
-static SIGTERM_SOCKET: AtomicI32 = AtomicI32::new(-1);
-
 /// Makes SIGTERM deliver the records before it ends the process, unless the program handles or ignores that signal.
 ///
 /// Not a Python handler, which would never run in a process that is stuck in native code. The parent would then wait
 /// for it forever.
 #[pyfunction]
 pub(crate) fn deliver_on_sigterm() -> PyResult<()> {
-    // SAFETY: all zeros are a valid `sigaction`, and without a new action the call only reads the current one.
-    let current = unsafe {
-        let mut current: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGTERM, ptr::null(), &raw mut current);
-        current.sa_sigaction
-    };
-    if current != libc::SIG_DFL {
-        return Ok(());
-    }
-    let (runtime, (mut woken, wake)) = (runtime()?, UnixStream::pair()?);
-    thread::Builder::new().name("headwater-sigterm".into()).spawn(move || {
-        if woken.read_exact(&mut [0]).is_ok() {
-            for message in runtime.block_on(finish(all())) {
-                writeln!(io::stderr(), "RuntimeWarning: {message}").ok();
-            }
-            terminate();
+    let runtime = runtime()?;
+    Ok(headwater_env::process::before_termination(Box::new(move || {
+        for message in runtime.block_on(finish(all())) {
+            writeln!(io::stderr(), "RuntimeWarning: {message}").ok();
         }
-    })?;
-    SIGTERM_SOCKET.store(wake.into_raw_fd(), Ordering::SeqCst);
-    SIGTERM_PROCESS.store(process::id(), Ordering::SeqCst);
-    // SAFETY: the handler only does async-signal-safe work.
-    unsafe { libc::signal(libc::SIGTERM, on_sigterm as extern "C" fn(c_int) as libc::sighandler_t) };
-    Ok(())
-}
-
-extern "C" fn on_sigterm(_: c_int) {
-    // A forked child inherits the handler, but not the thread.
-    let is_woken = SIGTERM_PROCESS.load(Ordering::SeqCst) == process::id()
-        // SAFETY: writes one byte from a valid buffer.
-        && unsafe { libc::write(SIGTERM_SOCKET.load(Ordering::SeqCst), [0_u8].as_ptr().cast(), 1) } == 1;
-    if !is_woken {
-        terminate();
-    }
-}
-
-/// Ends the process as SIGTERM does by default.
-fn terminate() {
-    // SAFETY: these calls are async-signal-safe and take no pointers.
-    unsafe {
-        libc::signal(libc::SIGTERM, libc::SIG_DFL);
-        libc::kill(libc::getpid(), libc::SIGTERM);
-    }
+    }))?)
 }

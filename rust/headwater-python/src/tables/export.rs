@@ -302,12 +302,6 @@ pub(crate) fn manifest_text(file: &[u8]) -> Option<String> {
     exports::manifest_text(file.to_vec())
 }
 
-/// Exchanges two paths atomically, which Python's `os` cannot do.
-#[pyfunction]
-pub(crate) fn exchange_paths(one: PathBuf, other: PathBuf) -> PyResult<()> {
-    Ok(Disk::REAL.exchange(&one, &other)?)
-}
-
 impl IntoPyErr for ExportError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match &self {

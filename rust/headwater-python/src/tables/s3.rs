@@ -19,12 +19,15 @@ pub(crate) struct S3Client {
     owner: OwnerProcess,
 }
 
+/// `errno.ENOENT`, on all systems.
+const ENOENT: i32 = 2;
+
 struct Failure(Error);
 
 impl IntoPyErr for Failure {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self.0 {
-            Error::Missing { key } => PyFileNotFoundError::new_err((libc::ENOENT, "no such object", key)),
+            Error::Missing { key } => PyFileNotFoundError::new_err((ENOENT, "no such object", key)),
             Error::Exists { key } => PyFileExistsError::new_err(key),
             Error::Unavailable(reason) => ExceptionClass::Storage.error(py, &reason, None, true, false),
             error => error.into_py_err(py),

@@ -137,7 +137,7 @@ pub(crate) fn bucket(py: Python<'_>, location: &str) -> PyResult<Arc<dyn Bucket>
 /// Makes a directory absolute, because the working directory can change, and differs in other processes.
 pub(crate) fn absolute(location: &Path) -> PyResult<String> {
     let text = location.to_string_lossy();
-    if text.contains(":/") || text.starts_with("s3:") || text.is_empty() {
+    if (text.contains(":/") && !location.is_absolute()) || text.starts_with("s3:") || text.is_empty() {
         return Ok(text.into_owned());
     }
     Ok(std::path::absolute(location)?.to_string_lossy().into_owned())

@@ -153,7 +153,7 @@ fn check_extensions(extensions: &BTreeMap<String, String>) -> Result<(), Explana
 
 /// Returns the path of a `file:` URL.
 pub(crate) fn path_of(url: &str) -> Option<PathBuf> {
-    Some(url.strip_prefix("file:")?.trim_start_matches("//").into())
+    headwater_env::path_of_file_url(url).map(PathBuf::from)
 }
 
 /// Reads the token from a file at each login, so that another program can replace it.

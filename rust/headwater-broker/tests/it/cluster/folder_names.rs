@@ -20,7 +20,7 @@ fn a_file_system_that_ignores_case_refuses_the_second_name() {
 
 #[test]
 fn a_node_that_ignores_case_never_moves_the_folder_of_another_topic() {
-    sim::run(1, |env| async move {
+    sim::run(0, |env| async move {
         let (mut cluster, producer) = loaded(&env, &[]).await;
         let mac = (quorum_leader(&env, &cluster).await + 1) % 3;
         cluster.kill(mac).await;

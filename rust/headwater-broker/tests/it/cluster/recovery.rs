@@ -53,7 +53,12 @@ fn one_survivor_keeps_its_records_and_new_nodes_replace_the_lost_ones() {
             cut_power_of(&mut cluster, &[0, 1, 2]).await;
             let lost: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
             for index in &lost {
-                cluster.machines[*index].env.disk().remove_dir_all(Path::new("/data")).unwrap();
+                cluster.machines[*index]
+                    .env
+                    .disk()
+                    .with_patience(headwater_env::LONG_PATIENCE)
+                    .remove_dir_all(Path::new("/data"))
+                    .unwrap();
             }
             recover(&cluster, survivor).await.unwrap();
             assert!(

@@ -44,7 +44,7 @@ fn a_node_with_the_only_copy_of_a_partition_is_not_replaced() {
 
         cluster.kill(2).await;
         let disk = cluster.machines[2].env.disk();
-        disk.remove_dir_all(Path::new("/data")).unwrap();
+        disk.with_patience(headwater_env::LONG_PATIENCE).remove_dir_all(Path::new("/data")).unwrap();
         disk.rename(Path::new("/old"), Path::new("/data")).unwrap();
         cluster.start(&[2]).await;
         assert_eq!(produce_soon(&producer, 0).await, 1);
@@ -72,7 +72,11 @@ fn partitions_without_metadata_neither_create_nor_join_a_cluster() {
         let joining = cluster.config(0);
         cluster.addresses.clear();
         let machine = &cluster.machines[0].env;
-        machine.disk().remove_dir_all(Path::new("/data/__cluster_metadata")).unwrap();
+        machine
+            .disk()
+            .with_patience(headwater_env::LONG_PATIENCE)
+            .remove_dir_all(Path::new("/data/__cluster_metadata"))
+            .unwrap();
         for config in [joining, cluster.config(0)] {
             let started = Broker::start(machine.clone().into(), config, None).await;
             assert!(matches!(started, Err(StartError::NoMetadata { .. })), "{:?}", started.err());

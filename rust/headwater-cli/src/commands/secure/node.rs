@@ -38,7 +38,7 @@ impl Node {
             others.iter().any(|other| other.host == host && [other.port, other.node_port].contains(&port))
         };
         let ports: Option<Vec<u16>> =
-            ports.split(':').skip(1).map(|port| port.parse().ok().filter(|port| *port > 0)).collect();
+            ports.split(':').skip(1).map(|port| port.parse::<u16>().ok().filter(|port| *port > 0)).collect();
         let (port, node_port) = match ports.ok_or_else(invalid)?[..] {
             [] => ((FIRST_PORT..u16::MAX).find(|port| !is_taken(*port)).ok_or_else(invalid)?, None),
             [port] => (port, None),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use headwater_env::Env;
-use rustix::termios::{self, LocalModes, OptionalActions, Termios};
+use headwater_env::process::HiddenInput;
 
 use crate::failure::{Failure, print_to_stderr};
 use crate::input::{Input, read_file};
@@ -74,25 +74,6 @@ async fn prompt(env: &Env) -> Result<Vec<u8>, Failure> {
         return Err(Failure::new("the passwords differ"));
     }
     Ok(password)
-}
-
-/// Turns the echo of the terminal off until it is dropped, which also happens after Ctrl-C.
-struct HiddenInput(Termios);
-
-impl HiddenInput {
-    fn start() -> io::Result<Self> {
-        let before = termios::tcgetattr(io::stdin())?;
-        let mut hidden = before.clone();
-        hidden.local_modes.remove(LocalModes::ECHO);
-        termios::tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
-        Ok(Self(before))
-    }
-}
-
-impl Drop for HiddenInput {
-    fn drop(&mut self) {
-        termios::tcsetattr(io::stdin(), OptionalActions::Now, &self.0).ok();
-    }
 }
 
 #[cfg(test)]

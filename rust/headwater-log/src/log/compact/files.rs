@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_env::{DiskFile, OpenMode, is_full};
+use headwater_env::{DiskFile, OpenMode, is_temporary};
 use headwater_record::BatchHeader;
 
 use crate::context::read_failed;
@@ -155,11 +155,11 @@ impl<'a> CleanedFiles<'a> {
         Ok(files)
     }
 
-    /// Commits the replacement. If the disk is full, nothing has changed; other errors take the directory offline.
+    /// Commits the replacement. After a temporary error, nothing has changed; others take the directory offline.
     pub(super) fn commit(mut self, replacement: Replacement) -> Result<(), StorageError> {
         let (context, path) = (&self.log.0.context, self.path(FileKind::Log));
         let renamed = context.env.disk().rename(&path, &replacement.path(self.log.folder()));
-        self.may_be_committed = !renamed.as_ref().is_err_and(is_full);
+        self.may_be_committed = !renamed.as_ref().is_err_and(is_temporary);
         renamed.map_err(|error| context.write_failed(&path, "rename", error))
     }
 
@@ -192,8 +192,12 @@ impl<'a> CleanedFiles<'a> {
     }
 
     fn failed(&self, kind: FileKind, error: io::Error) -> StorageError {
-        let (path, is_full, error) = (self.path(kind), is_full(&error), Arc::new(error));
-        if is_full { StorageError::StorageFull { path, error } } else { StorageError::Write { path, error } }
+        let (path, is_temporary, error) = (self.path(kind), is_temporary(&error), Arc::new(error));
+        if is_temporary {
+            StorageError::Temporary { path, error }
+        } else {
+            StorageError::Write { path, error }
+        }
     }
 }
 

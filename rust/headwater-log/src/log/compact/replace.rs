@@ -8,7 +8,9 @@ use std::io;
 use std::sync::Arc;
 
 use super::files::NewSegment;
+use crate::descriptors::FileKind;
 use crate::error::StorageError;
+use crate::file_names::{cleaned_path, segment_paths};
 use crate::log::Log;
 use crate::pacing::HeldSegments;
 use crate::replacement::Replacement;
@@ -40,6 +42,9 @@ impl Log {
         // The entries of the journal refer to positions in the old files.
         self.0.discard_journal(replacement.end)?;
         let sync_folder = context.open_folder(folder)?;
+        let cleaned = FileKind::ALL.into_iter().map(|kind| cleaned_path(folder, replacement.base, kind));
+        let _claims =
+            context.claim(offsets.iter().flat_map(|offset| segment_paths(folder, *offset)).chain(cleaned))?;
         old.iter()
             .try_for_each(|segment| segment.pin(context).and_then(|_| self.load_indexes(segment)))
             .and_then(|()| files.commit(replacement))

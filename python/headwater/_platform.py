@@ -1,0 +1,261 @@
+"""Everything that differs between Linux, macOS and Windows. No other module of the package names a system."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import io
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, BinaryIO, Protocol
+
+from headwater import _headwater
+
+if TYPE_CHECKING:
+    import asyncio
+    from subprocess import Popen
+
+IS_LINUX = _headwater.is_linux()
+"""Whether the features that only Linux has are used."""
+IS_WINDOWS = sys.platform == "win32"
+CAN_EXCHANGE_PATHS = not IS_WINDOWS
+END_OF_INPUT = "Ctrl-Z" if IS_WINDOWS else "Ctrl-D"
+"""The keys that end the input of a terminal."""
+
+# Windows reports these for a file that another program has open: access denied, a sharing or a lock violation.
+_HELD_CODES = (5, 32, 33)
+
+
+class _Readable(Protocol):
+    def fileno(self) -> int: ...
+    def close(self) -> None: ...
+
+
+def sync(path: Path) -> None:
+    """Makes the content of a file, or the names in a directory, durable."""
+    _headwater.sync_path(path)
+
+
+def is_held(error: OSError) -> bool:
+    """Returns whether a call has failed because another program has a file open. It can succeed later."""
+    return IS_WINDOWS and (getattr(error, "winerror", None) in _HELD_CODES or error.errno == errno.EBUSY)
+
+
+def use_utf8() -> None:
+    """Makes the standard streams use UTF-8, as the rest of the command does. On Windows, pipes have another default."""
+    for stream in (sys.stdin, sys.stdout, sys.stderr) if IS_WINDOWS else ():
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline=None if stream is sys.stdin else "\n")
+
+
+def read_in_loop(
+    loop: asyncio.AbstractEventLoop, source: _Readable, read: Callable[[], bytes], receive: Callable[[bytes], None]
+) -> None:
+    """Passes what `read` returns to `receive`, on the loop, whenever `source` has data.
+
+    At the end of `source`, closes it and passes empty bytes.
+    """
+
+    def on_readable() -> None:
+        if not (data := read()):
+            loop.remove_reader(source.fileno())
+            source.close()
+        receive(data)
+
+    def forward() -> None:
+        # `RuntimeError` means that the loop is closed.
+        with contextlib.suppress(RuntimeError):
+            with contextlib.closing(source), contextlib.suppress(OSError):
+                while data := read():
+                    loop.call_soon_threadsafe(receive, data)
+            loop.call_soon_threadsafe(receive, b"")
+
+    try:
+        loop.add_reader(source.fileno(), on_readable)
+    except NotImplementedError:
+        # The default loop on Windows cannot watch a descriptor.
+        threading.Thread(target=forward, name="headwater-reader", daemon=True).start()
+
+
+def start_python(arguments: list[Any], variables: dict[str, str], **options: Any) -> Popen[Any]:
+    """Starts this interpreter with further environment variables. Ctrl-C and notebook interrupts do not reach it."""
+    import subprocess
+
+    program, environment = sys.executable, {**os.environ, **variables}
+    if sys.platform == "win32":
+        # In a virtual environment, `sys.executable` only starts the interpreter, which then has another process id.
+        program, environment["__PYVENV_LAUNCHER__"] = getattr(sys, "_base_executable", program), program
+        options["creationflags"] = subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.CREATE_NO_WINDOW
+    return subprocess.Popen([program, *arguments], env=environment, start_new_session=True, **options)
+
+
+if sys.platform == "win32":
+    import ctypes
+    import functools
+    import msvcrt
+    import winreg
+    from ctypes import wintypes
+
+    _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
+    for _function in (_kernel.CreateFileW, _kernel.CreateEventW, _kernel.CreateJobObjectW):
+        _function.restype = wintypes.HANDLE
+    _ACCESS_DENIED, _ALREADY_EXISTS = 5, 183
+    # A lock keeps others from reading its bytes, so it covers one far behind the end of the file.
+    _LOCKED_BYTE = 1 << 30
+
+    def open_shared(path: Path) -> BinaryIO:
+        generic_read, share_all, open_existing = 0x80000000, 7, 3
+        handle = _kernel.CreateFileW(str(path), wintypes.DWORD(generic_read), share_all, None, open_existing, 0, None)
+        if handle == wintypes.HANDLE(-1).value:
+            code = ctypes.get_last_error()
+            raise OSError(None, ctypes.FormatError(code), str(path), code)
+        return os.fdopen(msvcrt.open_osfhandle(handle, os.O_RDONLY | os.O_NOINHERIT), "rb")
+
+    def read_at(descriptor: int, size: int, position: int) -> bytes:
+        before = os.lseek(descriptor, 0, os.SEEK_CUR)
+        try:
+            os.lseek(descriptor, position, os.SEEK_SET)
+            return os.read(descriptor, size)
+        finally:
+            os.lseek(descriptor, before, os.SEEK_SET)
+
+    def volume_id(path: Path) -> int:
+        # Python 3.12 has made the number longer.
+        return path.stat().st_dev & 0xFFFFFFFF
+
+    def machine_id() -> str:
+        with winreg.OpenKey(winreg.HKEY_LOCAL_MACHINE, r"SOFTWARE\Microsoft\Cryptography") as key:
+            return str(winreg.QueryValueEx(key, "MachineGuid")[0])
+
+    def lock_file(file: IO[Any]) -> None:
+        file.seek(_LOCKED_BYTE)
+        msvcrt.locking(file.fileno(), msvcrt.LK_NBLCK, 1)
+
+    @contextlib.contextmanager
+    def lock_directory(directory: Path) -> Iterator[os.stat_result]:
+        # A directory cannot be locked, and an open file in it would prevent its rename. So the lock is an object of the
+        # system with the directory's id as its name, which exists as long as a process has a handle of it.
+        stat = directory.stat()
+        handle = _kernel.CreateEventW(None, False, False, rf"Global\headwater-{volume_id(directory)}-{stat.st_ino}")
+        try:
+            if (code := ctypes.get_last_error()) in (_ACCESS_DENIED, _ALREADY_EXISTS):
+                raise BlockingIOError(errno.EAGAIN, "the directory is locked", str(directory))
+            if not handle:
+                raise ctypes.WinError(code)
+            yield stat
+        finally:
+            _kernel.CloseHandle(wintypes.HANDLE(handle))
+
+    @functools.cache
+    def end_with_this_process() -> dict[str, Any]:
+        # Children join the job of their parent. Its only handle closes when this process ends, which kills them.
+        extended_limits, kill_on_close = 9, 0x2000
+        limits = (ctypes.c_uint32 * 36)(0, 0, 0, 0, kill_on_close)
+        job, this = wintypes.HANDLE(_kernel.CreateJobObjectW(None, None)), wintypes.HANDLE(-1)
+        if not (
+            _kernel.SetInformationJobObject(job, extended_limits, limits, ctypes.sizeof(limits))
+            and _kernel.AssignProcessToJobObject(job, this)
+        ):
+            raise ctypes.WinError(ctypes.get_last_error())
+        return {}
+
+    def terminate(process: Popen[Any]) -> None:
+        try:
+            os.close(os.open(rf"\\.\pipe\headwater-stop-{process.pid}", os.O_WRONLY))
+        except OSError:
+            # It does not listen yet, or has been asked before. On Unix, a signal would then also end it at once.
+            process.kill()
+
+    def pause(process: Popen[Any]) -> bool:
+        return not ctypes.WinDLL("ntdll").NtSuspendProcess(wintypes.HANDLE(vars(process)["_handle"]))
+
+    def resume(process: Popen[Any]) -> None:
+        ctypes.WinDLL("ntdll").NtResumeProcess(wintypes.HANDLE(vars(process)["_handle"]))
+
+else:
+    import fcntl
+
+    def open_shared(path: Path) -> BinaryIO:
+        """Opens a file for reading. Other programs can still rename and delete it."""
+        return path.open("rb")
+
+    def read_at(descriptor: int, size: int, position: int) -> bytes:
+        """Reads from a position, without changing the position of the file."""
+        return os.pread(descriptor, size, position)
+
+    def volume_id(path: Path) -> int:
+        """Returns an id of the file system, which stays when another container mounts it."""
+        return os.statvfs(path).f_fsid
+
+    def machine_id() -> str:
+        """Returns an id of this machine, or raises `OSError`."""
+        return Path("/etc/machine-id").read_text()
+
+    def lock_file(file: IO[Any]) -> None:
+        """Locks a file until it is closed, or raises `BlockingIOError` or `PermissionError`."""
+        # Unlike `flock`, this lock is not inherited by forked children.
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    @contextlib.contextmanager
+    def lock_directory(directory: Path) -> Iterator[os.stat_result]:
+        """Holds the lock of a directory, also after a rename, and yields its identity. Or raises `BlockingIOError`."""
+        descriptor = os.open(directory, os.O_RDONLY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            try:
+                yield os.fstat(descriptor)
+            finally:
+                # A forked child would otherwise keep the lock.
+                fcntl.flock(descriptor, fcntl.LOCK_UN)
+        finally:
+            os.close(descriptor)
+
+    def end_with_this_process() -> dict[str, Any]:
+        """Returns options for `start_python` with which the system kills the child if this process is killed.
+
+        macOS cannot do that. Only for a process with one thread.
+        """
+        import ctypes
+
+        set_parent_death_signal = 1
+        prctl = ctypes.CDLL(None).prctl if IS_LINUX else None
+        return {"preexec_fn": prctl and (lambda: prctl(set_parent_death_signal, signal.SIGKILL))}
+
+    def terminate(process: Popen[Any]) -> None:
+        """Asks a `headwater` command to shut down cleanly."""
+        process.terminate()
+
+    def pause(process: Popen[Any]) -> bool:
+        """Freezes a child that is not paused. Returns False if it has ended instead."""
+        os.kill(process.pid, signal.SIGSTOP)
+        # The signal is asynchronous, so without this wait the process could still answer a request.
+        _, status = os.waitpid(process.pid, os.WUNTRACED)
+        if not os.WIFSTOPPED(status):
+            process.returncode = os.waitstatus_to_exitcode(status)
+        return os.WIFSTOPPED(status)
+
+    def resume(process: Popen[Any]) -> None:
+        """Lets a paused child continue."""
+        process.send_signal(signal.SIGCONT)
+
+
+def sockets_by_ports() -> dict[tuple[int, int], str]:
+    """Returns the names of this machine's TCP sockets by their local and remote port. Only on Linux."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    # Closed connections stay in the list for a while, with the inode 0.
+    return {(int(row[1][-4:], 16), int(row[2][-4:], 16)): f"socket:[{row[9]}]" for row in rows if row[9] != "0"}
+
+
+def open_files(pid: int) -> list[str]:
+    """Returns the names of the files and sockets of a process. Only on Linux."""
+    names = []
+    # The process can close a file, or exit, at any time.
+    with contextlib.suppress(OSError):
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(OSError):
+                names.append(str(descriptor.readlink()))
+    return names

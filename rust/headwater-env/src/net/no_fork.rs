@@ -1,0 +1,30 @@
+//! Takes the place of `fork` on Windows, where child processes inherit no sockets.
+
+use std::ops::{Deref, DerefMut};
+
+/// Does nothing, because Windows cannot fork.
+pub fn close_inherited_in_child() {}
+
+/// Owns a socket.
+#[derive(Debug)]
+pub(super) struct ProcessOwned<S>(S);
+
+impl<S> ProcessOwned<S> {
+    pub(super) fn new(socket: S) -> Self {
+        Self(socket)
+    }
+}
+
+impl<S> Deref for ProcessOwned<S> {
+    type Target = S;
+
+    fn deref(&self) -> &S {
+        &self.0
+    }
+}
+
+impl<S> DerefMut for ProcessOwned<S> {
+    fn deref_mut(&mut self) -> &mut S {
+        &mut self.0
+    }
+}

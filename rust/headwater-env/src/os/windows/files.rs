@@ -1,0 +1,170 @@
+//! Files on Windows.
+//!
+//! The standard library opens files so that other handles may write, rename and delete them. Most other programs do
+//! not allow the last two; [`crate::held`] deals with that.
+
+use std::ffi::OsString;
+use std::fs::{File, Metadata, OpenOptions};
+use std::os::windows::fs::{FileExt, OpenOptionsExt};
+use std::os::windows::io::AsRawHandle;
+use std::path::{Component, Path, PathBuf, Prefix};
+use std::{env, io, ptr};
+
+use windows_sys::Win32::Foundation::{
+    ERROR_ACCESS_DENIED, ERROR_CRC, ERROR_DELETE_PENDING, ERROR_DEVICE_HARDWARE_ERROR, ERROR_FILE_CORRUPT,
+    ERROR_INVALID_FUNCTION, ERROR_IO_DEVICE, ERROR_LOCK_VIOLATION, ERROR_NOT_SUPPORTED,
+    ERROR_SHARING_VIOLATION, ERROR_TOO_MANY_OPEN_FILES, ERROR_USER_MAPPED_FILE,
+};
+use windows_sys::Win32::Storage::FileSystem::{
+    BY_HANDLE_FILE_INFORMATION, DELETE, FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY, FILE_FLAG_BACKUP_SEMANTICS,
+    FILE_FLAG_OPEN_REPARSE_POINT, GetDiskFreeSpaceExW, GetFileInformationByHandle, LockFile,
+};
+
+use super::{check, is_one_of, wide};
+use crate::disk::DiskSpace;
+use crate::os::FileId;
+
+pub(crate) const HOLDS_FILES: bool = true;
+pub(crate) const OUT_OF_DESCRIPTORS: &[i32] = &[ERROR_TOO_MANY_OPEN_FILES.cast_signed()];
+pub(crate) const DEVICE_ERRORS: &[i32] = &[
+    ERROR_IO_DEVICE.cast_signed(),
+    ERROR_CRC.cast_signed(),
+    ERROR_FILE_CORRUPT.cast_signed(),
+    ERROR_DEVICE_HARDWARE_ERROR.cast_signed(),
+];
+
+/// Returns the path in the form `\\?\C:\…`. It may be longer than 260 characters, and a name such as `con.x-0` does not
+/// refer to a device. [`std::path::absolute`] would replace such a name with the device.
+pub(crate) fn native(path: &Path) -> io::Result<PathBuf> {
+    let absolute = if path.is_absolute() { path.to_owned() } else { env::current_dir()?.join(path) };
+    let mut components = absolute.components();
+    let (Some(Component::Prefix(prefix)), Some(Component::RootDir)) = (components.next(), components.next())
+    else {
+        return Ok(absolute);
+    };
+    let mut native: PathBuf = match prefix.kind() {
+        Prefix::Disk(letter) => format!(r"\\?\{}:\", char::from(letter)).into(),
+        Prefix::UNC(server, share) => {
+            OsString::from_iter([r"\\?\UNC\".as_ref(), server, r"\".as_ref(), share, r"\".as_ref()]).into()
+        }
+        _ => return Ok(absolute),
+    };
+    // This resolves `..`, which the system does not do in such a path.
+    native.extend(components);
+    Ok(native)
+}
+
+pub(crate) fn mark_held(error: io::Error) -> io::Error {
+    let codes = [ERROR_SHARING_VIOLATION, ERROR_LOCK_VIOLATION, ERROR_USER_MAPPED_FILE, ERROR_DELETE_PENDING];
+    if is_one_of(&error, &codes) { io::Error::new(io::ErrorKind::ResourceBusy, error) } else { error }
+}
+
+pub(crate) fn mark_held_name(error: io::Error) -> io::Error {
+    // An open target, or an open file in a folder, gives the same code as a missing permission.
+    if is_one_of(&error, &[ERROR_ACCESS_DENIED]) {
+        let text = "another program has a file open, or access is denied (os error 5)";
+        return io::Error::new(io::ErrorKind::ResourceBusy, text);
+    }
+    mark_held(error)
+}
+
+/// While a handle has the right to delete a file, nobody can open the file without allowing that.
+pub(crate) fn claim(path: &Path) -> io::Result<File> {
+    OpenOptions::new().access_mode(DELETE).open(path)
+}
+
+pub(crate) fn read_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    file.seek_read(buffer, position)
+}
+
+pub(crate) fn write_all_at(file: &File, buffer: &[u8], position: u64) -> io::Result<()> {
+    let mut done = 0;
+    while done < buffer.len() {
+        match file.seek_write(&buffer[done..], position + done as u64)? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            count => done += count,
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn open_dir(path: &Path) -> io::Result<File> {
+    let open =
+        |right| OpenOptions::new().access_mode(right).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path);
+    // A flush needs one of these rights. In `C:\`, users only have the second.
+    open(FILE_ADD_FILE).or_else(|_| open(FILE_ADD_SUBDIRECTORY))
+}
+
+pub(crate) fn sync_dir(directory: &File) -> io::Result<()> {
+    match directory.sync_all() {
+        // Some network drives cannot flush a directory.
+        Err(error) if is_one_of(&error, &[ERROR_INVALID_FUNCTION, ERROR_NOT_SUPPORTED]) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+pub(crate) fn open_to_sync(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).open(path)
+}
+
+pub(crate) fn exchange(_one: &Path, _other: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
+    // The name of a network folder must end with a backslash.
+    let (folder, mut space) = (wide(path.join("")), DiskSpace { total: 0, usable: 0 });
+    // SAFETY: the name ends with a zero, and the last result is optional.
+    check(unsafe {
+        GetDiskFreeSpaceExW(folder.as_ptr(), &raw mut space.usable, &raw mut space.total, ptr::null_mut())
+    })?;
+    Ok(space)
+}
+
+pub(crate) fn file_number(_file: &File) -> u64 {
+    0
+}
+
+impl FileId {
+    /// Identifies a file without following a link, and without releasing a lock that this process has on it.
+    pub fn of(path: &Path) -> io::Result<FileId> {
+        let flags = FILE_FLAG_BACKUP_SEMANTICS | FILE_FLAG_OPEN_REPARSE_POINT;
+        Self::of_open(&OpenOptions::new().access_mode(0).custom_flags(flags).open(path)?)
+    }
+
+    pub(crate) fn of_open(file: &File) -> io::Result<FileId> {
+        let mut found = BY_HANDLE_FILE_INFORMATION::default();
+        // SAFETY: the handle is open, and the call only writes to `found`.
+        check(unsafe { GetFileInformationByHandle(file.as_raw_handle(), &raw mut found) })?;
+        let number = u64::from(found.nFileIndexHigh) << 32 | u64::from(found.nFileIndexLow);
+        Ok(FileId { device: found.dwVolumeSerialNumber.into(), number })
+    }
+}
+
+pub(crate) fn open_plain(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(FILE_FLAG_OPEN_REPARSE_POINT).open(path)
+}
+
+/// Locks one byte far behind the end. [`File::try_lock`] would keep others from reading and copying the file.
+pub(crate) fn try_lock_for_handle(file: &File) -> io::Result<bool> {
+    // SAFETY: the handle is open, and the call takes no pointers.
+    match check(unsafe { LockFile(file.as_raw_handle(), 0, 1, 1, 0) }) {
+        Err(error) if is_one_of(&error, &[ERROR_LOCK_VIOLATION]) => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
+/// The system does not name the holder of a lock, so this reads the id that the holder has written into the file.
+pub(crate) fn try_lock_for_process(file: &File) -> io::Result<Option<u32>> {
+    if try_lock_for_handle(file)? {
+        return Ok(None);
+    }
+    let mut text = [0; 16];
+    let length = read_at(file, &mut text, 0)?;
+    Ok(Some(String::from_utf8_lossy(&text[..length]).trim_end().parse().unwrap_or(0)))
+}
+
+/// This is only asked about temporary directories, and each user has a separate folder for those.
+pub(crate) fn is_own(_metadata: &Metadata) -> bool {
+    true
+}

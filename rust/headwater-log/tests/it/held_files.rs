@@ -1,0 +1,107 @@
+//! Another program holds files, with the rules of Windows. That delays a change, but never takes the directory offline.
+
+use std::path::Path;
+use std::time::Duration;
+
+use headwater_env::sim::{self, SimEnv};
+use headwater_log::{CleanupPolicy, Log, LogConfig, LogDir, OpenError, StorageError};
+use tokio::time::sleep;
+
+use crate::compaction::KEYS_MAX;
+use crate::faults::{append, start};
+use crate::support::{identity, read_all, small};
+
+const FOLDER: &str = "/data/flights-0";
+
+async fn filled(env: &SimEnv, config: LogConfig) -> (LogDir, Log) {
+    env.disk().be_strict();
+    let (directory, _) = start(env).await;
+    let log = directory.create_log(identity(), config).unwrap();
+    (0..30).for_each(|_| _ = append(&log).unwrap());
+    log.set_replicated_offset(log.set_high_watermark(log.flush().unwrap()));
+    (directory, log)
+}
+
+fn names(env: &SimEnv, folder: &str) -> Vec<String> {
+    env.disk().read_dir(Path::new(folder)).unwrap().into_iter().map(|entry| entry.name).collect()
+}
+
+/// Holds each file of the log in turn during `change`, which must then succeed, at the latest after the release.
+fn check_each_file(config: fn() -> LogConfig, change: fn(&Log) -> Result<(), StorageError>) {
+    let run = |held: Option<String>| {
+        sim::run(1, |env| async move {
+            let (directory, log) = filled(&env, config()).await;
+            let files = names(&env, FOLDER);
+            let hold = held.as_ref().map(|name| env.disk().hold(&Path::new(FOLDER).join(name)));
+            let refused = change(&log).err();
+            assert!(refused.as_ref().is_none_or(StorageError::is_held), "{held:?}: {refused:?}");
+            assert!(directory.failure().is_none(), "{held:?}: {refused:?}");
+            drop(hold);
+            change(&log).unwrap();
+            log.flush().unwrap();
+            let content = read_all(&log, log.log_start());
+            drop((log, directory));
+            let (_directory, loaded) = start(&env.power_cut().await).await;
+            let log = &loaded.logs[0].0;
+            assert_eq!(read_all(log, log.log_start()), content, "{held:?}");
+            (files, content, refused.is_some())
+        })
+    };
+    let (files, expected, _) = run(None);
+    let outcomes: Vec<_> = files.into_iter().map(|name| run(Some(name))).collect();
+    assert!(outcomes.iter().all(|(_, content, _)| *content == expected));
+    assert!(outcomes.iter().any(|(.., was_refused)| *was_refused));
+}
+
+#[test]
+fn retention_waits() {
+    check_each_file(
+        || LogConfig { retention_bytes: 5000, ..small() },
+        |log| log.apply_retention(2000).map(drop),
+    );
+}
+
+#[test]
+fn compaction_waits() {
+    let config =
+        || LogConfig { cleanup_policy: CleanupPolicy::COMPACT, min_cleanable_dirty_ratio: 0.0, ..small() };
+    check_each_file(config, |log| log.compact(2000, KEYS_MAX).map(drop));
+}
+
+#[test]
+fn truncation_waits() {
+    check_each_file(small, |log| log.truncate_to(70).map(drop));
+    check_each_file(small, |log| log.restart_at(1000));
+}
+
+#[test]
+fn appends_continue_while_all_files_are_held() {
+    sim::run(1, |env| async move {
+        let (directory, log) = filled(&env, small()).await;
+        let _hold = env.disk().hold(Path::new("/data"));
+        for _ in 0..30 {
+            append(&log).unwrap();
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(log.flushed(), log.log_end());
+        }
+        assert!(directory.failure().is_none());
+    });
+}
+
+#[test]
+fn a_deleted_folder_goes_when_its_files_are_released() {
+    sim::run(1, |env| async move {
+        let (directory, log) = filled(&env, small()).await;
+        let hold = env.disk().hold(Path::new(FOLDER));
+        directory.delete_log(&log.identity().topic_partition()).unwrap();
+        let Err(OpenError::Storage(error)) = directory.create_log(identity(), small()) else {
+            panic!("the name is not free yet")
+        };
+        assert!(error.to_string().starts_with("waiting for another program to close /data"), "{error}");
+        sleep(Duration::from_secs(100)).await;
+        drop(hold);
+        sleep(Duration::from_secs(30)).await;
+        assert!(names(&env, "/data").iter().all(|name| !name.starts_with("flights")));
+        assert_eq!(directory.create_log(identity(), small()).unwrap().log_end(), 0);
+    });
+}

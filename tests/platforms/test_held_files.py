@@ -1,0 +1,132 @@
+"""Another program keeps files open. On Windows that forbids deleting and renaming them, which must only cause delays."""
+
+from __future__ import annotations
+
+import mmap
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import headwater
+import pyarrow.parquet as pq
+import pytest
+from headwater import lake
+from headwater.testing import wait_for_records
+from support.server import Server
+
+QUICK = ("log.retention.check.interval.ms=200", "log.cleaner.backoff.ms=200")
+SMALL = {"segment.bytes": 1 << 20}
+VALUE = b"x" * 10_000
+
+
+@contextmanager
+def held(folder: Path, *, maps: bool = False) -> Iterator[None]:
+    """Opens all files below a folder, as `open` does in any notebook."""
+    with ExitStack() as files:
+        for path in list(folder.rglob("*")):
+            # Folders, files that are gone, and empty files, which cannot be mapped.
+            with suppress(OSError, ValueError):
+                file = files.enter_context(path.open("rb"))
+                if maps:
+                    files.enter_context(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+        yield
+
+
+def eventually(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def send(address: str, topic: str, count: int, key: str | None = None) -> None:
+    with headwater.Producer(address) as producer:
+        for _ in range(count):
+            producer.produce(topic, VALUE, key=key)
+
+
+def size(folder: Path) -> int:
+    with suppress(OSError):
+        return sum(path.stat().st_size for path in folder.glob("*.log"))
+    return 1 << 40
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> Iterator[Server]:
+    with Server(tmp_path / "data", *QUICK) as server:
+        yield server
+
+
+def test_a_topic_is_deleted_and_created_again(server: Server) -> None:
+    with headwater.Admin(server.bootstrap) as admin:
+        admin.create_topic("orders", partitions=1)
+        send(server.bootstrap, "orders", 3)
+        with held(server.data):
+            admin.delete_topics("orders")
+            admin.create_topic("other", partitions=1)
+            send(server.bootstrap, "other", 2)
+        eventually(lambda: not list(server.data.glob("orders*")))
+        admin.create_topic("orders", partitions=1)
+    send(server.bootstrap, "orders", 1)
+    assert [record.offset for record in wait_for_records("orders", server.bootstrap, 1)] == [0]
+    assert len(wait_for_records("other", server.bootstrap, 2)) == 2
+
+
+@pytest.mark.parametrize(
+    "policy", [{"retention.bytes": 1 << 20}, {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0}], ids=str
+)
+def test_retention_and_compaction_catch_up(server: Server, policy: dict[str, object]) -> None:
+    with headwater.Admin(server.bootstrap) as admin:
+        admin.create_topic("events", partitions=1, config=SMALL)
+        send(server.bootstrap, "events", 500, key="k")
+        with held(server.data):
+            admin.alter_config("events", policy)
+            time.sleep(1)
+            send(server.bootstrap, "events", 200, key="k")
+        eventually(lambda: size(server.data / "events-0") < 3 << 20)
+    with headwater.Consumer(server.bootstrap) as consumer:
+        consumer.assign([("events", 0)])
+        consumer.seek(("events", 0), 699)
+        assert [record.value for record in consumer.poll(timeout=30)] == [VALUE]
+
+
+def test_a_killed_server_recovers(server: Server) -> None:
+    with headwater.Admin(server.bootstrap) as admin:
+        admin.create_topic("events", partitions=1, config=SMALL)
+    send(server.bootstrap, "events", 300)
+    with ExitStack() as files:
+        files.enter_context(held(server.data, maps=True))
+        server.kill()
+        release = threading.Timer(3, files.close)
+        release.start()
+        server.start()
+        release.join()
+    assert len(wait_for_records("events", server.bootstrap, 300)) == 300
+
+
+@pytest.mark.parametrize("overwrite", [False, True])
+def test_an_export_waits_for_its_readers(broker: headwater.Broker, topic: str, tmp_path: Path, overwrite: bool) -> None:
+    table = tmp_path / "table"
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, {"n": 1})
+        producer.flush()
+        lake.Exporter(topic, broker, table).catch_up()
+        producer.produce(topic, {"n": 2.5})
+    with ExitStack() as files:
+        files.enter_context(held(table))
+        release = threading.Timer(2, files.close)
+        release.start()
+        headwater.export(topic, broker, table, overwrite=overwrite)
+        release.join()
+    assert sorted(pq.read_table(table)["n"].to_pylist()) == [1, 2.5]
+
+
+@pytest.mark.parametrize("name", ["con.x", "nul", "t" * 249], ids=["con.x", "nul", "long"])
+def test_any_name_of_a_topic_works(tmp_path: Path, name: str) -> None:
+    with headwater.Broker(tmp_path) as broker, headwater.Producer(broker) as producer:
+        producer.produce(name, "value")
+    with headwater.Broker(tmp_path) as broker, headwater.Admin(broker) as admin:
+        assert [record.value for record in wait_for_records(name, broker, 1)] == [b"value"]
+        admin.delete_topics(name)
