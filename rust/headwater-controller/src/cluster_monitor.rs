@@ -53,6 +53,9 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 const REPLACE_AFTER: Duration = Duration::from_secs(5 * 60);
 /// How long a broker stays demoted after its links work again, so that it does not come and go.
 const LINK_RECOVERY: Duration = Duration::from_secs(10);
+/// How long a broken link with the leader must last before the other node is demoted. Meanwhile, the other voters may
+/// report the same, and the leader hands over instead.
+const LEADER_LINK_DELAY: Duration = Duration::from_secs(3);
 /// The pause between two attempts of an unfit leader to hand over.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval at which leadership moves back to preferred leaders.
@@ -239,6 +242,8 @@ struct MonitorState {
     hand_over_at: Instant,
     /// When the demotion of each broker was last confirmed.
     demoted_at: BTreeMap<i32, Instant>,
+    /// Since when this node has had a broken link with a node that answers it.
+    broken_since: Option<Instant>,
 }
 
 impl ClusterMonitor {
@@ -276,6 +281,7 @@ impl ClusterMonitor {
             fenced_since: BTreeMap::new(),
             hand_over_at: now,
             demoted_at: BTreeMap::new(),
+            broken_since: None,
         };
         let mut images = self.quorum.published().subscribe();
         loop {
@@ -361,8 +367,17 @@ impl ClusterMonitor {
     async fn demote(&self, image: &MetadataImage, watch: &mut MonitorState) {
         let (mut reports, earlier, now) =
             (self.liveness.state().reports.clone(), image.brokers.demoted(), self.env.now());
+        let own_id = self.liveness.own_id;
+        let is_broken = demotions::broken_links(&reports).iter().any(|link| link.contains(&own_id));
+        watch.broken_since = is_broken.then(|| watch.broken_since.unwrap_or(now));
+        let is_lasting = watch.broken_since.is_some_and(|since| now >= since + LEADER_LINK_DELAY);
+        if !is_lasting || self.liveness.is_cut_off(&self.quorum) {
+            reports
+                .iter_mut()
+                .for_each(|(id, report)| report.unreached.retain(|other| ![*id, *other].contains(&own_id)));
+        }
         reports.retain(|id, _| image.brokers.is_unfenced(*id));
-        let mut demoted = demotions::choose(self.liveness.own_id, &reports, earlier);
+        let mut demoted = demotions::choose(own_id, &reports, earlier);
         watch.demoted_at.extend(demoted.iter().map(|(id, _)| (*id, now)));
         let stays = |(id, reason): &&(i32, Demotion)| {
             let confirmed_at = *watch.demoted_at.get(id).unwrap_or(&watch.began);

@@ -18,7 +18,8 @@ use crate::peers::{Kind, Purpose, Vitals, decode};
 
 /// How often a node of a cluster checks itself, and how long it waits for the others.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Makes a question larger than an Ethernet packet, so that it fails on a link which drops only large packets.
+/// Makes a question larger than an Ethernet packet, so that it fails on a link which drops only large packets. Each node
+/// is also asked without it, so that it can still say which of its links are broken.
 static PADDING: [u8; 2048] = [0; 2048];
 /// How often a single node checks itself while its disk is fast.
 const SINGLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,10 +88,17 @@ impl Health {
     async fn ask_others(&self, misses: &mut Misses) -> Vec<(i32, Vitals)> {
         let (cluster, asked_ms) = (&self.cluster, self.env.uptime_ms());
         let ask = |node_id: i32| async move {
-            let (peer, message) = (cluster.peer(node_id)?, (Kind::Vitals, Bytes::from_static(&PADDING)));
-            let answer =
-                timeout(INTERVAL, cluster.peers.send_to_peer(&peer, Purpose::Health, message, INTERVAL));
-            Some((node_id, decode::<Vitals>(&answer.await.ok()?.ok()?)?))
+            let peer = cluster.peer(node_id)?;
+            let send = async |purpose, padding| {
+                let message = (Kind::Vitals, Bytes::from_static(padding));
+                timeout(INTERVAL, cluster.peers.send_to_peer(&peer, purpose, message, INTERVAL))
+                    .await
+                    .ok()?
+                    .ok()
+            };
+            let (small, large) =
+                tokio::join!(send(Purpose::Health, &[]), send(Purpose::LargePackets, &PADDING));
+            Some((node_id, decode::<Vitals>(&small?)?, large.is_some()))
         };
         // The leader of the quorum must know whether it reaches a fenced node, and whether it is reached itself.
         let (image, leader) = (cluster.controller.image(), cluster.controller.leader());
@@ -102,7 +110,11 @@ impl Health {
         if self.env.uptime_ms() - asked_ms > ANSWER_AGE_MS_MAX {
             return Vec::new();
         }
-        let missed = others.into_iter().filter(|id| answers.iter().all(|(other, _)| other != id));
+        let missed = others
+            .into_iter()
+            .filter(|id| !answers.iter().any(|(other, _, is_whole)| other == id && *is_whole));
+        let missed = Vec::from_iter(missed).into_iter();
+        let answers = Vec::from_iter(answers.into_iter().map(|(id, vitals, _)| (id, vitals)));
         let unheard =
             answers.iter().filter(|(_, one)| one.unreached.contains(&cluster.node_id)).map(|(id, _)| *id);
         let mut measured = self.measured.lock();

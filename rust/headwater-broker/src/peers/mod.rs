@@ -78,6 +78,8 @@ pub(crate) enum Purpose {
     DeadLetters,
     /// The comparison of disks and clocks.
     Health,
+    /// The check that large packets arrive. If they do not, its connection stalls.
+    LargePackets,
     /// The steps of a recovery point, for which commits wait.
     RecoveryPoint,
 }

@@ -2,7 +2,7 @@
 //!
 //! Replication needs connections in both directions between all replicas of a partition. A node that lacks them with
 //! the leader of the quorum loses its session. If two other nodes lack them, one of the two is demoted, so that it
-//! leaves their common ISRs.
+//! leaves their common ISRs. So is a node that keeps its session because only large packets are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,23 +26,29 @@ pub struct NodeReport {
 /// The reports of the nodes that answer the leader of the quorum, and its own, by node id.
 pub(crate) type Reports = BTreeMap<i32, NodeReport>;
 
+/// Returns the pairs of reporting nodes of which one does not reach the other.
+pub(crate) fn broken_links(reports: &Reports) -> BTreeSet<[i32; 2]> {
+    let links =
+        reports.iter().flat_map(|(id, report)| report.unreached.iter().map(move |other| [*id, *other]));
+    links
+        .filter(|[_, other]| reports.contains_key(other))
+        .map(|[one, other]| [one.min(other), one.max(other)])
+        .collect()
+}
+
 /// Returns the nodes to demote, sorted by id. `earlier` are those that are demoted now.
 pub(crate) fn choose(leader: i32, reports: &Reports, earlier: &[(i32, Demotion)]) -> Vec<(i32, Demotion)> {
-    let mut demoted = BTreeMap::new();
-    let mut broken = BTreeSet::new();
-    for (id, report) in reports {
-        demoted.extend(report.has_slow_disk.then_some((*id, Demotion::SlowDisk)));
-        let others = report.unreached.iter().filter(|other| reports.contains_key(other));
-        broken.extend(
-            others.map(|other| [*id.min(other), *id.max(other)]).filter(|link| !link.contains(&leader)),
-        );
-    }
+    let slow = reports.iter().filter(|(_, report)| report.has_slow_disk);
+    let mut demoted: BTreeMap<_, _> = slow.map(|(id, _)| (*id, Demotion::SlowDisk)).collect();
+    let mut broken = broken_links(reports);
     // The node with the most broken links goes first, so that few are needed.
     let rank = |id: &i32, broken: &BTreeSet<[i32; 2]>| {
         let links = broken.iter().filter(|link| link.contains(id)).count();
         (links, reports[id].has_slow_disk, earlier.iter().any(|(other, _)| other == id), *id)
     };
-    while let Some(worst) = broken.iter().flatten().copied().max_by_key(|id| rank(id, &broken)) {
+    while let Some(worst) =
+        broken.iter().flatten().copied().filter(|id| *id != leader).max_by_key(|id| rank(id, &broken))
+    {
         demoted.insert(worst, Demotion::BrokenLink);
         broken.retain(|link| !link.contains(&worst));
     }
@@ -118,7 +124,7 @@ mod tests {
         assert_eq!(demoted(&[&[], &[3], &[]], &[]), [3]);
         assert_eq!(demoted(&[&[], &[3], &[]], &[(2, Demotion::BrokenLink)]), [2]);
         assert_eq!(demoted(&[&[], &[], &[2], &[2], &[2]], &[]), [2]);
-        assert_eq!(demoted(&[&[], &[1], &[9]], &[]), [0; 0], "the sessions decide");
+        assert_eq!(demoted(&[&[], &[1], &[9]], &[]), [2], "never the leader, or a node without a report");
     }
 
     #[test]

@@ -58,6 +58,8 @@ pub(super) struct State {
     cut: BTreeSet<(IpAddr, IpAddr)>,
     /// Pairs (client, server) whose connections transfer nothing.
     blocked: BTreeSet<(IpAddr, IpAddr)>,
+    /// Directions (from, to) in which a connection stalls at its first frame that is larger than a packet.
+    narrow: BTreeSet<(IpAddr, IpAddr)>,
     /// The additional latency of the machines with a slow link.
     delays: BTreeMap<IpAddr, Duration>,
     connections: BTreeMap<u64, Wire>,
@@ -103,6 +105,7 @@ impl SimNetwork {
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             blocked: BTreeSet::new(),
+            narrow: BTreeSet::new(),
             delays: BTreeMap::new(),
             connections: BTreeMap::new(),
             next_connection: 0,
@@ -152,10 +155,16 @@ impl SimNetwork {
         self.cut(other, one);
     }
 
+    /// Drops the packets from `from` to `to` that have the usual maximum size, as a link with a wrong MTU does.
+    pub fn drop_large_packets(&self, from: IpAddr, to: IpAddr) {
+        self.state().narrow.insert((from, to));
+    }
+
     /// Restores the link in both directions. Waiting data is delivered.
     pub fn heal(&self, one: IpAddr, other: IpAddr) {
         self.state().cut.retain(|link| *link != (one, other) && *link != (other, one));
         self.state().blocked.retain(|link| *link != (one, other) && *link != (other, one));
+        self.state().narrow.retain(|link| *link != (one, other) && *link != (other, one));
         self.0.opened.notify_waiters();
     }
 
@@ -168,6 +177,7 @@ impl SimNetwork {
     pub fn heal_all(&self) {
         self.state().cut.clear();
         self.state().blocked.clear();
+        self.state().narrow.clear();
         self.0.opened.notify_waiters();
     }
 
@@ -351,6 +361,12 @@ impl State {
     pub(super) fn passes(&self, from: IpAddr, to: IpAddr) -> bool {
         let has_power = |ip| self.hosts.get(&ip).is_some_and(|host| host.has_power);
         has_power(from) && has_power(to) && !self.cut.contains(&(from, to))
+    }
+
+    /// Returns whether the packets of a frame with this many bytes are small enough for the link.
+    pub(super) fn fits(&self, from: IpAddr, to: IpAddr, bytes: usize) -> bool {
+        const SMALL_PACKET_BYTES_MAX: usize = 1400;
+        bytes <= SMALL_PACKET_BYTES_MAX || !self.narrow.contains(&(from, to))
     }
 
     /// Returns whether the firewall admits the connections from `client` to `server`.

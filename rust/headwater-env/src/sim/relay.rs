@@ -149,11 +149,13 @@ async fn carry(
         let arrival = in_flight.front().map(|(arrival, _)| *arrival);
         tokio::select! { biased;
             () = sleep_until_some(arrival) => {
+                let bytes = in_flight.front().and_then(|(_, frame)| frame.as_ref()).map_or(0, frame_size);
                 network.until(|state| {
                     if state.passes(to, from) {
                         unacknowledged = 0;
                     }
                     state.passes(from, to)
+                        && state.fits(from, to, bytes)
                         && state.admits(route.client, route.server)
                         && unacknowledged < UNACKNOWLEDGED_FRAMES_MAX
                 }).await;

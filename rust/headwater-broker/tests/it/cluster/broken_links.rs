@@ -56,6 +56,43 @@ fn writes_return_after_every_fault_that_leaves_a_majority_connected() {
         .for_each(writes_return);
 }
 
+/// Pairs of nodes are counted from the leader of the quorum.
+#[test]
+fn large_writes_return_when_links_drop_only_large_packets() {
+    let faults: [&[(usize, usize)]; 4] =
+        [&[(0, 1), (1, 0), (0, 2), (2, 0)], &[(0, 1), (0, 2)], &[(1, 0)], &[(1, 2), (2, 1)]];
+    for (seed, links) in (0..).zip(faults) {
+        sim::run(seed, |env| async move {
+            let (cluster, producer) = loaded(&env, &[]).await;
+            let leader = quorum_leader(&env, &cluster).await;
+            let ip = |node: usize| cluster.machines[(leader + node) % 3].env.ip();
+            links.iter().for_each(|(from, to)| env.network().drop_large_packets(ip(*from), ip(*to)));
+            let topic = producer.topic(TOPIC).unwrap();
+            let write = async |partition| {
+                let record = ProduceRecord {
+                    value: Some(&[0; 3000]),
+                    partition: Some(partition),
+                    ..Default::default()
+                };
+                producer.send(&topic, &record).await.unwrap().wait().await.unwrap();
+            };
+            let started = env.now();
+            while env.now() < started + Duration::from_secs(45) {
+                let deadline = (started + Duration::from_secs(15)).max(env.now() + Duration::from_secs(3));
+                let written =
+                    tokio::time::timeout_at(deadline, futures_util::future::join_all((0..3).map(write)))
+                        .await;
+                assert!(written.is_ok(), "no writes after {:?} with {links:?}", env.now() - started);
+                seconds(1).await;
+            }
+            assert!(!health(&env, &cluster.addresses).await.reasons.is_empty(), "healthy with {links:?}");
+            env.network().heal_all();
+            seconds(15).await;
+            wait_for_full_isrs(&cluster).await;
+        });
+    }
+}
+
 #[test]
 fn a_round_trip_of_300_ms_causes_no_election() {
     sim::run(1, |env| async move {
