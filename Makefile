@@ -49,7 +49,7 @@ OWN_SUITES := rust rust-docs python stubs
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
 SLOW_SUITES := fuzz-targets seeds year broken-links slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
 SLOW_SUITES += rust-example containers
-PLATFORM_SUITES := macos aarch64 install
+PLATFORM_SUITES := windows-rust windows windows-spark windows-notebooks macos like-macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
 Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
 
@@ -69,7 +69,7 @@ test-python: .venv/tools.stamp .venv/dev.stamp ## the Python tests of `make test
 	@$(SUITES) python
 test-external: external-setup ## only what `make test-all` adds to `make test`
 	@$(SUITES) $(EXTERNAL_SUITES)
-test-platforms: platform-setup ## the part of `make test-slow` for macOS, Linux on Arm and `pip install`
+test-platforms: platform-setup ## the part of `make test-slow` for Windows, macOS, Linux on Arm and `pip install`
 	@$(SUITES) $(PLATFORM_SUITES)
 test-containers: .venv/tools.stamp .venv/dev.stamp ## the part of `make test-slow` for the image and the Helm chart, as root: ONLY=chart
 	@$(SUITES) containers
@@ -93,7 +93,7 @@ external-setup: | $(PY)
 	@$(MAKE) $(TOGETHER) build-rust-tests external-programs
 	@$(MAKE) --silent .venv/dev.stamp
 external-programs: .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
-platform-setup: .venv/tools.stamp .venv/release-tools.stamp .cache/aarch64.stamp
+platform-setup: .venv/tools.stamp .venv/release-tools.stamp .venv/dev.stamp .cache/aarch64.stamp .cache/wine.stamp
 	@tools/scripts/need rustup
 	@tools/scripts/need-packages qemu-aarch64
 	@tools/scripts/quietly rustup target add aarch64-apple-darwin aarch64-unknown-linux-gnu
@@ -165,6 +165,24 @@ run-spark-3.5:
 run-spark-4.0.5 run-spark-4.3.0: run-spark-%:
 	@tests/spark/spark.sh pytest $* $(REPORT) tests/spark --timeout 300 -m every_spark
 
+WINDOWS := x86_64-pc-windows-gnu
+WINE := tools/scripts/wine
+# The tests of the features that work on all systems.
+PORTABLE_TESTS := @tests/platforms/portable.txt -m "not slow and not external" -k '$(ONLY)' --dist loadfile
+# The tests read and write UTF-8. test_command.py and the notebooks use the default of Windows.
+WINE_PYTEST := env PYTHONUTF8=1 $(WINE) python -m pytest $(REPORT)
+run-windows-rust:
+	@cargo clippy --quiet --locked --package headwater-python --target $(WINDOWS) -- -D warnings
+	@CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="$(CURDIR)/$(WINE) run" cargo test --quiet --locked --package headwater-env --target $(WINDOWS) --test it
+run-windows: .cache/wine-wheel.stamp
+	@$(WINE_PYTEST) $(PORTABLE_TESTS) --numprocesses 3
+run-windows-spark: .cache/wine-wheel.stamp
+	@$(WINE_PYTEST) tests/platforms/test_spark_batches.py
+# Spark takes seconds to start each worker under wine, so this leaves out its notebooks.
+run-windows-notebooks: .cache/wine-wheel.stamp
+	@$(WINE) python notebooks/check.py $(or $(NOTEBOOKS),01 02 03 06 07 09 10 11 12)
+run-like-macos:
+	@tools/scripts/like-macos $(PYTEST) $(PORTABLE_TESTS) --numprocesses 4
 # zig compiles the C code of the dependencies. Linking would need Apple's SDK.
 run-macos:
 	@cargo-zigbuild clippy --quiet --locked --workspace --all-targets --target aarch64-apple-darwin -- -D warnings
@@ -260,6 +278,15 @@ wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/, an
 	@rm -f dist/headwater-*.whl
 	@$(STEP) "wheel (release)" tools/scripts/quietly maturin build --release --locked --out dist
 	@tools/scripts/wheel-size dist/headwater-*.whl
+
+.PHONY: wheel-windows windows-compiler
+wheel-windows: .venv/demo-tools.stamp windows-compiler ## build the release wheel for Windows into dist/, on Linux
+	@CARGO_BUILD_TARGET=$(WINDOWS) $(MAKE) licenses
+	@$(STEP) "wheel (Windows)" tools/scripts/quietly maturin build --release --locked --target $(WINDOWS) --out dist
+windows-compiler:
+	@tools/scripts/need rustup
+	@tools/scripts/need-packages x86_64-w64-mingw32-gcc
+	@tools/scripts/quietly rustup target add $(WINDOWS)
 
 # Build time grows with the machine code. Before you raise a limit, read "Builds" in docs/performance-notes.md.
 CODE_MB_MAX := 40
@@ -447,6 +474,18 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@rm -rf .cache/testcontainers
 	@$(STEP) "Testcontainers for Java" tools/scripts/quietly mvn -q -B -f tests/containers/modules/pom.xml dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/.cache/testcontainers/jars"
 	@$(STEP) "Testcontainers for Go" tools/scripts/quietly env CGO_ENABLED=0 go build -C tests/containers/modules -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/.cache/testcontainers/start"
+	@touch $@
+
+.cache/wine.stamp: pyproject.toml | .venv/release-tools.stamp windows-compiler
+	@tools/scripts/need micromamba
+	@tools/scripts/need-packages wine
+	@$(STEP) "wine, with Python and Java" tools/scripts/quietly $(WINE) setup
+	@touch $@
+
+.cache/wine-wheel.stamp: .cache/wine.stamp $(SOURCES) $(call files,spark-connector)
+	@rm -rf .cache/wine-wheel
+	@$(STEP) "wheel (Windows)" tools/scripts/quietly maturin build --locked --target $(WINDOWS) --out .cache/wine-wheel --compression-method stored
+	@tools/scripts/quietly $(WINE) install .cache/wine-wheel/*.whl
 	@touch $@
 
 # Python and glibc for Linux on Arm, which QEMU runs.

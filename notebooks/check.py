@@ -13,6 +13,8 @@ tests each condition with `course.check`, and gives a hint.
 Execution: each notebook runs from top to bottom, with this interpreter and in an empty directory. Each check must fail
 for the placeholder and for results of None, as if a `return` was forgotten, and pass for the solution.
 
+A cell with the tag `linux` or `unix` is skipped on other systems.
+
 A notebook whose metadata has `"headwater": {"kafka": true}` gets the address of an Apache Kafka in the variable
 HEADWATER_COURSE_KAFKA, if a JDK and Kafka's JARs (or Maven, to download them) are available. Otherwise it runs as it
 does for a student without Kafka.
@@ -40,6 +42,7 @@ from pathlib import Path
 from typing import Any
 
 import nbformat
+from headwater._platform import IS_LINUX, IS_WINDOWS
 from ipykernel.kernelspec import get_kernel_dict
 from jupyter_client.kernelspec import KernelSpec, KernelSpecManager
 from jupyter_client.manager import AsyncKernelManager
@@ -54,6 +57,7 @@ EXERCISES_MIN = 2
 NOTEBOOKS_AT_A_TIME = 2
 PORTS = range(10_000, 19_000)
 PARTS = ("exercise", "check", "solution")
+SKIPPED_TAGS = {tag for tag, applies in [("linux", IS_LINUX), ("unix", not IS_WINDOWS)] if not applies}
 CELL_METADATA = {"tags"}
 NOTEBOOK_METADATA: dict[str, Any] = {
     "kernelspec": {"display_name": "Python 3 (ipykernel)", "language": "python", "name": "python3"},
@@ -242,7 +246,7 @@ class Run:
 
     def execute_cells(self) -> None:
         for index, cell in enumerate(self.notebook.cells):
-            if cell.cell_type != "code":
+            if cell.cell_type != "code" or SKIPPED_TAGS.intersection(cell.metadata.get("tags", [])):
                 continue
             if part(cell) == "exercise":
                 self.execute(cell, index)
@@ -317,14 +321,10 @@ def free_port_pair() -> Iterator[int]:
 
 @contextmanager
 def apache_kafka(directory: Path) -> Iterator[str | None]:
-    """Starts Apache Kafka and yields its address; yields None without bash, a JDK, or without both the JARs and Maven."""
+    """Starts Apache Kafka and yields its address; yields None where it cannot run or be downloaded."""
     script = ROOT / "tests/support/apache_kafka/kafka.sh"
     jars = Path(os.environ.get("KAFKA_HOME", ROOT / ".cache" / "apache-kafka"))
-    if (
-        not shutil.which("bash")
-        or not shutil.which("java")
-        or not ((jars / ".complete").exists() or shutil.which("mvn"))
-    ):
+    if IS_WINDOWS or not shutil.which("java") or not ((jars / ".complete").exists() or shutil.which("mvn")):
         yield None
         return
     with free_port_pair() as port:

@@ -19,9 +19,19 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
-from headwater._platform import start_python, terminate
+from headwater._platform import IS_WINDOWS, start_python, terminate
 
-__all__ = ["NotYet", "Server", "check", "flights", "json_lines", "spark_session", "wait_until", "weather"]
+__all__ = [
+    "NotYet",
+    "Server",
+    "check",
+    "flights",
+    "json_lines",
+    "needs_spark_streams",
+    "spark_session",
+    "wait_until",
+    "weather",
+]
 
 SERVER_START_SECONDS_MAX = 30
 
@@ -109,6 +119,15 @@ def weather(month: int = 1) -> pd.DataFrame:
 def json_lines(table: pd.DataFrame) -> list[str]:
     """Each row as one JSON object; times as `2013-01-01T10:15:00.000Z`, missing cells as null."""
     return table.to_json(orient="records", lines=True, date_format="iso").splitlines()
+
+
+def needs_spark_streams() -> None:
+    """Stops the notebook on Windows, where a streaming query of Spark would fail with a long error from Hadoop."""
+    if IS_WINDOWS:
+        raise NotYet(
+            "✗ Spark cannot write the checkpoint of a streaming query on Windows, because Hadoop lacks a library\n"
+            "  hint: run this notebook in WSL (`wsl --install`); notebook 10 shows windows and joins without Spark"
+        )
 
 
 def spark_session() -> Any:

@@ -83,6 +83,32 @@ jobs:
           path: dist
           if-no-files-found: error
 
+  wheel-windows:
+    needs: [test, advisories]
+    runs-on: windows-2025
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.11"
+      - name: Install Rust
+        run: |
+          rustup toolchain install 1.95 --profile minimal
+          rustup default 1.95
+      - run: python -X utf8 tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > /dev/null
+      - run: python -X utf8 tools/scripts/third_party_licenses.py > LICENSE-THIRD-PARTY
+      - run: python -m pip install --upgrade pip && python -m pip install --no-deps --group demo
+      - run: maturin build --profile dist --locked --out dist
+      - run: python -m pip install --no-index dist/*.whl && python examples/produce_and_consume.py
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: dist-windows-amd64
+          path: dist
+          if-no-files-found: error
+
   image:
     needs: wheel
     strategy:
@@ -145,7 +171,7 @@ jobs:
   # All jobs that publish depend on this one.
   attest:
     if: github.event_name == 'push'
-    needs: [wheel, image, chart]
+    needs: [wheel, wheel-windows, image, chart]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

@@ -1,8 +1,7 @@
-"""Reads durations: a number of seconds, a `timedelta`, or text such as `30s`. Also measures them."""
+"""Reads durations: a number of seconds, a `timedelta`, or text such as `30s`."""
 
 from __future__ import annotations
 
-import time
 from datetime import timedelta
 from typing import TypeAlias
 
@@ -10,11 +9,6 @@ from headwater._headwater import duration_seconds
 from headwater.errors import MisuseError
 
 Duration: TypeAlias = float | str | timedelta
-
-
-def real_clock() -> float:
-    """Returns monotonic seconds for the deadlines of test tools. Unlike `time.monotonic`, it runs under freezegun."""
-    return time.clock_gettime(time.CLOCK_MONOTONIC)
 
 
 def seconds(name: str, duration: Duration, least: float = 0) -> float:

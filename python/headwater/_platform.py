@@ -103,9 +103,13 @@ if sys.platform == "win32":
     _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
     for _function in (_kernel.CreateFileW, _kernel.CreateEventW, _kernel.CreateJobObjectW):
         _function.restype = wintypes.HANDLE
+    _kernel.GetTickCount64.restype = ctypes.c_uint64
     _ACCESS_DENIED, _ALREADY_EXISTS = 5, 183
     # A lock keeps others from reading its bytes, so it covers one far behind the end of the file.
     _LOCKED_BYTE = 1 << 30
+
+    def real_clock() -> float:
+        return float(_kernel.GetTickCount64()) / 1000
 
     def open_shared(path: Path) -> BinaryIO:
         generic_read, share_all, open_existing = 0x80000000, 7, 3
@@ -178,6 +182,11 @@ if sys.platform == "win32":
 
 else:
     import fcntl
+    import time
+
+    def real_clock() -> float:
+        """Returns monotonic seconds for test tools. Unlike `time.monotonic`, it also runs under freezegun."""
+        return time.clock_gettime(time.CLOCK_MONOTONIC)
 
     def open_shared(path: Path) -> BinaryIO:
         """Opens a file for reading. Other programs can still rename and delete it."""

@@ -11,8 +11,9 @@ from contextlib import ContextDecorator, contextmanager, suppress
 from difflib import get_close_matches
 from typing import Any
 
-from headwater._durations import Duration, real_clock, seconds
+from headwater._durations import Duration, seconds
 from headwater._headwater import Admin, Consumer, Record
+from headwater._platform import real_clock
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import check_topic_name
 from headwater._types import ClusterLike, Records

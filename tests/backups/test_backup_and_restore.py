@@ -224,6 +224,7 @@ def test_a_backup_in_the_background(source: headwater.Broker, tmp_path: Path) ->
     assert (backup.progress.state, stored_records(tmp_path)) == ("stopped", 90)
 
 
+@pytest.mark.unix("signals")
 def test_the_commands_continue_after_ctrl_c_and_report_damage(source: Any, target: Any, tmp_path: Path) -> None:
     write(source, "t")
     backup = ["backup", str(tmp_path), "-b", source.bootstrap_servers]

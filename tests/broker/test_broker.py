@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import multiprocessing
 import os
-import signal
 import subprocess
 import sys
 import textwrap
@@ -48,6 +47,7 @@ def test_the_default_directory_is_temporary() -> None:
     assert not data.exists()
 
 
+@pytest.mark.unix("a limit on the size of files")
 def test_the_file_size_limit_is_like_a_full_disk() -> None:
     done = run("""
         import resource, headwater
@@ -126,7 +126,7 @@ def test_acknowledged_records_survive_kill_9(tmp_path: Path) -> None:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
         first_offsets = process.stdout.read(2000)
-        process.send_signal(signal.SIGKILL)
+        process.kill()
         offsets = (first_offsets + process.stdout.read()).split()
         process.wait()
         process.stdout.close()
@@ -153,6 +153,7 @@ def child(target: headwater.Broker, queue: multiprocessing.Queue[str]) -> None:
         queue.put(f"own broker with {own.topics}")
 
 
+@pytest.mark.unix("fork")
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_child_gets_clear_errors_and_can_start_a_broker(tmp_path: Path) -> None:
     context = multiprocessing.get_context("fork")
@@ -171,6 +172,7 @@ def test_a_forked_child_gets_clear_errors_and_can_start_a_broker(tmp_path: Path)
         assert again.topics == ["still-here"]
 
 
+@pytest.mark.unix("signals")
 def test_ctrl_c_interrupts_a_poll(tmp_path: Path) -> None:
     code = """
         import os, signal, sys, threading, headwater
@@ -187,6 +189,7 @@ def test_ctrl_c_interrupts_a_poll(tmp_path: Path) -> None:
     assert done.stdout == "interrupted\n", done.stderr
 
 
+@pytest.mark.unix("signals")
 def test_ctrl_c_is_raised_once() -> None:
     code = """
         import os, signal, threading, time, headwater

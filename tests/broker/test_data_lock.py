@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -15,6 +14,7 @@ from pathlib import Path
 import headwater
 import pyarrow as pa
 import pytest
+from headwater import _platform
 from support.server import free_port
 
 pytestmark = pytest.mark.strict_warnings
@@ -46,7 +46,6 @@ HOLD_LOCK_AND_FORK = """
 def holder(code: str, data: Path) -> Iterator[tuple[subprocess.Popen[str], list[str]]]:
     """Runs a broker on `data` in another process; yields the process and the words it prints when it is ready."""
     command = [
-        sys.executable,
         "-W",
         "ignore",
         "-c",
@@ -55,7 +54,7 @@ def holder(code: str, data: Path) -> Iterator[tuple[subprocess.Popen[str], list[
         str(free_port()),
         "holder-of-the-test",
     ]
-    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    process = _platform.start_python(command, {}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
     assert process.stdin is not None
     try:
@@ -82,7 +81,7 @@ def test_the_error_names_the_process_and_what_it_runs(tmp_path: Path) -> None:
     assert f"process {process.pid}" in message
     assert "stop that process, or use another directory" in message
     assert caught.value.retriable
-    if sys.platform == "linux":
+    if _platform.IS_LINUX:
         # The message contains the start of a long command line.
         assert f"(`{sys.executable} -W ignore -c" in message
 
@@ -90,16 +89,17 @@ def test_the_error_names_the_process_and_what_it_runs(tmp_path: Path) -> None:
 def test_a_killed_process_releases_the_lock(tmp_path: Path) -> None:
     for number in range(3):
         with holder(HOLD_LOCK, tmp_path) as (process, printed):
-            process.send_signal(signal.SIGKILL)
+            process.kill()
             process.wait()
             with headwater.Broker(tmp_path, listen=printed[0]) as broker:
                 assert values(broker) == [b"value"] * (number + 1)
 
 
+@pytest.mark.unix("fork")
 def test_a_forked_child_does_not_keep_the_lock(tmp_path: Path) -> None:
     with holder(HOLD_LOCK_AND_FORK, tmp_path) as (process, printed):
         address, child = printed[0], int(printed[1])
-        process.send_signal(signal.SIGKILL)
+        process.kill()
         process.wait()
         os.kill(child, 0)
         # The child holds neither the lock nor the port.
@@ -109,6 +109,7 @@ def test_a_forked_child_does_not_keep_the_lock(tmp_path: Path) -> None:
             os.kill(child, 0)
 
 
+@pytest.mark.unix("symbolic links for all users")
 def test_a_second_broker_in_the_same_process(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path) as first:
         with pytest.raises(headwater.StorageError, match=r"call stop\(\) on that Broker"):
@@ -147,7 +148,7 @@ def test_a_failed_start_releases_the_lock(tmp_path: Path) -> None:
             pass
 
 
-@pytest.mark.parametrize("content", [f"{os.getppid()}\n", "1\n", "", "no number"])
+@pytest.mark.parametrize("content", [pytest.param(f"{os.getppid()}\n", id="a live process"), "1\n", "", "no number"])
 def test_the_content_of_an_unlocked_lock_file_is_ignored(tmp_path: Path, content: str) -> None:
     headwater.Broker(tmp_path, listen=None).stop()
     locks = list(tmp_path.rglob(".lock"))

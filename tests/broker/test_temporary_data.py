@@ -36,12 +36,12 @@ with headwater.Producer(broker) as producer:
     producer.produce("t", b"saved")
 {before}
 print(broker.data, flush=True)
-os.kill(os.getpid(), {signal.SIGKILL})
+os.kill(os.getpid(), 9)
 """
     done = subprocess.run(
         [sys.executable, "-W", "ignore", "-c", code], capture_output=True, text=True, timeout=60, check=False
     )
-    assert done.returncode == -signal.SIGKILL, done.stderr
+    assert abs(done.returncode) == 9, done.stderr
     return Path(done.stdout.strip())
 
 
@@ -129,6 +129,7 @@ def test_a_leftover_opened_by_name_is_kept() -> None:
             assert [record.value for record in consumer.poll(timeout=20)] == [b"saved"]
 
 
+@pytest.mark.unix("symbolic links for all users")
 def test_symbolic_links_are_not_followed(temp: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     elsewhere = tmp_path_factory.mktemp("elsewhere") / "kept"
     killed().rename(elsewhere)
@@ -139,6 +140,7 @@ def test_symbolic_links_are_not_followed(temp: Path, tmp_path_factory: pytest.Te
     assert values(elsewhere) == [b"saved"]
 
 
+@pytest.mark.unix("fork")
 def test_a_leftover_is_kept_while_a_forked_child_lives(temp: Path) -> None:
     left = killed("""
 if (child := os.fork()) == 0:

@@ -7,6 +7,7 @@ import ast
 import asyncio
 import functools
 import gc
+import importlib.util
 import inspect
 import os
 import random
@@ -23,8 +24,8 @@ import headwater
 import pyarrow as pa
 import pytest
 import requests
-import uvloop
 from headwater import aio
+from headwater._platform import IS_WINDOWS
 from headwater.aio import _loop
 from headwater.testing import fresh_topic, wait_for_records
 from support.server import Server
@@ -35,6 +36,8 @@ ROOT = Path(__file__).parents[2]
 GROUP = {"auto_offset_reset": "earliest", "heartbeat_interval_ms": 20, "fetch_max_wait_ms": 20}
 SMALL_BUFFER = {"buffer_memory": 4096, "batch_size": 512, "linger_ms": 0}
 CANCELLED = object()
+# Windows has no uvloop.
+LOOPS = {name: importlib.import_module(name) for name in ("asyncio", "uvloop") if importlib.util.find_spec(name)}
 
 
 def on_both_loops(test):
@@ -47,7 +50,7 @@ def on_both_loops(test):
         inspect.Parameter("run", inspect.Parameter.KEYWORD_ONLY),
     ]
     wrapper.__signature__ = inspect.Signature(parameters)
-    return pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])(wrapper)
+    return pytest.mark.parametrize("run", [loop.run for loop in LOOPS.values()], ids=list(LOOPS))(wrapper)
 
 
 @pytest.fixture
@@ -183,7 +186,8 @@ async def test_waiting_calls_use_neither_the_loop_nor_threads(silent):
         admin.list_topics(),
     ):
         assert await cancel_after(call, 5) is CANCELLED
-    assert set(threading.enumerate()) <= threads
+    # On Windows, one thread for each loop waits for its socket.
+    assert [new.name for new in set(threading.enumerate()) - threads] == ["headwater-reader"] * IS_WINDOWS
     # aiokafka #628: each poll that timed out left a waiter behind.
     assert _loop._by_loop[asyncio.get_running_loop()].operations == {}
 
@@ -542,7 +546,7 @@ def test_tls_and_logins():
         asyncio.run(main(broker.bootstrap_servers, broker.client_settings()))
 
 
-@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+@pytest.mark.parametrize("new_loop", [loop.new_event_loop for loop in LOOPS.values()])
 def test_a_client_outlives_a_loop_that_was_closed_during_a_poll(broker, topic, new_loop):
     consumer, loop = aio.Consumer(broker, topic), new_loop()
     loop.set_exception_handler(lambda *_: None)

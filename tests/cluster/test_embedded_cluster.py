@@ -17,6 +17,7 @@ from unittest.mock import MagicMock, Mock
 import headwater
 import psutil
 import pytest
+from headwater import _platform
 from headwater._cluster import supervisor
 from support.cluster import until
 
@@ -92,7 +93,8 @@ def test_pause_and_resume(shared: headwater.Cluster) -> None:
     create(shared, "paused", [0, 1, 2])
     shared.pause(0)
     shared.pause(0)
-    assert process_state(shared.nodes[0].pid) == "stopped"
+    # Wine does not report that a process is suspended.
+    assert process_state(shared.nodes[0].pid) == "stopped" or _platform.IS_WINDOWS
     assert shared.status().partition("paused").end_offsets[0] == 1
     assert shared.leader("paused") != 0
     write(shared, "paused", "second")
@@ -151,7 +153,7 @@ def test_each_node_of_a_secured_cluster_can_be_isolated() -> None:
 
 def test_links_that_arrive_together_are_checked_together(monkeypatch: pytest.MonkeyPatch) -> None:
     list_sockets = Mock(return_value={})
-    monkeypatch.setattr(supervisor, "_sockets_by_ports", list_sockets)
+    monkeypatch.setattr(_platform, "sockets_by_ports", list_sockets)
     node = supervisor.Node([], "", "", 1, 2, is_isolated=True)
     relay = supervisor.Supervisor([node])._relay
 
@@ -283,24 +285,27 @@ def program(code: str, *arguments: object) -> Iterator[tuple[subprocess.Popen[st
         yield process, process.stdout.readline().split()
 
 
-@pytest.mark.parametrize("victim", ["python", pytest.param("supervisor", marks=pytest.mark.linux("PR_SET_PDEATHSIG"))])
+@pytest.mark.parametrize("victim", ["python", "supervisor"])
 def test_a_paused_node_does_not_survive_kill_9(victim: str) -> None:
+    if victim == "supervisor" and not (_platform.IS_LINUX or _platform.IS_WINDOWS):
+        pytest.skip("macOS cannot end a process with its parent")
     # The forked child keeps all pipes open.
     code = """
 cluster = headwater.Cluster(1)
 cluster.pause(0)
 node = cluster.nodes[0]
-if os.fork():
-    print(node.pid, node.data.parent, flush=True)
+if not hasattr(os, "fork") or os.fork():
+    print(os.getpid(), node.pid, node.data.parent, flush=True)
 sys.stdin.read()
 """
-    with program(code) as (process, (pid, directory)):
+    with program(code) as (_, (python, pid, *folder)):
         supervisor = psutil.Process(int(pid)).ppid()
-        os.kill(process.pid if victim == "python" else supervisor, signal.SIGKILL)
+        os.kill(int(python) if victim == "python" else supervisor, 9)
         until(lambda: process_state(int(pid)) == process_state(supervisor) == "zombie", "a process has survived")
-    assert not Path(directory).exists()
+    assert not Path(" ".join(folder)).exists()
 
 
+@pytest.mark.unix("signals")
 def test_a_program_survives_ctrl_c_keeps_its_lock_and_delivers_at_exit(tmp_path: Path) -> None:
     code = """
 import signal

@@ -27,7 +27,7 @@ def append(path, text):
 
 def test_each_row_of_each_format_arrives_once(pipeline, tmp_path, monkeypatch):
     monkeypatch.setattr(_files, "BATCH_RECORDS_MAX", 2)
-    (tmp_path / "a.csv").write_text('\ufeffn,zip\r\n1,007\r\nx,1\r\n2,"a\nb"\r\n3\r\n')
+    (tmp_path / "a.csv").write_text('\ufeffn,zip\r\n1,007\r\nx,1\r\n2,"a\nb"\r\n3\r\n', "utf-8", newline="")
     (tmp_path / "b.jsonl").write_text('{"n":3}\n\n{broken\n' + "1" * 500 + '\n{"n":4}')
     (tmp_path / ".unfinished.jsonl").write_text('{"n":0}')
     pq.write_table(pa.table({"n": [5], "d": [date(2020, 1, 2)], "p": [Decimal("1.10")]}), tmp_path / "c.parquet")

@@ -36,6 +36,7 @@ def run(table: Lake, *options: str, code: int = 0) -> subprocess.CompletedProces
     return ended
 
 
+@pytest.mark.unix("signals")
 def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> None:
     directory.send(4)
     options = ["--follow", "--commit-interval", "0.05", "--value-format", "json", "--value-schema", "n int"]
@@ -137,6 +138,7 @@ def test_a_locked_data_directory_names_its_process(directory: Lake, tmp_path: Pa
     assert "\nhint: " in stderr
 
 
+@pytest.mark.unix("signals")
 @pytest.mark.parametrize("what", ["another exporter", "the cluster"])
 def test_a_wait_is_reported_and_can_be_interrupted(directory: Lake, what: str) -> None:
     directory.export()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
 import sys
 import time
@@ -97,7 +96,7 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
     deadline = time.monotonic() + 90
     while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:
         time.sleep(0.005)
-    process.send_signal(signal.SIGKILL)
+    process.kill()
     process.wait()
     assert ds.dataset(to).count_rows() in (0, 100_000)
     before = sorted(data.rglob("*"))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import html
 import os
-import pty
 import re
 import signal
 import subprocess
@@ -126,7 +125,7 @@ def test_no_progress_without_a_terminal(tmp_path: Path) -> None:
 
 
 def test_a_terminal_has_a_bar(tmp_path: Path) -> None:
-    ours, theirs = pty.openpty()
+    ours, theirs = os.openpty()
     command = [sys.executable, "-W", "ignore", "-c", textwrap.dedent(EXPORT), str(tmp_path / "out")]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=theirs, env={**os.environ, "TERM": "xterm"})
     os.close(theirs)

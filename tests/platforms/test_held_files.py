@@ -1,4 +1,4 @@
-"""Another program keeps files open. On Windows that forbids deleting and renaming them, which must only cause delays."""
+"""Another program keeps files open. On Windows, that must only delay their deletion or rename."""
 
 from __future__ import annotations
 
@@ -110,10 +110,10 @@ def test_a_killed_server_recovers(server: Server) -> None:
 def test_an_export_waits_for_its_readers(broker: headwater.Broker, topic: str, tmp_path: Path, overwrite: bool) -> None:
     table = tmp_path / "table"
     with headwater.Producer(broker) as producer:
-        producer.produce(topic, {"n": 1})
+        producer.produce(topic, '{"n": 1}')
         producer.flush()
         lake.Exporter(topic, broker, table).catch_up()
-        producer.produce(topic, {"n": 2.5})
+        producer.produce(topic, '{"n": 2.5}')
     with ExitStack() as files:
         files.enter_context(held(table))
         release = threading.Timer(2, files.close)

@@ -6,7 +6,6 @@ import gc
 import json
 import operator
 import os
-import pty
 import random
 import re
 import signal
@@ -650,7 +649,7 @@ def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> Non
 @pytest.mark.slow
 def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
     send(broker, topic, [{"n": 1}])
-    keyboard, terminal = pty.openpty()
+    keyboard, terminal = os.openpty()
     command = [sys.executable, "-m", "headwater", "sql", "-b", broker.bootstrap_servers, "--format=json"]
     with subprocess.Popen(
         command, stdin=terminal, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import time
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext
@@ -41,7 +40,7 @@ def today() -> int:
 class Minio(Service):
     """An S3 server. `variables` select it."""
 
-    stop_signal = signal.SIGKILL
+    stop_signal = "SIGKILL"
 
     def __init__(self) -> None:
         assert S3_SERVER.exists(), "MinIO is not installed: run `make s3-server`"

@@ -33,7 +33,7 @@ class Service:
     """A server process. As root it runs as another user, because PostgreSQL refuses to run as root."""
 
     command: list[str]
-    stop_signal = signal.SIGTERM
+    stop_signal = "SIGTERM"
 
     def __init__(self) -> None:
         self.port = free_port()
@@ -61,7 +61,7 @@ class Service:
         until(is_ready, log.read_text)
 
     def stop(self) -> None:
-        self.process.send_signal(self.stop_signal)
+        self.process.send_signal(signal.Signals[self.stop_signal])
         self.process.wait()
 
     def kill(self) -> None:
@@ -103,7 +103,7 @@ class Database:
 class Postgres(Service):
     """A server with logical replication."""
 
-    stop_signal = signal.SIGQUIT
+    stop_signal = "SIGQUIT"
 
     def __init__(self, *, fsync: bool = False) -> None:
         super().__init__()

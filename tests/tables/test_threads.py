@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import resource
 import subprocess
 import sys
 import threading
@@ -124,6 +123,8 @@ def test_an_invalid_number(broker: Any, topic: str, threads: Any, tmp_path: Path
 @pytest.mark.linux("the context switches of a thread")
 def test_a_scan_needs_the_gil_only_at_its_ends(broker: Any, filled: Any) -> None:
     """Another thread keeps the GIL as long as it may, and counts how often it has to give it up."""
+    import resource
+
     is_done, switches = threading.Event(), 0
 
     def spin() -> None:

@@ -6,12 +6,14 @@ Release builds write them to LICENSE-THIRD-PARTY, which `license-files` in pypro
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).parents[2]
+TARGET = os.environ.get("CARGO_BUILD_TARGET", "host-tuple")
 CONSOLE_LIBRARIES = ROOT / "rust/headwater-http/console/vendor"
 FILE_PREFIXES = ("LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE")
 INTRODUCTION = """\
@@ -30,7 +32,7 @@ def linked_crates() -> list[dict[str, Any]]:
     # `cargo metadata` alone also lists crates that only tests, macros and build scripts use.
     tree = cargo("tree --package headwater-python --edges normal,no-proc-macro --prefix none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    crates = json.loads(cargo("metadata --format-version 1 --filter-platform host-tuple"))["packages"]
+    crates = json.loads(cargo(f"metadata --format-version 1 --filter-platform {TARGET}"))["packages"]
     return [crate for crate in crates if crate["source"] and (crate["name"], f"v{crate['version']}") in linked]
 
 

@@ -17,9 +17,10 @@ from headwater import _html, _platform
 from headwater._cluster.nodes import Nodes
 from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, changes, read_status
 from headwater._console import ConsoleLink
-from headwater._durations import Duration, milliseconds, real_clock, seconds
+from headwater._durations import Duration, milliseconds, seconds
 from headwater._live.view import Picture, View
 from headwater._mistakes import check_directory
+from headwater._platform import real_clock
 from headwater._secure import client_settings
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
 

@@ -26,9 +26,8 @@ from typing import Any, NamedTuple
 
 from headwater import _exit
 from headwater._cluster.status import POLL_SECONDS, NodeStatus
-from headwater._durations import real_clock
 from headwater._headwater import Broker, ConsoleServer
-from headwater._platform import lock_file, start_python, sync
+from headwater._platform import lock_file, real_clock, start_python, sync
 from headwater._secure import Secrets
 from headwater.errors import (
     ClosedError,
@@ -47,12 +46,13 @@ _START_SECONDS_MAX = 120
 _STOP_SECONDS_MAX = 30
 _LOG_LINES_SHOWN = 5
 _NODE_LISTENER = "NODES"
+_JOIN = "controller.quorum.bootstrap.servers"
 _OWN_SETTINGS = (
     "listeners",
     "advertised.listeners",
     "listener.security.protocol.map",
     "inter.broker.listener.name",
-    "controller.quorum.bootstrap.servers",
+    _JOIN,
     "node.id",
 )
 
@@ -126,7 +126,7 @@ class Nodes:
             "advertised.listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.relay}",
             "listener.security.protocol.map": f"{protocol}:{protocol},{_NODE_LISTENER}:{protocol}",
             "inter.broker.listener.name": _NODE_LISTENER,
-            "controller.quorum.bootstrap.servers": [f"{_HOST}:{other.relay}" for other in self._ports],
+            _JOIN: [f"{_HOST}:{other.relay}" for other in self._ports],
         }
 
     def _start_supervisor(self) -> None:
@@ -338,7 +338,7 @@ def _check_settings(settings: dict[str, Any]) -> None:
     """Raises `ConfigError` for invalid settings. The nodes themselves would only warn about a misspelled one."""
     # No broker starts: `Broker` validates the settings first, and then fails because the path is not a directory.
     with contextlib.suppress(StorageError, ConnectionFailedError):
-        Broker(__file__, config=settings)
+        Broker(__file__, config={name: value for name, value in settings.items() if name != _JOIN})
 
 
 def _write_settings(file: Path, settings: Mapping[str, Any]) -> None:

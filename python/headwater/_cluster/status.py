@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 from headwater import _html
-from headwater._durations import real_clock
 from headwater._headwater import Admin, replica_end_offset
+from headwater._platform import real_clock
 from headwater._types import TopicDescription, TopicPartition
 from headwater.errors import ConnectionFailedError, HeadwaterError, MisuseError, TimedOutError
 

@@ -150,10 +150,8 @@ def _prompt(session: Session, format: str) -> None:
     # Unlike Ctrl-C, this must end the program.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     count = len(session.catalog.topics())
-    print(
-        f"End each statement with `;`. `SHOW TABLES;` lists the topics ({count}). {END_OF_INPUT} exits.",
-        file=sys.stderr,
-    )
+    greeting = f"End each statement with `;`. `SHOW TABLES;` lists the topics ({count}). {END_OF_INPUT} exits."
+    print(greeting, file=sys.stderr)
     unfinished = ""
     while True:
         try:

@@ -183,7 +183,9 @@ def replacing(table: Table) -> Iterator[Table]:
     def check_has_only_own_files() -> None:
         for path in (file.relative_to(store.root) for file in store.root.rglob("*") if not file.is_dir()):
             if path.parts[0] != OWN_FOLDER and not OWN_FILE.fullmatch(path.as_posix()):
-                raise MisuseError(f"`{table.name}` contains `{path}`, which no export has written", hint="move it away")
+                raise MisuseError(
+                    f"`{table.name}` contains `{path.as_posix()}`, which no export has written", hint="move it away"
+                )
 
     check_has_only_own_files()
     with scratch_directory(store.root.parent) as scratch:

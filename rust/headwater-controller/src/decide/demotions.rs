@@ -97,11 +97,13 @@ pub(crate) fn apply(
     records
 }
 
-/// Returns whether the leader lacks connections in both directions with a majority of the voters, and one of them says
-/// so. It still leads if only the connections to it are blocked, but gets no heartbeats from brokers.
+/// Returns whether the leader lacks connections in both directions with a majority of the voters, although one of them
+/// answers. It still leads if only the connections to it are blocked, but gets no heartbeats from brokers.
 pub(crate) fn is_cut_off(leader: i32, reports: &Reports, voters: &BTreeSet<i32>) -> bool {
-    let others = voters.iter().filter(|id| **id != leader).filter_map(|id| reports.get(id));
-    let (blocked, linked): (Vec<_>, Vec<_>) = others.partition(|report| report.unreached.contains(&leader));
+    let others = voters.iter().filter(|id| **id != leader && reports.contains_key(id));
+    let broken = broken_links(reports);
+    let (blocked, linked): (Vec<i32>, Vec<i32>) =
+        others.partition(|id| broken.contains(&[leader.min(**id), leader.max(**id)]));
     !blocked.is_empty() && linked.len() < voters.len() / 2
 }
 
@@ -131,6 +133,7 @@ mod tests {
     fn the_leader_needs_links_with_a_majority() {
         let is_cut_off = |unreached| is_cut_off(1, &reports(unreached), &[1, 2, 3].into());
         assert!(is_cut_off(&[&[], &[1], &[1]]) && is_cut_off(&[&[3], &[1]]));
+        assert!(is_cut_off(&[&[2, 3], &[], &[]]), "only large packets are lost");
         assert!(!is_cut_off(&[&[], &[1], &[]]) && !is_cut_off(&[&[2, 3]]));
     }
 }

@@ -45,7 +45,8 @@ pub(super) struct Slot {
     term: u64,
     pub(super) size: usize,
     position: u64,
-    file: Arc<DiskFile>,
+    /// `None` once the log is closed.
+    file: Option<Arc<DiskFile>>,
     cached: Option<RaftEntry>,
 }
 
@@ -55,7 +56,7 @@ impl Slot {
             Frame::Entry(entry) => entry.log_id.leader_id.term,
             _ => 0,
         };
-        Slot { term, size: framed.size, position, file, cached: None }
+        Slot { term, size: framed.size, position, file: Some(file), cached: None }
     }
 }
 
@@ -263,6 +264,9 @@ impl Wal {
                     state.failed = Some("it is closed".into());
                 }
                 state.waiting.clear();
+                // Windows could not move or delete the directory while a handle of the log keeps its files open.
+                state.content.segments.clear();
+                state.content.slots.iter_mut().for_each(|slot| slot.file = None);
                 state.lock = None;
             })
             .await;
@@ -319,7 +323,7 @@ impl Wal {
 /// An entry, or its position.
 enum EntryLocation {
     Cached(RaftEntry),
-    OnDisk { file: Arc<DiskFile>, position: u64, size: usize },
+    OnDisk { file: Option<Arc<DiskFile>>, position: u64, size: usize },
 }
 
 impl EntryLocation {
@@ -329,7 +333,7 @@ impl EntryLocation {
             EntryLocation::OnDisk { file, position, size } => (file, position, size),
         };
         let mut bytes = vec![0; size];
-        file.read_exact_at(&mut bytes, position)?;
+        file.ok_or_else(|| io::Error::other("the metadata log is closed"))?.read_exact_at(&mut bytes, position)?;
         match decode_frame(&bytes).map(|framed| framed.frame) {
             Ok(Frame::Entry(entry)) => Ok(entry),
             other => Err(io::Error::new(
@@ -378,7 +382,7 @@ impl State {
     }
 
     fn take(&mut self, frame: Frame, file: &Arc<DiskFile>, position: u64, size: usize) -> io::Result<()> {
-        let file = file.clone();
+        let file = Some(file.clone());
         let slot = || match &frame {
             Frame::Entry(entry) => {
                 Slot { term: entry.log_id.leader_id.term, size, position, file, cached: Some(entry.clone()) }

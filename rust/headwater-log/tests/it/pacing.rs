@@ -13,7 +13,7 @@ use crate::faults::start;
 use crate::support::{TOPIC_ID, identity, read_all, small};
 
 /// An even seed, because only Linux frees files in steps.
-const LINUX: u64 = 0;
+const LINUX: u64 = 2;
 const MIB: u64 = 1 << 20;
 const TICK: Duration = Duration::from_millis(1);
 const FIRST_SEGMENT: &str = "/data/flights-0/00000000000000000000.log";

@@ -50,3 +50,12 @@ fn a_topic_is_deleted_and_created_again_after_its_files_are_released() {
         assert_eq!(produce_soon(&cluster.producer(&env.new_machine()), 0).await, 0);
     });
 }
+
+#[test]
+fn a_stopped_broker_holds_no_file() {
+    sim::run(0, |env| async move {
+        let (cluster, _producer) = with_a_record(&env).await;
+        cluster.broker(0).stop().await.unwrap();
+        cluster.machines[0].env.disk().rename("/data".as_ref(), "/moved".as_ref()).unwrap();
+    });
+}
