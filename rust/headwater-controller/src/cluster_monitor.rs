@@ -370,14 +370,10 @@ impl ClusterMonitor {
         let own_id = self.liveness.own_id;
         let is_broken = demotions::broken_links(&reports).iter().any(|link| link.contains(&own_id));
         watch.broken_since = is_broken.then(|| watch.broken_since.unwrap_or(now));
-        let is_lasting = watch.broken_since.is_some_and(|since| now >= since + LEADER_LINK_DELAY);
-        if !is_lasting || self.liveness.is_cut_off(&self.quorum) {
-            reports
-                .iter_mut()
-                .for_each(|(id, report)| report.unreached.retain(|other| ![*id, *other].contains(&own_id)));
-        }
+        let is_lasting = watch.broken_since.is_some_and(|since| now >= since + LEADER_LINK_DELAY)
+            && !self.liveness.is_cut_off(&self.quorum);
         reports.retain(|id, _| image.brokers.is_unfenced(*id));
-        let mut demoted = demotions::choose(own_id, &reports, earlier);
+        let mut demoted = demotions::choose((own_id, is_lasting), &reports, earlier);
         watch.demoted_at.extend(demoted.iter().map(|(id, _)| (*id, now)));
         let stays = |(id, reason): &&(i32, Demotion)| {
             let confirmed_at = *watch.demoted_at.get(id).unwrap_or(&watch.began);

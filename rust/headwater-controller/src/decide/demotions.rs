@@ -36,8 +36,13 @@ pub(crate) fn broken_links(reports: &Reports) -> BTreeSet<[i32; 2]> {
         .collect()
 }
 
-/// Returns the nodes to demote, sorted by id. `earlier` are those that are demoted now.
-pub(crate) fn choose(leader: i32, reports: &Reports, earlier: &[(i32, Demotion)]) -> Vec<(i32, Demotion)> {
+/// Returns the nodes to demote, sorted by id. `earlier` are those that are demoted now. A broken link with the leader
+/// always counts against a node, but only demotes it if it `is_lasting`.
+pub(crate) fn choose(
+    (leader, is_lasting): (i32, bool),
+    reports: &Reports,
+    earlier: &[(i32, Demotion)],
+) -> Vec<(i32, Demotion)> {
     let slow = reports.iter().filter(|(_, report)| report.has_slow_disk);
     let mut demoted: BTreeMap<_, _> = slow.map(|(id, _)| (*id, Demotion::SlowDisk)).collect();
     let mut broken = broken_links(reports);
@@ -46,9 +51,11 @@ pub(crate) fn choose(leader: i32, reports: &Reports, earlier: &[(i32, Demotion)]
         let links = broken.iter().filter(|link| link.contains(id)).count();
         (links, reports[id].has_slow_disk, earlier.iter().any(|(other, _)| other == id), *id)
     };
-    while let Some(worst) =
-        broken.iter().flatten().copied().filter(|id| *id != leader).max_by_key(|id| rank(id, &broken))
-    {
+    let worst = |broken: &BTreeSet<[i32; 2]>| {
+        let links = broken.iter().filter(|link| is_lasting || !link.contains(&leader));
+        links.flatten().copied().filter(|id| *id != leader).max_by_key(|id| rank(id, broken))
+    };
+    while let Some(worst) = worst(&broken) {
         demoted.insert(worst, Demotion::BrokenLink);
         broken.retain(|link| !link.contains(&worst));
     }
@@ -121,12 +128,14 @@ mod tests {
     #[test]
     fn one_end_of_each_broken_link_is_demoted() {
         let demoted = |unreached, earlier: &[_]| {
-            Vec::from_iter(choose(1, &reports(unreached), earlier).into_iter().map(|(id, _)| id))
+            Vec::from_iter(choose((1, false), &reports(unreached), earlier).into_iter().map(|(id, _)| id))
         };
         assert_eq!(demoted(&[&[], &[3], &[]], &[]), [3]);
         assert_eq!(demoted(&[&[], &[3], &[]], &[(2, Demotion::BrokenLink)]), [2]);
         assert_eq!(demoted(&[&[], &[], &[2], &[2], &[2]], &[]), [2]);
-        assert_eq!(demoted(&[&[], &[1], &[9]], &[]), [2], "never the leader, or a node without a report");
+        assert_eq!(demoted(&[&[], &[1], &[9]], &[]), [0; 0], "the sessions decide");
+        assert_eq!(demoted(&[&[], &[1, 3], &[]], &[]), [2], "its link with the leader counts");
+        assert_eq!(choose((1, true), &reports(&[&[2], &[], &[]]), &[]), [(2, Demotion::BrokenLink)]);
     }
 
     #[test]

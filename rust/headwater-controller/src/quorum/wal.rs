@@ -333,7 +333,8 @@ impl EntryLocation {
             EntryLocation::OnDisk { file, position, size } => (file, position, size),
         };
         let mut bytes = vec![0; size];
-        file.ok_or_else(|| io::Error::other("the metadata log is closed"))?.read_exact_at(&mut bytes, position)?;
+        file.ok_or_else(|| io::Error::other("the metadata log is closed"))?
+            .read_exact_at(&mut bytes, position)?;
         match decode_frame(&bytes).map(|framed| framed.frame) {
             Ok(Frame::Entry(entry)) => Ok(entry),
             other => Err(io::Error::new(
