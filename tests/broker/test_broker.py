@@ -38,7 +38,9 @@ def test_a_restart_keeps_topics_records_and_commits(tmp_path: Path) -> None:
             assert consumer.poll(timeout=0.2) == []
 
 
-def test_the_default_directory_is_temporary() -> None:
+def test_the_default_directory_is_temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # On Windows, the name stays for a moment if the broker of another test looks at the directory.
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     broker = headwater.Broker()
     data = Path(broker.data)
     assert data.is_dir()

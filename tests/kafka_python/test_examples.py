@@ -10,6 +10,7 @@ from pathlib import Path
 import headwater
 import headwater.kafka
 import pytest
+from headwater._platform import IS_LINUX
 from support import TESTS, kafka_python_examples
 from support.kafka_python_examples import recording
 
@@ -38,6 +39,8 @@ def test_an_example_matches_kafka_python(
     name: str, target: str, over_tcp: headwater.Broker, in_memory: headwater.Broker
 ) -> None:
     assert name in RECORDED, f"{recording.PATH.name} lacks this example; run `make record EXAMPLES={name}`"
+    if name == "defaults" and not IS_LINUX:
+        pytest.skip("they depend on the system, and were recorded on Linux")
     at = over_tcp.bootstrap_servers if target == "tcp" else in_memory
     assert kafka_python_examples.plain(EXAMPLES[name](headwater.kafka, at)) == RECORDED[name], (
         f"if the example or the broker's answer has changed, run `make record EXAMPLES={name}`"

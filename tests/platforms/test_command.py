@@ -36,7 +36,7 @@ def test_records_pass_through_every_command(tmp_path: Path) -> None:
         run(server, "export", "greetings", "--to", (folder / "table").as_posix())
         assert pq.read_table(folder / "table")["text"].to_pylist() == [TEXT]
         run(server, "backup", (folder / "backup").as_posix())
-        assert headwater.scan("greetings", folder / "backup").to_arrow()["text"].to_pylist() == [TEXT]
+        assert headwater.Topic("greetings", folder / "backup").to_arrow()["text"].to_pylist() == [TEXT]
         assert "Headwater" in requests.get(server.http_url, timeout=30).text
         assert "process_resident_memory_bytes" in requests.get(f"{server.http_url}/metrics", timeout=30).text
         assert server.stop() == 0

@@ -130,3 +130,14 @@ def test_any_name_of_a_topic_works(tmp_path: Path, name: str) -> None:
     with headwater.Broker(tmp_path) as broker, headwater.Admin(broker) as admin:
         assert [record.value for record in wait_for_records(name, broker, 1)] == [b"value"]
         admin.delete_topics(name)
+
+
+def test_urls_of_files_and_a_topic_that_ends_with_a_dot(broker: headwater.Broker, tmp_path: Path) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce("dot.", '{"n": 1}')
+    table, backup = tmp_path / "my täble", tmp_path / "my bäckup"
+    headwater.export("dot.", broker, table.as_uri())
+    headwater.copies.backup(backup.as_uri(), broker, topics=["dot."])
+    [row] = pq.read_table(table).to_pylist()
+    assert (row["n"], "dot." in row.values()) == (1, True)
+    assert headwater.Topic("dot.", backup).count() == 1

@@ -1,6 +1,5 @@
 """The pytest plug-in and `headwater.testing`. `test_docs.py` runs the guide, which uses the registry and a cluster."""
 
-import os
 import subprocess
 import sys
 import threading
@@ -20,7 +19,8 @@ def run_pytest(directory, code, *options):
     [plugin] = PROJECT["project"]["entry-points"]["pytest11"].values()
     assert plugin in PROJECT["tool"]["maturin"]["python-packages"]
     (directory / "test_it.py").write_text(code)
-    command = [sys.executable, "-m", "pytest", "-c", os.devnull, "--rootdir", ".", "--disable-plugin-autoload"]
+    (directory / "pytest.ini").touch()
+    command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload"]
     done = subprocess.run(
         [*command, "-p", plugin, *options], cwd=directory, capture_output=True, text=True, check=False
     )

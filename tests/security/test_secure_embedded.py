@@ -7,6 +7,7 @@ from pathlib import Path
 
 import headwater
 import pytest
+from headwater._platform import IS_WINDOWS
 from support import server as servers
 
 pytestmark = pytest.mark.strict_warnings
@@ -36,7 +37,9 @@ def test_a_restart_keeps_the_secrets_and_a_changed_password(tmp_path: Path) -> N
         with headwater.Admin(broker.bootstrap_servers, **broker.client_settings("admin", "changed")) as admin:
             assert list(admin.describe_scram_credentials()) == ["admin"]
     secrets = tmp_path / ".security"
-    assert {stat.S_IMODE(path.stat().st_mode) for path in [secrets, *secrets.rglob("*")]} == {0o600, 0o700}
+    # Windows has access control lists instead, which the tests of headwater-env check.
+    if not IS_WINDOWS:
+        assert {stat.S_IMODE(path.stat().st_mode) for path in [secrets, *secrets.rglob("*")]} == {0o600, 0o700}
 
 
 def test_a_secured_cluster_replicates() -> None:

@@ -238,6 +238,7 @@ def test_a_field_is_not_taken_for_an_alias_or_a_clock(broker: Any, topic: str) -
     assert rows(f"""SELECT count(*) FROM "{topic}" WHERE "current_date" < '2021-01-01'""", broker) == [(100,)]
 
 
+@pytest.mark.unix("signals")
 def test_ctrl_c_ends_a_query_beside_polars(broker: Any) -> None:
     program = f"""
 import os, signal, threading, headwater, polars
@@ -321,6 +322,7 @@ def test_a_frame_notices_deleted_records(target: Any, topic: str) -> None:
         frame.filter(TIME > BEGIN).collect()
 
 
+@pytest.mark.linux("topics whose names differ only in case")
 def test_names(broker: Any, tmp_path: Path) -> None:
     for name in ("orders", "shop.orders", "Big-Orders", "rows.json", "twin", "TWIN"):
         send(broker, name, [{"name": name, "id": 1}])

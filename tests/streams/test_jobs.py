@@ -412,7 +412,8 @@ def test_the_settings_of_an_application_do_not_reach_the_job(
 
 def test_a_job_logs_in_with_the_settings_of_a_file(tmp_path: Path) -> None:
     with Broker(secure=True, config=QUICK_GROUPS) as broker:
-        (tmp_path / "file").write_text("\n".join(f"{name}={value}" for name, value in broker.client_settings().items()))
+        text = "\n".join(f"{name}={value}" for name, value in broker.client_settings().items())
+        (tmp_path / "file").write_text(text.replace("\\", "\\\\"), "utf-8")
         create(broker, one=1)
         add(broker, 10)
         totals(broker.bootstrap_servers, config={"config_file": tmp_path / "file"})[0].catch_up()

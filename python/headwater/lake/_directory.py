@@ -198,7 +198,8 @@ def replacing(table: Table) -> Iterator[Table]:
 
 
 def _folder(state: State, day: date | None) -> str:
-    return state.folder(day) or f"{state.folder_column}={state.topic}/"
+    # Windows drops a dot at the end of a name. Readers decode the escape.
+    return state.folder(day) or f"{state.folder_column}={re.sub(r'[.]$', '%2E', state.topic)}/"
 
 
 def _manifest_folder(state: State) -> str:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import IO, TypeVar, cast
+from urllib.parse import unquote
 
 from headwater import _platform
 from headwater._headwater import S3Client, exchange_paths
@@ -115,7 +116,7 @@ class Store(ABC):
 def store_at(location: str) -> Store:
     if location.startswith("s3://"):
         return S3Store(location)
-    path = re.sub(r"^file:(//|(?=/))", "", location)
+    path = re.sub(r"^file:(//|(?=/))(.*)", lambda url: unquote(url[2]), location)
     if Path(path[1:]).drive:
         # As in `file:///C:/data`.
         path = path.removeprefix("/")
@@ -129,10 +130,11 @@ def store_at(location: str) -> Store:
     store = LocalStore(Path(path).resolve())
     if store.root.is_file():
         raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
-    if not store.root.exists() and store.beside("replaced").exists():
-        # `replace_with` was killed between its two renames.
-        rename(store.beside("replaced"), store.root)
-        sync(store.root.parent)
+    if not store.root.exists() and (aside := store.beside("replaced")).exists():
+        # `replace_with` is between its renames, and holds the lock. Or it was killed there.
+        with suppress(FileNotFoundError, ConflictError), locked_directory(aside / OWN_FOLDER):
+            rename(aside, store.root)
+            sync(store.root.parent)
     return store
 
 
@@ -148,7 +150,7 @@ def when_closed(change: Callable[[], T], path: Path) -> T:
                     raise
                 if time.monotonic() > deadline:
                     hint = "close the program that has it open, or check the permissions, and export again"
-                    raise StorageError(f"cannot change `{path}`: {error.strerror}", retriable=True, hint=hint) from None
+                    raise StorageError(f"cannot access `{path}`: {error.strerror}", hint=hint) from None
             sleep(HELD_RETRY_SECONDS)
 
 
@@ -164,6 +166,8 @@ def rename(source: Path, target: Path) -> Path:
 def make_directory(path: Path) -> None:
     """Creates a directory and its parents durably."""
     if not path.is_dir():
+        if path.parent == path:
+            raise StorageError(f"the drive `{path}` does not exist")
         make_directory(path.parent)
         path.mkdir(exist_ok=True)
         sync(path.parent)
@@ -232,13 +236,17 @@ class LocalStore(Store):
         except OSError:
             # Some file systems, such as NFS, cannot exchange two names.
             shutil.rmtree(aside := self.beside("replaced"), ignore_errors=True)
-            for source, target in [(self.root, aside), (new, self.root), (aside, new)]:
-                rename(source, target)
-                sync(self.root.parent)
+            try:
+                for source, target in [(self.root, aside), (new, self.root), (aside, new)]:
+                    rename(source, target)
+                    sync(self.root.parent)
+            finally:
+                if not self.root.exists():
+                    rename(aside, self.root)
         sync(self.root.parent)
 
     def open(self, path: str) -> IO[bytes]:
-        return _platform.open_shared(self.root / path)
+        return when_closed(lambda: _platform.open_shared(self.root / path), self.root / path)
 
     def names(self, folder: str, prefix: str = "") -> list[str]:
         with suppress(FileNotFoundError), os.scandir(self.root / folder) as entries:

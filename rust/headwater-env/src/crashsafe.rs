@@ -51,7 +51,8 @@ pub fn read_file(disk: &Disk, path: &Path, size_max: usize) -> io::Result<Vec<u8
 pub fn create_dir_all(disk: &Disk, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     let mut current = path;
-    while !disk.exists(current)? {
+    // A missing drive is its own parent.
+    while !disk.exists(current)? && parent(current) != current {
         missing.push(current);
         current = parent(current);
     }

@@ -359,11 +359,11 @@ pub enum LockError {
     },
 }
 
-/// Returns the path in a URL such as `file:///data`, `file:/data` or `file:///C:/data`.
-pub fn path_of_file_url(url: &str) -> Option<&str> {
+/// Returns the path in a URL such as `file:///data`, `file:/data` or `file:///C:/my%20data`.
+pub fn path_of_file_url(url: &str) -> Option<String> {
     let path = url.strip_prefix("file:")?;
     let path = path.strip_prefix("//").unwrap_or(path);
     let with_drive =
         path.strip_prefix('/').filter(|rest| !rest.starts_with('/') && Path::new(rest).is_absolute());
-    Some(with_drive.unwrap_or(path))
+    Some(percent_encoding::percent_decode_str(with_drive.unwrap_or(path)).decode_utf8_lossy().into_owned())
 }

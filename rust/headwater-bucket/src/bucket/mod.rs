@@ -62,7 +62,8 @@ pub fn bucket_at(env: &Env, location: &str) -> Result<Arc<dyn Bucket>> {
     if let Some(path) = location.strip_prefix("s3://") {
         return Ok(Arc::new(s3::S3::new(env, path.trim_end_matches('/'))?));
     }
-    let path = path_of_file_url(location).unwrap_or(location);
+    let of_url = path_of_file_url(location);
+    let path = of_url.as_deref().unwrap_or(location);
     // A URL can have a single slash: `dbfs:/mnt` has one, and libraries for paths turn `s3://` into `s3:/`.
     let scheme =
         path.split_once(":/").filter(|(scheme, _)| !scheme.contains('/') && !Path::new(path).is_absolute());

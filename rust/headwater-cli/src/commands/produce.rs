@@ -183,6 +183,19 @@ impl Produce {
     }
 }
 
+/// Returns a line without what programs on Windows add to a text: a carriage return, and a byte order mark at its start.
+fn text_of(line: &[u8], is_first: bool) -> Result<&[u8], Failure> {
+    let line = match line {
+        [0xff, 0xfe, _, 0, ..] if is_first => {
+            let hint = "convert it to UTF-8; in PowerShell, write files with `Out-File -Encoding utf8`";
+            return Err(Failure::new("the input is UTF-16").hint(hint));
+        }
+        [0xef, 0xbb, 0xbf, rest @ ..] if is_first => rest,
+        _ => line,
+    };
+    Ok(line.strip_suffix(b"\r").unwrap_or(line))
+}
+
 impl Writer<'_> {
     async fn read(&mut self, session: &Session, tally: &Tally, mut lines: Lines) -> Result<(), Failure> {
         let mut input = Input::stdin(&session.env);
@@ -216,6 +229,10 @@ impl Writer<'_> {
 
     async fn write(&mut self, session: &Session, line: &[u8]) -> Result<(), Failure> {
         self.line += 1;
+        let line = match self.options.delimiter {
+            b'\n' => text_of(line, self.line == 1).map_err(|failure| at_line(self.line, failure))?,
+            _ => line,
+        };
         let outcome = if self.options.json {
             match JsonRecord::parse(line) {
                 Ok(record) => self.send_json(session, &record).await,

@@ -29,6 +29,15 @@ fn empty_and_binary_lines_are_records() {
 }
 
 #[test]
+fn text_from_windows_is_read_or_refused() {
+    let (server, _directory) = server();
+    server.create("t", "1");
+    server.run_with(&["produce", "t"], "\u{feff}a\r\nb\r\n".as_bytes()).ok();
+    assert!(server.run_with(&["produce", "t"], b"\xff\xfec\0\r\0\n\0").stderr.contains("UTF-16"));
+    assert_eq!(server.run(&["consume", "t"]).ok().stdout, b"a\nb\n");
+}
+
+#[test]
 fn a_binary_value_is_unchanged() {
     let (server, _directory) = server();
     server.create("t", "1");

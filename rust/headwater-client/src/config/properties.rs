@@ -10,7 +10,8 @@
 /// Names the line of an invalid escape.
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut pairs = Vec::new();
-    let mut lines = text.lines().enumerate();
+    // Editors on Windows may start a file with a byte order mark.
+    let mut lines = text.trim_start_matches('\u{feff}').lines().enumerate();
     while let Some((number, line)) = lines.next() {
         let mut entry = line.trim_start().to_owned();
         if entry.is_empty() || entry.starts_with(['#', '!']) {
@@ -65,7 +66,7 @@ fn unescape(text: &str) -> Result<String, String> {
                 let code = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok());
                 let found = code
                     .and_then(char::from_u32)
-                    .ok_or("`\\u` must be followed by the four hexadecimal digits of a character")?;
+                    .ok_or("`\\u` must be followed by the four hexadecimal digits of a character; in a path, write `/` or `\\\\` for each `\\`")?;
                 rest = &rest[4..];
                 found
             }

@@ -48,7 +48,6 @@ pub fn sync_path(path: &Path) -> io::Result<()> {
     }
 }
 
-#[cfg_attr(unix, expect(clippy::needless_borrow, reason = "`native` returns a new path on Windows"))]
 impl RealDisk {
     pub(crate) fn holds_files(&self) -> bool {
         os::HOLDS_FILES

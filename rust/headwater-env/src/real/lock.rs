@@ -42,7 +42,8 @@ struct Held {
 
 pub(super) fn acquire(path: &Path) -> Result<DirLock, LockError> {
     let failed = |source: io::Error| LockError::Io { path: path.to_owned(), source };
-    let claim = Claim::new(canonical(path).map_err(failed)?).map_err(|pid| LockError::Held {
+    let native = os::native(path).map_err(failed)?;
+    let claim = Claim::new(canonical(&native).map_err(failed)?).map_err(|pid| LockError::Held {
         holder: LockHolder { pid, command: None },
         path: path.to_owned(),
     })?;
@@ -51,7 +52,7 @@ pub(super) fn acquire(path: &Path) -> Result<DirLock, LockError> {
         .write(true)
         .create(true)
         .truncate(false)
-        .open(path)
+        .open(native)
         .map_err(os::mark_held)
         .map_err(failed)?;
     if let Some(pid) = os::try_lock_for_process(&file).map_err(failed)? {

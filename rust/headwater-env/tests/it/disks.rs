@@ -49,3 +49,23 @@ fn a_handle_is_the_last_reference_only_without_names_readers_and_maps() {
     check(&|| Box::new(headwater_env::net::ReadOnlyFile::of(open().raw_fd().unwrap()).unwrap()));
     check(&|| Box::new(std::fs::hard_link(&path, &link)));
 }
+
+#[test]
+fn only_files_that_were_created_as_private_are_private() {
+    use headwater_env::real::private;
+    let directory = tempfile::tempdir().unwrap();
+    let [secret, usual] = ["secret", "usual"].map(|name| directory.path().join(name));
+    private::create_file(&secret, b"password").unwrap();
+    std::fs::write(&usual, b"text").unwrap();
+    assert_eq!([&secret, &usual].map(|path| private::is_private_file(path).unwrap()), [true, false]);
+    assert_eq!(private::create_file(&secret, b"").unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+    assert_eq!(std::fs::read(&secret).unwrap(), b"password");
+}
+
+#[cfg(windows)]
+#[test]
+fn a_directory_on_a_missing_drive_is_an_error() {
+    let created =
+        headwater_env::crashsafe::create_dir_all(&headwater_env::Disk::REAL, Path::new("Q:/data/below"));
+    assert_eq!(created.unwrap_err().kind(), std::io::ErrorKind::NotFound);
+}

@@ -1,5 +1,6 @@
 //! Files on Linux and macOS.
 
+use std::borrow::Cow;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -24,8 +25,8 @@ pub(crate) const DEVICE_ERRORS: &[i32] = &[libc::EIO];
 const ATTEMPTS_MAX: usize = 16;
 
 /// Returns the form of a path that the system's calls need.
-pub(crate) fn native(path: &Path) -> io::Result<&Path> {
-    Ok(path)
+pub(crate) fn native(path: &Path) -> io::Result<Cow<'_, Path>> {
+    Ok(path.into())
 }
 
 /// Gives the error of a file that another handle holds the kind `ResourceBusy`.

@@ -70,6 +70,8 @@ pub(crate) fn is_private(path: &Path) -> io::Result<bool> {
             )
         })
     }?;
+    // The built-in administrator also has a short name.
+    let user = if user.ends_with("-500") && list.contains(";LA)") { "LA".to_owned() } else { user };
     // An entry looks like `(A;;FA;;;SY)`. A file without a list is open to all.
     let accounts: Vec<_> = list.split_terminator(')').filter_map(|entry| entry.rsplit(';').next()).collect();
     Ok(accounts.contains(&user.as_str()) && accounts.iter().all(|account| [&user, SYSTEM].contains(account)))
