@@ -1623,7 +1623,7 @@ def is_linux() -> bool:
     """Returns whether the features that only Linux has are used. Internal."""
 
 def local_time_zone() -> str | None:
-    """Returns the name of this machine's time zone, such as `Europe/Berlin`. Internal, for the Spark connector."""
+    """Returns the name of this machine's time zone, such as `Europe/Berlin`, or None if it has none."""
 
 def run_cli(arguments: Sequence[str]) -> int | tuple[str, str]:
     """Runs the `headwater` command and returns its exit code."""

@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, BinaryIO, Protocol
 
-from headwater import _headwater
+from headwater._headwater import is_linux, sync_path
 
 if TYPE_CHECKING:
     import asyncio
     from subprocess import Popen
 
-IS_LINUX = _headwater.is_linux()
+IS_LINUX = is_linux()
 """Whether the features that only Linux has are used."""
 IS_WINDOWS = sys.platform == "win32"
 CAN_EXCHANGE_PATHS = not IS_WINDOWS
@@ -37,7 +37,7 @@ class _Readable(Protocol):
 
 def sync(path: Path) -> None:
     """Makes the content of a file, or the names in a directory, durable."""
-    _headwater.sync_path(path)
+    sync_path(path)
 
 
 def is_held(error: OSError) -> bool:

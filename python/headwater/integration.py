@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._durations import milliseconds
-from headwater._headwater import InferredSchema, Plan, TableColumns
+from headwater._headwater import InferredSchema, Plan, TableColumns, local_time_zone
 from headwater._schemas import is_definition, is_partial
 from headwater._sources.names import renamings
 
@@ -26,6 +26,7 @@ __all__ = [
     "in_zone",
     "is_definition",
     "is_partial",
+    "local_time_zone",
     "milliseconds",
 ]
 

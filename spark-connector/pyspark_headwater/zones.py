@@ -54,9 +54,11 @@ _OFFSET = re.compile(r"(?:UTC|GMT|UT)?([+-])(\d{1,2})(?::?(\d{1,2}))?(?::?(\d{2}
 
 def driver_zone() -> str:
     """Returns the local time zone, which is Spark's default for a session. Call it on the driver's machine."""
+    from headwater.integration import local_time_zone
+
     variables = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SPARK_SUBMIT_OPTS", "_JAVA_OPTIONS")
     local = _jvm_zone(map(os.environ.get, variables)) or os.environ.get("TZ", "").removeprefix(":")
-    return local or import_headwater()._headwater.local_time_zone() or "UTC"
+    return local or local_time_zone() or "UTC"
 
 
 def session_zone(default: str) -> str | None:

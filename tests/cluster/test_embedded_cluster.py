@@ -231,7 +231,7 @@ def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, mon
     file = tmp_path / "ports"
     saved = (file.read_text(), file.stat().st_mtime_ns)
     headwater.Cluster(1, tmp_path).stop()
-    monkeypatch.setattr("headwater._headwater.sync_path", fail)
+    monkeypatch.setattr("headwater._platform.sync_path", fail)
     with pytest.raises((OSError, headwater.HeadwaterError), match="the disk has failed"):
         headwater.Cluster(2, tmp_path)
     assert (file.read_text(), file.stat().st_mtime_ns) == saved

@@ -68,7 +68,7 @@ class Disk:
             # Rust has synced it.
             self.sync(commit.files[-1].local)
 
-        patch.setattr("headwater._headwater.sync_path", fsync)
+        patch.setattr("headwater._platform.sync_path", fsync)
         patch.setattr(Commit, "_finish", finish_and_sync)
 
     def restore(self, image: Image) -> None:
@@ -153,7 +153,7 @@ def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypat
     directory.send([{"amount": 1}] * 2, days=[0, 1])
     directory.export(partition_by="__timestamp")
     directory.send([{"amount": 19.99}] * 2, days=[1, 2])
-    monkeypatch.setattr("headwater._headwater.sync_path", read_as_after_a_kill)
+    monkeypatch.setattr("headwater._platform.sync_path", read_as_after_a_kill)
     directory.export()
     assert seen == {1, 19.99}
 

@@ -139,7 +139,7 @@ def store_at(location: str) -> Store:
 
 
 def when_closed(change: Callable[[], T], path: Path) -> T:
-    """Runs `change`, and repeats it while Windows refuses it because another program has a file open."""
+    """Runs `change`, and repeats it while Windows rejects it because another program has a file open."""
     deadline = time.monotonic() + HELD_SECONDS_MAX
     with waiting(f"another program to close `{path}`"):
         while True:
@@ -160,7 +160,8 @@ def sync(path: Path) -> None:
 
 def rename(source: Path, target: Path) -> Path:
     """Renames a file or a directory, and replaces a file with the new name."""
-    return when_closed(lambda: source.replace(target), target if target.exists() else source)
+    when_closed(lambda: source.replace(target), target if target.exists() else source)
+    return target
 
 
 def make_directory(path: Path) -> None:

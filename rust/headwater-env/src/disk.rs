@@ -6,6 +6,8 @@
 //! combinations. On Windows, a call waits briefly for a file that another program holds, and then fails with an error
 //! for which [`crate::is_held`] is true.
 
+pub(crate) mod held;
+
 use std::fmt;
 use std::io;
 use std::ops::Deref;
@@ -13,9 +15,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::held::PATIENCE;
 use crate::dispatch;
-use crate::held::{self, PATIENCE};
 use crate::net::Descriptor;
+pub use crate::os::DiskSpace;
 use crate::real::{RealDisk, RealFile};
 #[cfg(feature = "sim")]
 use crate::sim;
@@ -52,15 +55,6 @@ pub struct DirEntry {
     pub name: String,
     /// Whether it is a directory (or a link to one).
     pub is_dir: bool,
-}
-
-/// The size of a file system, in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DiskSpace {
-    /// The size of the whole file system.
-    pub total: u64,
-    /// What this process can still write.
-    pub usable: u64,
 }
 
 /// Syncs the directory that [`Disk::open_dir`] has opened.

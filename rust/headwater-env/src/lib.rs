@@ -25,7 +25,6 @@ pub mod crashsafe;
 pub mod descriptors;
 mod disk;
 mod env;
-mod held;
 mod io_error;
 mod latencies;
 pub mod net;
@@ -38,12 +37,12 @@ pub mod sync;
 mod task;
 pub mod time;
 
+pub use disk::held::{Claim, LONG_PATIENCE};
 pub use disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,
     OpenMode, path_of_file_url,
 };
 pub use env::{CLOCK_TOLERANCE_MS, ClockEstimate, Env, TimeRange};
-pub use held::{Claim, LONG_PATIENCE};
 pub use io_error::{is_device_error, is_full, is_held, is_out_of_descriptors, is_temporary};
 pub use latencies::Latencies;
 pub use os::is_linux;

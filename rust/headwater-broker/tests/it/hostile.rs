@@ -163,6 +163,7 @@ async fn a_client_that_reads_no_responses_cannot_accumulate_them() {
     // Without a fixed size, Linux may grow the receive buffer to 32 MiB, which holds all responses.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
+    #[expect(clippy::disallowed_methods, reason = "this client needs other socket options")]
     let mut offender = socket.connect(server.broker.local_address().unwrap()).await.unwrap();
     offender.write_all(&framed.repeat(REQUESTS)).await.unwrap();
     let response_bytes = offender.read_u32().await.unwrap() as usize;

@@ -46,7 +46,7 @@ impl ConfigFile {
     fn parse(text: &str, path: &Path) -> Result<Self, Explanation> {
         let known = [ProducerConfig::keys(), ConsumerConfig::keys(), AdminConfig::keys()].concat();
         let (mut file, mut ignored) = (Self::default(), Vec::new());
-        for (name, value) in properties::parse(&text)? {
+        for (name, value) in properties::parse(text)? {
             let key = canonical(&name);
             if key == "bootstrap.servers" {
                 file.bootstrap_servers = Some(value);

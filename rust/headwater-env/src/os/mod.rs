@@ -53,3 +53,12 @@ pub struct ProcessUsage {
     /// The number of open file descriptors, or handles on Windows.
     pub descriptors: usize,
 }
+
+/// The size of a file system, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The size of the whole file system.
+    pub total: u64,
+    /// What this process can still write.
+    pub usable: u64,
+}

@@ -11,12 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use rand::TryRng;
+use rand::rngs::SysRng;
+
 use super::lock;
+use crate::disk::held::Claim;
 use crate::disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, DiskFile, DiskSpace, FileKind, FileMap, LockError, OpenMode,
     SyncDir,
 };
-use crate::held::Claim;
 use crate::net::Descriptor;
 use crate::os::{self, mark_held, mark_held_name, native};
 use crate::{descriptors, is_linux};
@@ -62,7 +65,7 @@ impl RealDisk {
     }
 
     pub(crate) fn unique_number(&self) -> u64 {
-        crate::ambient::random_u64()
+        SysRng.try_next_u64().expect("the operating system provides random bytes")
     }
 
     pub(crate) fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {

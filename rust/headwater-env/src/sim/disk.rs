@@ -12,11 +12,11 @@ use rand::{RngExt, SeedableRng};
 use super::faults::{Counters, Fault, Operation};
 use super::strict::Strict;
 use super::world::{NodeId, World, power_lost};
+use crate::disk::held::{Claim, PATIENCE};
 use crate::disk::{
     DirEntry, DirLock, Disk, DiskFile, DiskKind, DiskSpace, FileKind, FileMap, LockError, LockHolder,
     OpenMode, SyncDir,
 };
-use crate::held::{Claim, PATIENCE};
 use crate::net::Descriptor;
 use crate::sync::{Mutex, MutexGuard};
 

@@ -1,11 +1,11 @@
-//! The strictest rules of Windows and macOS, and other programs that hold files. See [`crate::held`].
+//! The strictest rules of Windows and macOS, and other programs that hold files. See [`crate::disk::held`].
 //!
 //! - Names ignore case, have none of `<>:"|?*`, and do not end with a dot or a space.
 //! - A rename cannot replace an open file, or move a directory that contains one.
 //! - A removed file keeps its name until it is closed, and cannot be opened meanwhile.
 //! - A file that is only open for reading cannot be synced, and one that is mapped cannot be truncated.
 //! - A scanner holds random files, so that they cannot be opened, truncated, renamed or removed. It gives a file up
-//!   after some refused calls. It cannot hold a claimed file, and takes one that is open only in order to read it.
+//!   after some rejected calls. It cannot hold a claimed file, and takes one that is open only in order to read it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,8 +20,8 @@ use super::world::{Name, NodeId, World, shared_handle};
 /// The scanner takes a file before one in this many calls.
 const SCANNED_ONE_IN: u32 = 12;
 /// For how many calls the scanner holds a file at most, by default. The retries of one call outlast that.
-const REFUSALS_MAX: u32 = 2;
-const SLOW_REFUSALS_MAX: u32 = 25;
+const REJECTIONS_MAX: u32 = 2;
+const SLOW_REJECTIONS_MAX: u32 = 25;
 
 type Handles = BTreeMap<NodeId, Weak<()>>;
 
@@ -30,7 +30,7 @@ pub(super) struct Strict {
     /// Separate from that of the disk, so that the scanner does not change what a crash loses.
     random: SmallRng,
     pub(super) is_slow: bool,
-    /// The files that the scanner holds, and how many more calls it refuses.
+    /// The files that the scanner holds, and how many more calls it rejects.
     scanned: BTreeMap<NodeId, u32>,
     /// The files that a test holds, like a program that reads them.
     read: Handles,
@@ -68,14 +68,14 @@ impl Strict {
         self.random.random()
     }
 
-    /// Returns whether the scanner refuses a call that needs this file.
+    /// Returns whether the scanner rejects a call that needs this file.
     fn is_scanned(&mut self, file: NodeId) -> bool {
         if !self.scanned.contains_key(&file)
             && !has(&self.claimed, file)
             && self.random.random_ratio(1, SCANNED_ONE_IN)
         {
-            let refusals_max = if self.is_slow { SLOW_REFUSALS_MAX } else { REFUSALS_MAX };
-            self.scanned.insert(file, self.random.random_range(1..=refusals_max));
+            let rejections_max = if self.is_slow { SLOW_REJECTIONS_MAX } else { REJECTIONS_MAX };
+            self.scanned.insert(file, self.random.random_range(1..=rejections_max));
         }
         match self.scanned.remove(&file) {
             Some(left @ 1..) => {
@@ -96,7 +96,7 @@ fn has(handles: &Handles, file: NodeId) -> bool {
     handles.get(&file).is_some_and(|handle| handle.strong_count() > 0)
 }
 
-fn refuse_if(is_held: bool) -> io::Result<()> {
+fn reject_if(is_held: bool) -> io::Result<()> {
     if is_held {
         Err(io::Error::new(io::ErrorKind::ResourceBusy, "another program has the file open"))
     } else {
@@ -127,17 +127,17 @@ impl World {
     pub(super) fn check_open(&mut self, file: NodeId) -> io::Result<()> {
         let is_open = self.is_open(file);
         let Some(strict) = &mut self.strict else { return Ok(()) };
-        refuse_if(strict.being_removed.contains_key(&file) || (!is_open && strict.is_scanned(file)))
+        reject_if(strict.being_removed.contains_key(&file) || (!is_open && strict.is_scanned(file)))
     }
 
     pub(super) fn check_truncation(&mut self, file: NodeId) -> io::Result<()> {
-        refuse_if(
+        reject_if(
             self.strict.as_mut().is_some_and(|strict| has(&strict.mapped, file) || strict.is_scanned(file)),
         )
     }
 
     pub(super) fn check_removal(&mut self, file: NodeId) -> io::Result<()> {
-        refuse_if(self.strict.as_mut().is_some_and(|strict| strict.is_held(file)))
+        reject_if(self.strict.as_mut().is_some_and(|strict| strict.is_held(file)))
     }
 
     pub(super) fn check_rename(&mut self, node: NodeId, replaced: Option<NodeId>) -> io::Result<()> {
@@ -145,8 +145,8 @@ impl World {
             return Ok(());
         }
         let files = self.files_in(node);
-        refuse_if(self.is_dir(node) && files.iter().any(|file| self.is_open(*file)))?;
-        refuse_if(replaced.is_some_and(|replaced| self.is_dir(replaced) || self.is_open(replaced)))?;
+        reject_if(self.is_dir(node) && files.iter().any(|file| self.is_open(*file)))?;
+        reject_if(replaced.is_some_and(|replaced| self.is_dir(replaced) || self.is_open(replaced)))?;
         files.first().map_or(Ok(()), |file| self.check_removal(*file))
     }
 

@@ -74,7 +74,7 @@ fn names_may_be_long_or_those_of_devices() {
 }
 
 #[test]
-fn a_strict_disk_refuses_what_some_windows_refuses() {
+fn a_strict_disk_rejects_what_some_windows_rejects() {
     let (disk, data) = (strict(1), Path::new("/data"));
     let (one, other) = (data.join("one"), data.join("other"));
     drop(create(&disk, &other, b"new"));

@@ -11,8 +11,7 @@ use rustix::fs::{CWD, FlockOperation, OFlags, RenameFlags, fcntl_lock, renameat_
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, Pid, fcntl_getlk, geteuid};
 
-use crate::disk::DiskSpace;
-use crate::os::FileId;
+use crate::os::{DiskSpace, FileId};
 
 /// Whether an open file can prevent its deletion or a rename.
 pub(crate) const HOLDS_FILES: bool = false;

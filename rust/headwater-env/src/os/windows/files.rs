@@ -1,7 +1,7 @@
 //! Files on Windows.
 //!
 //! The standard library opens files so that other handles may write, rename and delete them. Most other programs do
-//! not allow the last two; [`crate::held`] deals with that.
+//! not allow the last two; `disk/held.rs` deals with that.
 
 use std::ffi::OsString;
 use std::fs::{File, Metadata, OpenOptions};
@@ -21,8 +21,7 @@ use windows_sys::Win32::Storage::FileSystem::{
 };
 
 use super::{check, is_one_of, wide};
-use crate::disk::DiskSpace;
-use crate::os::FileId;
+use crate::os::{DiskSpace, FileId};
 
 pub(crate) const HOLDS_FILES: bool = true;
 pub(crate) const OUT_OF_DESCRIPTORS: &[i32] = &[ERROR_TOO_MANY_OPEN_FILES.cast_signed()];
@@ -68,7 +67,7 @@ pub(crate) fn mark_held_name(error: io::Error) -> io::Error {
     mark_held(error)
 }
 
-/// While a handle has the right to delete a file, nobody can open the file without allowing that.
+/// While a handle has the right to delete a file, no program can open the file without allowing that.
 pub(crate) fn claim(path: &Path) -> io::Result<File> {
     OpenOptions::new().access_mode(DELETE).open(path)
 }
