@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -273,7 +273,8 @@ def test_every_client_reports_a_wrong_password(kafka: dict[str, str], call: Call
 
 
 def test_large_records_tables_and_exports(kafka: dict[str, str], topic: str, tmp_path: Path) -> None:
-    address, values = kafka["sasltls"], [os.urandom(size) for size in (0, 1, 16_384, 70_000, 900_000, 900_000)]
+    address, chance = kafka["sasltls"], random.Random(0)
+    values = [chance.randbytes(size) for size in (0, 1, 16_384, 70_000, 900_000, 900_000)]
     with headwater.Producer(address, **SCRAM) as producer:
         producer.produce_many(topic, values)
     table = headwater.Topics(address, config=SCRAM)[topic]

@@ -36,7 +36,7 @@ pub struct Recognized {
 /// Why the user must choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ambiguity {
-    /// Values name schemas that the registry does not have.
+    /// At least half of the undecodable values name schemas that the registry does not have.
     UnknownSchema,
     /// Some values have the format with this description, and others cannot be decoded.
     MixedFormats(&'static str),
@@ -140,8 +140,10 @@ impl Recognizer {
         let bad_count = self.kinds.len() - evidence.len();
         if 100 * bad_count > BAD_PERCENT_MAX * self.kinds.len() && !must_decode {
             let description = "bytes, because its values are not JSON objects and name no schema".to_owned();
+            // Any binary value, such as a hash, can start like a schema id by chance.
+            let unknown_count = self.kinds.iter().filter(|kind| **kind == Kind::UnknownSchema).count();
             return match formats.first() {
-                _ if self.kinds.contains(&Kind::UnknownSchema) => Err(Ambiguity::UnknownSchema),
+                _ if 2 * unknown_count >= bad_count => Err(Ambiguity::UnknownSchema),
                 Some(format) => Err(Ambiguity::MixedFormats(format)),
                 None => Ok(Recognized { format: None, envelope: None, description, change_format: None }),
             };

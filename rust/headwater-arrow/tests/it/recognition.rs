@@ -9,6 +9,7 @@ use crate::subject::{decoding, envelope, record};
 use crate::tables::{ALL_RECORDS, options, scan};
 use crate::typed::sources_of;
 
+const UNKNOWN_ID: &[u8] = b"\0\0\0\x07\x07abc";
 const ROW: &[u8] = br#"{"id": 1}"#;
 const EVENT: &[u8] = br#"{"op": "c", "before": null, "after": {"id": 1}, "source": {}}"#;
 const AVRO_ROW: &[u8] = b"\0\0\0\0\x01\x02";
@@ -71,7 +72,13 @@ cases! { ambiguous;
     events_and_rows: &[EVENT, AVRO_ROW], Ambiguity::MixedEvents;
     unknown_operation: &[br#"{"op": "edit", "after": {}, "source": {}}"#], Ambiguity::PartialEvents;
     no_source: &[br#"{"op": "c", "after": {}}"#], Ambiguity::PartialEvents;
-    unknown_id: &[b"\0\0\0\x07\x07abc"], Ambiguity::UnknownSchema;
+    unknown_id: &[UNKNOWN_ID], Ambiguity::UnknownSchema;
+    unknown_id_after_text: &[b"text", UNKNOWN_ID], Ambiguity::UnknownSchema;
+}
+
+#[test]
+fn binary_values_are_bytes_although_a_few_start_like_a_schema_id() {
+    assert_eq!(recognizer(&[b"\xfe\x17", UNKNOWN_ID, b"\x9c\x01"]).finish(false).unwrap().format, None);
 }
 
 #[test]
