@@ -142,16 +142,17 @@ class Nodes:
             for node, ports in enumerate(self._ports)
         ]
         plan = {"parent": self._owner, "temporary": self._is_temporary and self.directory, "nodes": nodes}
-        with (self.directory / "supervisor.log").open("ab") as log:
-            self._supervisor = start_python(
-                ["-P", "-m", "headwater._cluster.supervisor", json.dumps(plan, default=str)],
-                # The processes must find this package, even if the program has changed `sys.path` to import it.
-                {"PYTHONPATH": os.pathsep.join(map(str, sys.path))},
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                text=True,
-            )
+        # Not in the directory, which the supervisor may have to delete. Windows cannot delete an open file.
+        self._supervisor_log = self._resources.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+        self._supervisor = start_python(
+            ["-P", "-m", "headwater._cluster.supervisor", json.dumps(plan, default=str)],
+            # The processes must find this package, even if the program has changed `sys.path` to import it.
+            {"PYTHONPATH": os.pathsep.join(map(str, sys.path))},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._supervisor_log,
+            text=True,
+        )
 
     def _file(self, node: int, suffix: str = "") -> Path:
         return self.directory / f"node-{node}{suffix}"
@@ -187,10 +188,9 @@ class Nodes:
                     raise StorageError(f"cannot {command} the node: {error[1]}")
                 self.order = sorted(self.order, key=lambda node: reports[node]["state"] != "running")
                 return list(reports)
-        raise ClosedError(
-            f"the processes of the cluster have ended, see {self.directory / 'supervisor.log'}",
-            hint="create a new Cluster",
-        )
+            self._supervisor_log.seek(0)
+            last = self._supervisor_log.read().decode(errors="replace").splitlines()[-_LOG_LINES_SHOWN:]
+        raise ClosedError("\n".join(["the processes of the cluster have ended", *last]), hint="create a new Cluster")
 
     def delay_syncs(self, node: int, milliseconds: int) -> None:
         """Delays each fsync of a node, until the supervisor heals it."""

@@ -234,8 +234,6 @@ async def _main(plan: dict[str, Any]) -> None:
     for node in supervisor.nodes:
         await supervisor.kill(node)
     if plan["temporary"]:
-        # The log of this process is in that directory, and Windows cannot delete an open file.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
         shutil.rmtree(plan["temporary"], ignore_errors=True)
 
 
