@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use headwater_broker::config::broker_key;
+use headwater_env::path_of_file_url;
 
 use crate::failure::Failure;
 use crate::input::read_file_blocking;
@@ -42,7 +43,7 @@ pub(crate) fn jaas_file() -> Result<Option<String>, Failure> {
     let Some((_, rest)) = options.rsplit_once("-Djava.security.auth.login.config=") else { return Ok(None) };
     // Java also accepts a second `=`, and a URL.
     let path = rest.split_whitespace().next().unwrap_or_default().trim_start_matches('=');
-    let text = read_text(Path::new(path.strip_prefix("file:").unwrap_or(path)));
+    let text = read_text(Path::new(path_of_file_url(path).as_deref().unwrap_or(path)));
     text.map(Some).map_err(|why| Failure::usage(format!("the JAAS file of `KAFKA_OPTS`: {why}")))
 }
 

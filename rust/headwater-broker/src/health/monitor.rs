@@ -113,15 +113,13 @@ impl Health {
         let missed = others
             .into_iter()
             .filter(|id| !answers.iter().any(|(other, _, is_whole)| other == id && *is_whole));
-        let missed = Vec::from_iter(missed).into_iter();
-        let answers = Vec::from_iter(answers.into_iter().map(|(id, vitals, _)| (id, vitals)));
         let unheard =
-            answers.iter().filter(|(_, one)| one.unreached.contains(&cluster.node_id)).map(|(id, _)| *id);
+            answers.iter().filter(|(_, one, _)| one.unreached.contains(&cluster.node_id)).map(|(id, ..)| *id);
         let mut measured = self.measured.lock();
         measured.unreached = count_in_a_row(&mut misses.own, missed);
         // A node that has just started was unreached a moment ago.
         measured.unheard = count_in_a_row(&mut misses.of_others, unheard);
-        answers
+        Vec::from_iter(answers.into_iter().map(|(id, vitals, _)| (id, vitals)))
     }
 
     fn compare_disks(&self, others: &[(i32, Vitals)]) {
