@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -141,6 +142,22 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
         directory.export()
         assert directory.column() == [0, 1, 2, 3]
     assert counts == {old, 4}
+
+
+def test_a_reader_waits_between_the_renames_of_an_overwrite(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    def read_while_the_table_is_missing(_: Path) -> None:
+        if not Path(directory.to).exists() and not reads:
+            reads.append(pool.submit(lake.describe, directory.to))
+            assert not wait(reads, timeout=0.3).done
+
+    reads: list[Future[Any]] = []
+    directory.send(4)
+    directory.export(end=1)
+    monkeypatch.setattr("headwater.lake._store.exchange_paths", Mock(side_effect=OSError))
+    monkeypatch.setattr("headwater._platform.sync_path", read_while_the_table_is_missing)
+    with ThreadPoolExecutor() as pool:
+        directory.export(overwrite=True)
+    assert [read.result().records for read in reads] == [4]
 
 
 def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -141,3 +141,15 @@ def test_urls_of_files_and_a_topic_that_ends_with_a_dot(broker: headwater.Broker
     [row] = pq.read_table(table).to_pylist()
     assert (row["n"], "dot." in row.values()) == (1, True)
     assert headwater.Topic("dot.", backup).count() == 1
+
+
+def test_an_export_expands_the_home_folder(
+    broker: headwater.Broker, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The shells of Windows pass `~` to the command, and Polars and DuckDB expand it when they read the table.
+    for name in ("HOME", "USERPROFILE"):
+        monkeypatch.setenv(name, str(tmp_path))
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, b"value")
+    headwater.export(topic, broker, "~/table")
+    assert pq.read_table(tmp_path / "table").num_rows == 1

@@ -127,7 +127,7 @@ def store_at(location: str) -> Store:
             f"expected a local directory or `s3://BUCKET/PREFIX`, got `{shown}`",
             hint="pass an S3 URL as text, and other storage as the path where it is mounted",
         )
-    store = LocalStore(Path(path).resolve())
+    store = LocalStore(Path(os.path.expanduser(path)).resolve())  # noqa: PTH111 (`Path` rejects `~name`)
     if store.root.is_file():
         raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
     if not store.root.exists() and (aside := store.beside("replaced")).exists():
