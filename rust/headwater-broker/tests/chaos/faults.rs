@@ -246,11 +246,7 @@ impl Faults {
 
 async fn lose(node: &mut Node, folder: &Path, downtime: Duration) {
     node.cut_power(downtime).await;
-    let disk = node.env.disk();
-    if disk.exists(folder).unwrap() {
-        disk.with_patience(headwater_env::LONG_PATIENCE).remove_dir_all(folder).unwrap();
-        disk.sync_dir(folder.parent().unwrap()).unwrap();
-    }
+    node.remove_folder(folder);
 }
 
 async fn repair(injected: &Injected, node: &mut Node) {

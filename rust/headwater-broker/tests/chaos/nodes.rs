@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_broker::{Broker, BrokerConfig, BrokerHandle, Listener, LocalReplica, StartError};
 use headwater_controller::MetadataImage;
 use headwater_env::sim::SimEnv;
-use headwater_env::{TaskHandle, crashsafe};
+use headwater_env::{LONG_PATIENCE, TaskHandle, crashsafe};
 use headwater_log::verify::verify_directory;
 use tokio::time::{Instant, sleep};
 
@@ -233,8 +233,14 @@ impl Node {
         self.cut_power(Duration::ZERO).await;
         self.is_removed = false;
         self.config.set("node.id", &self.id.to_string()).unwrap();
-        if self.env.disk().exists(Path::new(DATA)).unwrap() {
-            crashsafe::remove_dir_durably(self.env.disk(), Path::new(DATA)).unwrap();
+        self.remove_folder(Path::new(DATA));
+    }
+
+    /// Removes a folder, if it exists, while the broker is down.
+    pub(super) fn remove_folder(&self, folder: &Path) {
+        let disk = self.env.disk().with_patience(LONG_PATIENCE);
+        if disk.exists(folder).unwrap() {
+            crashsafe::remove_dir_durably(&disk, folder).unwrap();
         }
     }
 

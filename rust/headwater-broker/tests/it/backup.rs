@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headwater_env::sim::SimEnv;
-use headwater_env::{Disk, crashsafe};
+use headwater_env::{Disk, LONG_PATIENCE, crashsafe};
 
 /// The content of a folder at one moment, like a snapshot of the file system.
 pub(crate) struct Backup {
@@ -36,7 +36,7 @@ impl Backup {
 
     /// Durably replaces the folder on a machine with the copy.
     pub(crate) fn restore(&self, machine: &SimEnv) {
-        let disk = machine.disk();
+        let disk = &machine.disk().with_patience(LONG_PATIENCE);
         crashsafe::remove_dir_durably(disk, &self.folder).unwrap();
         for (path, content) in &self.entries {
             match content {
