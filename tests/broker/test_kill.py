@@ -52,6 +52,8 @@ def test_acknowledged_records_survive_kills(tmp_path: Path) -> None:
             "enable.idempotence": True,
             "linger.ms": 1,
             "message.timeout.ms": 60_000,
+            # If the client misses that a connection has closed, it must still have time to retry.
+            "socket.timeout.ms": 10_000,
             "reconnect.backoff.max.ms": 200,
             "retry.backoff.ms": 50,
         }

@@ -188,7 +188,7 @@ def test_a_forgotten_acknowledgement_is_reported(work):
         assert deliveries(take(queue)) == [(0, 3)]
 
 
-@pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL, None])
+@pytest.mark.parametrize("ending", [pytest.param("interrupt", marks=pytest.mark.unix("signals")), "kill", None])
 def test_the_end_of_the_process_releases_its_record(work, ending):
     work.add("a")
     program = f"""
@@ -202,12 +202,15 @@ if {bool(ending)}:
 """
     with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as process:
         assert process.stdout.readline()
-        if ending:
-            process.send_signal(ending)
-    assert process.returncode == -(ending or 0)
+        if ending == "interrupt":
+            process.send_signal(signal.SIGINT)
+        elif ending == "kill":
+            process.kill()
+    assert process.returncode in {"interrupt": [-signal.SIGINT], "kill": [-9, 1], None: [0]}[ending]
     assert deliveries(take(work.worker())) == [(0, 2)]
 
 
+@pytest.mark.unix("fork")
 def test_a_forked_child_cannot_touch_the_records_of_its_parent(work):
     work.add("a")
     program = f"""
