@@ -140,6 +140,13 @@ def _without_earlier_garbage(request: pytest.FixtureRequest) -> None:
             gc.collect()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _like_macos() -> None:
+    """Unlike that of a Mac, the file system of `like-macos` cannot exchange paths, and exports would warn about it."""
+    if os.environ.get("HEADWATER_WITHOUT_LINUX"):
+        pytest.MonkeyPatch().setattr("headwater.lake._directory.CAN_EXCHANGE_PATHS", False)
+
+
 @pytest.fixture(scope="session")
 def headwater_broker_config() -> dict[str, object]:
     return {**QUICK_GROUPS, "headwater.flush": "fsync"}

@@ -89,7 +89,7 @@ def test_errors_name_the_flags(directory: Lake) -> None:
     assert "created without `--partition-by`" in run(directory, "--partition-by", "__timestamp", code=2).stderr
     accepted = run(directory, "--on-data-loss", "warn", "--json")
     assert f"warning: {directory.topic}-0: offsets 0 to 1" in accepted.stderr
-    assert "offsets 0 to 1" in json.loads(accepted.stdout)["warnings"][-1]
+    assert any("offsets 0 to 1" in warning for warning in json.loads(accepted.stdout)["warnings"])
     directory.topic = "missing"
     assert "does not exist\nhint: `headwater topic list`" in run(directory, "--overwrite", code=1).stderr
 
