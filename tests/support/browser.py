@@ -102,7 +102,8 @@ class Console:
         self.click(opener)
         self.fill(fields)
         self.click(button)
-        expect(self.page.locator("dialog form")).to_have_count(0)
+        # Unlike a count, the texts show the error of the form.
+        expect(self.page.locator("dialog form")).to_have_text([])
 
     def shows(self, text: str) -> None:
         expect(self.top).to_contain_text(text)
