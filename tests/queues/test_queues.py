@@ -18,6 +18,7 @@ from contextlib import ExitStack, suppress
 import headwater as hw
 import headwater.aio
 import pytest
+from headwater._platform import IS_WINDOWS
 from support.apache_kafka import Kafka
 from support.cluster import until
 from support.java import java, java_command
@@ -206,7 +207,8 @@ if {bool(ending)}:
             process.send_signal(signal.SIGINT)
         elif ending == "kill":
             process.kill()
-    assert process.returncode in {"interrupt": [-signal.SIGINT], "kill": [-9, 1], None: [0]}[ending]
+    killed = 1 if IS_WINDOWS else -signal.SIGKILL
+    assert process.returncode == {"interrupt": -signal.SIGINT, "kill": killed, None: 0}[ending]
     assert deliveries(take(work.worker())) == [(0, 2)]
 
 

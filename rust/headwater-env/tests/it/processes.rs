@@ -230,7 +230,9 @@ async fn the_real_environment_has_a_network_a_boot_id_and_ambient_tasks() {
     let env = Env::real();
     assert_eq!(ambient::spawn("ambient", async { 1 }).await, Ok(1));
     assert_eq!(env.boot_id(), Env::real().boot_id());
-    assert!(env.boot_id().is_some_and(|id| id.len() >= 16), "{:?}", env.boot_id());
+    // The time of the boot on Windows, and a UUID elsewhere.
+    let length = if cfg!(windows) { 18 } else { 36 };
+    assert!(env.boot_id().is_some_and(|id| id.len() == length), "{:?}", env.boot_id());
 
     let listener = env.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
