@@ -137,9 +137,6 @@ impl Nodes {
     /// Adds a machine that joins the cluster.
     pub(super) fn add(&mut self, id: i32) {
         let (env, mut config) = (self.all[0].env.new_machine(), self.all[0].config.clone());
-        // The machine has inherited the current faults of the first one, and nothing would repair them.
-        env.set_disk_delay(Duration::ZERO);
-        env.set_wall_skew_ms(0);
         config.set("node.id", &id.to_string()).unwrap();
         if config.values().contains_key("broker.rack") {
             config.set("broker.rack", pick(&env, &["a", "b", "c", "d"])).unwrap();

@@ -175,7 +175,8 @@ impl SimEnv {
         Self::of(Arc::new(Machine::new(scenario, ip, boot_id, disk, random_seed)))
     }
 
-    /// Creates another machine of the same scenario. It shares clock and network, and has its own empty disk.
+    /// Creates another machine of the same scenario. It shares clock and network, and has its own empty disk. It does
+    /// not inherit a wrong clock or a slow disk.
     pub fn new_machine(&self) -> Self {
         let disk = SimDisk::new(self.random_u64());
         if self.disk().is_strict() {
@@ -293,16 +294,18 @@ impl SimEnv {
 
     /// Returns this machine with a new process.
     fn successor(&self, ip: IpAddr, boot_id: String, disk: SimDisk) -> Self {
-        let disk_hangs = self.machine.disk_hangs.clone();
-        Self::of(Arc::new(Machine { disk_hangs, ..self.inherit(ip, boot_id, disk) }))
+        Self::of(Arc::new(Machine {
+            skew_ms: self.machine.skew_ms.load(Ordering::Relaxed).into(),
+            disk_delay: Mutex::new(*self.machine.disk_delay.lock()),
+            disk_hangs: self.machine.disk_hangs.clone(),
+            ..self.inherit(ip, boot_id, disk)
+        }))
     }
 
-    /// Creates a machine of the same scenario with the clock and the disk speed of this one.
+    /// Creates a machine of the same scenario whose blocking calls have the same random delays.
     fn inherit(&self, ip: IpAddr, boot_id: String, disk: SimDisk) -> Machine {
         Machine {
-            skew_ms: self.machine.skew_ms.load(Ordering::Relaxed).into(),
             blocking_delay_ms_max: self.machine.blocking_delay_ms_max.load(Ordering::Relaxed).into(),
-            disk_delay: Mutex::new(*self.machine.disk_delay.lock()),
             ..Machine::new(self.machine.scenario.clone(), ip, boot_id, disk, self.random_u64())
         }
     }
