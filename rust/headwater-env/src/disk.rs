@@ -203,13 +203,8 @@ impl DiskFile {
 
     /// Truncates the file, or extends it with zeros. On Windows, a file that is mapped into memory is held.
     pub fn set_len(&self, length: u64) -> io::Result<()> {
-        self.set_len_within(length, PATIENCE)
-    }
-
-    /// Like [`DiskFile::set_len`], but waits this long for a held file.
-    pub fn set_len_within(&self, length: u64, patience: Duration) -> io::Result<()> {
         let pause = |duration| dispatch!(FileKind, self.pause(duration));
-        held::retry(patience, &pause, &|| dispatch!(FileKind, self.set_len(length)))
+        held::retry(PATIENCE, &pause, &|| dispatch!(FileKind, self.set_len(length)))
     }
 
     /// Makes content and length durable. The file must be open for writing. After an error it is unknown what was written since the last successful sync,

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use headwater_env::LONG_PATIENCE;
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{
     BatchError, BatchHeader, BatchView, DecompressBuffer, NO_TIMESTAMP, TimestampType, batches, patch,
@@ -246,7 +245,7 @@ impl Log {
         let file = active.writable_file(context)?;
         let Err(error) = file.write_all_at(bytes, position) else { return Ok(()) };
         let path = active.path(FileKind::Log);
-        match file.set_len_within(position, LONG_PATIENCE) {
+        match self.erase_tail(state, &file) {
             Ok(()) => Err(context.write_failed(&path, "write", error)),
             // A partial batch remains at the end and cannot be removed, so nothing may be appended after it.
             Err(cut) => Err(context.health.fail(&path, "truncate", cut)),

@@ -6,9 +6,11 @@
 //! Other programs expect a segment to end with a batch, so the zeros are trimmed when the log is no longer busy, when
 //! the segment is sealed, and when the log is closed. After a crash, recovery removes them like any incomplete tail.
 
+use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
+use headwater_env::{DiskFile, is_held};
 use tokio::time::Instant;
 
 use super::{Log, State};
@@ -72,6 +74,27 @@ impl Log {
             Err(StorageError::Temporary { .. }) => self.trim(state),
             outcome => outcome,
         }
+    }
+
+    /// Removes everything after the last batch from `file`, which belongs to the active segment.
+    ///
+    /// Windows cannot shorten a file that another program has mapped, and the caller cannot wait for that program. The
+    /// tail is then overwritten with zeros, which are trimmed later like preallocated ones.
+    pub(super) fn erase_tail(&self, state: &mut State, file: &DiskFile) -> io::Result<()> {
+        let size = state.active.size();
+        match file.set_len(size) {
+            Err(error) if is_held(&error) => {}
+            outcome => return outcome,
+        }
+        let end = file.len()?;
+        for start in (size..end).step_by(ZEROS.len()) {
+            file.write_all_at(&ZEROS[..(end - start).min(ZEROS.len() as u64) as usize], start)?;
+        }
+        state.preallocation.end = end;
+        if let Some(directory) = self.0.context.directory.upgrade() {
+            directory.preallocated.notify_one();
+        }
+        Ok(())
     }
 
     /// Removes the zeros after the last batch. This is durable after the next sync of the segment.

@@ -14,8 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use headwater_env::{Claim, LONG_PATIENCE};
-use headwater_env::{OpenMode, crashsafe};
+use headwater_env::{Claim, OpenMode, crashsafe};
 
 use super::append::marker_of;
 use super::load::{read_snapshot, replay, restore_recent_batches};
@@ -97,7 +96,7 @@ impl Log {
         self.0.segments.store(Arc::new(kept.to_vec()));
         self.publish_truncation(&active, position, end);
         self.reset_state(state, &active, restored, end);
-        self.cut_files(&active, removed, position, end)
+        self.cut_files(state, removed, end)
             .and_then(|()| self.remove_snapshots(&outdated))
             .and_then(|()| sync_folder())
             .map_err(|error| self.fail_halfway(error))?;
@@ -340,25 +339,17 @@ impl Log {
         }
     }
 
-    /// Removes the segments after `active` and truncates its log file. The indexes are truncated in memory; their files
-    /// follow when they are written next.
-    fn cut_files(
-        &self,
-        active: &Segment,
-        removed: &[Arc<Segment>],
-        position: u64,
-        end: i64,
-    ) -> Result<(), StorageError> {
-        let context = &self.0.context;
+    /// Removes the segments after the active one and truncates its log file. The indexes are truncated in memory; their
+    /// files follow when they are written next.
+    fn cut_files(&self, state: &mut State, removed: &[Arc<Segment>], end: i64) -> Result<(), StorageError> {
+        let (context, active) = (&self.0.context, Arc::clone(&state.active));
         for segment in removed.iter().rev() {
             segment.release(context);
             remove_segment_files(context, &self.0.folder, segment.base_offset())?;
         }
         let path = active.path(FileKind::Log);
         let file = active.pin(context)?;
-        // A claim does not keep other programs from mapping the file, so this has to wait for them.
-        file.set_len_within(position, LONG_PATIENCE)
-            .map_err(|error| context.health.fail(&path, "truncate", error))?;
+        self.erase_tail(state, &file).map_err(|error| context.health.fail(&path, "truncate", error))?;
         active.sync_log(context)?;
         let base = active.base_offset();
         {
@@ -368,7 +359,7 @@ impl Log {
             indexes.times.truncate_where(|entry| below(entry.relative_offset));
             indexes.aborted.truncate_where(|entry| entry.last_offset < end);
         }
-        self.measure(active, position)
+        self.measure(&active, active.size())
     }
 
     /// Replaces all files with those of `new`. `ordered` removes the segments durably one by one.

@@ -1,10 +1,12 @@
 //! Another program holds files, with the rules of Windows. That delays a change, but never takes the directory offline.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use headwater_env::sim::{self, SimEnv};
-use headwater_log::{CleanupPolicy, Log, LogConfig, LogDir, OpenError, StorageError};
+use headwater_env::sim::{self, Fault, Operation, SimEnv};
+use headwater_env::{DiskFile, OpenMode};
+use headwater_log::{AppendError, CleanupPolicy, Log, LogConfig, LogDir, OpenError, StorageError};
 use tokio::time::sleep;
 
 use crate::compaction::KEYS_MAX;
@@ -72,6 +74,56 @@ fn compaction_waits() {
 fn truncation_waits() {
     check_each_file(small, |log| log.truncate_to(70).map(drop));
     check_each_file(small, |log| log.restart_at(1000));
+}
+
+fn first_segment(env: &SimEnv) -> DiskFile {
+    env.disk().open(&Path::new(FOLDER).join("00000000000000000000.log"), OpenMode::Read).unwrap()
+}
+
+#[test]
+fn a_mapped_segment_is_truncated_at_once_and_shortened_later() {
+    sim::run(1, |env| async move {
+        let (_directory, log) = filled(&env, small()).await;
+        let file = first_segment(&env);
+        let map = file.map().unwrap();
+        assert_eq!(log.truncate_to(0).unwrap(), 0);
+        assert_eq!(append(&log).unwrap(), 9);
+        sleep(Duration::from_secs(100)).await;
+        assert!(file.len().unwrap() > log.size());
+        drop(map);
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(file.len().unwrap(), log.size());
+    });
+}
+
+#[test]
+fn the_power_can_fail_while_a_mapped_segment_is_truncated() {
+    let completes = |operation| {
+        sim::run(operation, |env| async move {
+            let (directory, log) = filled(&env, small()).await;
+            let (before, map) = (read_all(&log, 0), first_segment(&env).map().unwrap());
+            env.disk().crash_at_op(operation);
+            let is_complete = log.truncate_to(10).is_ok();
+            drop((log, directory, map));
+            let (_directory, loaded) = start(&env.power_cut().await).await;
+            let log = &loaded.logs[0].0;
+            assert!(before.starts_with(&read_all(log, 0)));
+            assert!(if is_complete { log.log_end() == 10 } else { log.log_end() >= 10 });
+            is_complete
+        })
+    };
+    assert!((1..1000).any(completes));
+}
+
+#[test]
+fn a_failed_append_to_a_mapped_segment_is_undone() {
+    sim::run(1, |env| async move {
+        let (_directory, log) = filled(&env, LogConfig { segment_bytes: 1 << 20, ..small() }).await;
+        let _map = first_segment(&env).map().unwrap();
+        env.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(".log"));
+        assert!(matches!(append(&log), Err(AppendError::Storage(StorageError::Temporary { .. }))));
+        assert_eq!(append(&log).unwrap(), 309);
+    });
 }
 
 #[test]
