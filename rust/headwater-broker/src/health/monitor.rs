@@ -27,6 +27,8 @@ const SINGLE_INTERVAL: Duration = Duration::from_secs(5);
 const ANSWER_AGE_MS_MAX: i64 = 5_000;
 /// After this many questions in a row without an answer, a node counts as unreached.
 const MISSES_MIN: u32 = 3;
+/// After this many answers in a row from a node, the others have had time to connect to it again, and to report that.
+const ANSWERS_MIN: u32 = 5;
 /// The file in the data directory that is flushed to time the disk.
 const PROBE_FILE: &str = ".headwater-probe";
 
@@ -37,19 +39,21 @@ struct Probe {
     ended: BoxFuture<'static, Instant>,
 }
 
-/// By node, how many rounds in a row have found a problem.
+/// By node, how many rounds in a row have had the same result.
 #[derive(Default)]
-struct Misses {
-    /// It has not answered.
-    own: BTreeMap<i32, u32>,
+struct Streaks {
+    /// It has answered.
+    answered: BTreeMap<i32, u32>,
+    /// It has not answered, or only to small packets.
+    unreached: BTreeMap<i32, u32>,
     /// It has said that this node does not answer.
-    of_others: BTreeMap<i32, u32>,
+    unheard: BTreeMap<i32, u32>,
 }
 
-/// Counts one more round for the nodes in `found`, and forgets the others. Returns those with enough rounds.
-fn count_in_a_row(counts: &mut BTreeMap<i32, u32>, found: impl Iterator<Item = i32>) -> Vec<i32> {
+/// Counts one more round for the nodes in `found`, and forgets the others. Returns those with `min` rounds or more.
+fn count_in_a_row(counts: &mut BTreeMap<i32, u32>, found: impl Iterator<Item = i32>, min: u32) -> Vec<i32> {
     *counts = found.map(|id| (id, counts.get(&id).map_or(1, |count| count.saturating_add(1)))).collect();
-    counts.iter().filter(|(_, count)| **count >= MISSES_MIN).map(|(id, _)| *id).collect()
+    counts.iter().filter(|(_, count)| **count >= min).map(|(id, _)| *id).collect()
 }
 
 impl Health {
@@ -58,15 +62,15 @@ impl Health {
         let (mut clock, mut logged) = (Timekeeper::start(&self).await, BTreeSet::new());
         let (mut probe, mut images) = (None, self.cluster.controller.watch());
         let flush_rounds = || self.partitions.log_dir.flush_counters().rounds;
-        let (mut rounds, mut misses) = (flush_rounds(), Misses::default());
+        let (mut rounds, mut streaks) = (flush_rounds(), Streaks::default());
         loop {
             let started = self.env.now();
-            let mut others = self.ask_others(&mut misses).await;
+            let mut others = self.ask_others(&mut streaks).await;
             let answers = others.clone();
             others.retain(|(node_id, _)| images.borrow().brokers.is_unfenced(*node_id));
             clock.compare(&self, &others);
             self.compare_disks(&others);
-            self.report(answers);
+            self.report(answers, &mut streaks);
             self.catching_up();
             self.log_changes(&mut logged);
             let is_watchful = images.borrow().brokers.len() > 1 || self.measured.lock().speed.is_suspect();
@@ -85,7 +89,7 @@ impl Health {
     }
 
     /// Returns the vitals of the nodes that answer promptly.
-    async fn ask_others(&self, misses: &mut Misses) -> Vec<(i32, Vitals)> {
+    async fn ask_others(&self, streaks: &mut Streaks) -> Vec<(i32, Vitals)> {
         let (cluster, asked_ms) = (&self.cluster, self.env.uptime_ms());
         let ask = |node_id: i32| async move {
             let peer = cluster.peer(node_id)?;
@@ -116,9 +120,9 @@ impl Health {
         let unheard =
             answers.iter().filter(|(_, one, _)| one.unreached.contains(&cluster.node_id)).map(|(id, ..)| *id);
         let mut measured = self.measured.lock();
-        measured.unreached = count_in_a_row(&mut misses.own, missed);
+        measured.unreached = count_in_a_row(&mut streaks.unreached, missed, MISSES_MIN);
         // A node that has just started was unreached a moment ago.
-        measured.unheard = count_in_a_row(&mut misses.of_others, unheard);
+        measured.unheard = count_in_a_row(&mut streaks.unheard, unheard, MISSES_MIN);
         Vec::from_iter(answers.into_iter().map(|(id, vitals, _)| (id, vitals)))
     }
 
@@ -129,10 +133,11 @@ impl Health {
         self.partitions.set_demoted(speed.is_demoted);
     }
 
-    fn report(&self, mut answers: Vec<(i32, Vitals)>) {
+    fn report(&self, mut answers: Vec<(i32, Vitals)>, streaks: &mut Streaks) {
         answers.push((self.cluster.node_id, self.vitals()));
+        let steady = count_in_a_row(&mut streaks.answered, answers.iter().map(|(id, _)| *id), ANSWERS_MIN);
         let report = |(node_id, Vitals { has_slow_disk, unreached, .. })| {
-            (node_id, NodeReport { has_slow_disk, unreached })
+            (node_id, NodeReport { has_slow_disk, unreached, has_just_returned: !steady.contains(&node_id) })
         };
         self.cluster.controller.set_reports(answers.into_iter().map(report).collect());
     }

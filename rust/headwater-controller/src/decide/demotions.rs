@@ -21,17 +21,21 @@ pub struct NodeReport {
     pub has_slow_disk: bool,
     /// The nodes that have not answered it for a few seconds.
     pub unreached: Vec<i32>,
+    /// Whether it has only answered for the last few seconds. The receiver of the report sets this.
+    pub has_just_returned: bool,
 }
 
 /// The reports of the nodes that answer the leader of the quorum, and its own, by node id.
 pub(crate) type Reports = BTreeMap<i32, NodeReport>;
 
 /// Returns the pairs of reporting nodes of which one does not reach the other.
+///
+/// Leaves out nodes that have just returned, because the reports may still describe the time when they were away.
 pub(crate) fn broken_links(reports: &Reports) -> BTreeSet<[i32; 2]> {
     let links =
         reports.iter().flat_map(|(id, report)| report.unreached.iter().map(move |other| [*id, *other]));
     links
-        .filter(|[_, other]| reports.contains_key(other))
+        .filter(|link| link.iter().all(|id| reports.get(id).is_some_and(|report| !report.has_just_returned)))
         .map(|[one, other]| [one.min(other), one.max(other)])
         .collect()
 }
@@ -121,7 +125,7 @@ mod tests {
     /// Returns the reports of the nodes from 1 on, given the nodes that each does not reach.
     fn reports(unreached: &[&[i32]]) -> Reports {
         (1..)
-            .zip(unreached.iter().map(|ids| NodeReport { has_slow_disk: false, unreached: ids.to_vec() }))
+            .zip(unreached.iter().map(|ids| NodeReport { unreached: ids.to_vec(), ..NodeReport::default() }))
             .collect()
     }
 

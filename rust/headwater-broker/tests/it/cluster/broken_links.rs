@@ -108,3 +108,31 @@ fn a_round_trip_of_300_ms_causes_no_election() {
         assert_eq!((changes(cluster.broker(0)), quorum_leader(&env, &cluster).await), (before, leader));
     });
 }
+
+/// The others have not reached the node while it was away, but its links were never broken.
+#[test]
+fn the_return_of_a_node_demotes_no_node() {
+    for seed in sim::seeds(2) {
+        sim::run(seed, |env| async move {
+            let (mut cluster, _producer) = loaded(&env, &[]).await;
+            for round in 0..6 {
+                let index = (quorum_leader(&env, &cluster).await + round % 2) % 3;
+                let absence = Duration::from_millis(env.random_below(10_000));
+                match round / 2 {
+                    0 => cluster.kill(index).await,
+                    1 => cluster.cut_power(index).await,
+                    _ => cluster.machines[index].env.pause(),
+                }
+                sleep(absence).await;
+                match round / 2 {
+                    0 | 1 => cluster.start(&[index]).await,
+                    _ => cluster.machines[index].env.resume(),
+                }
+                seconds(6).await;
+                let image = cluster.broker((index + 1) % 3).metadata();
+                assert_eq!(image.brokers.demoted(), [], "round {round}, after {absence:?}");
+                wait_for_full_isrs(&cluster).await;
+            }
+        });
+    }
+}
