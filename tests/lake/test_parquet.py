@@ -79,6 +79,13 @@ def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str
     assert notes.read_text() == "precious"
 
 
+@pytest.mark.parametrize("path", ["notes.csv/table", "x" * 300], ids=["below a file", "too long"])
+def test_an_unusable_path_is_a_storage_error(broker: headwater.Broker, filled: str, tmp_path: Path, path: str) -> None:
+    (tmp_path / "notes.csv").touch()
+    with pytest.raises(headwater.StorageError, match=f"cannot access `.*{path[:9]}"):
+        headwater.export(filled, broker, tmp_path / path)
+
+
 def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     headwater.export(topic, broker, tmp_path, value_format=None, columns=["value"])
     assert duckdb.sql(f"SELECT value FROM '{tmp_path}/*/*.parquet'").fetchall() == []

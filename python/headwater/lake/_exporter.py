@@ -25,6 +25,7 @@ from headwater.lake._formats import Location
 from headwater.lake._progress import Progress
 from headwater.lake._retention import DAY_SECONDS
 from headwater.lake._source import Feed
+from headwater.lake._store import storage_errors
 from headwater.lake._table import Format, log
 from headwater.lake._transfer import Settings, Transfer
 
@@ -212,7 +213,8 @@ class _ExportWorker(Worker):
         while not self.stopping.is_set():
             goals, now = self.open_goals(), time.monotonic()
             if goals or (self.is_following and (now >= due or self.transfer.has_full_commit())):
-                self.transfer.catch_up(is_following=self.is_following)
+                with storage_errors():
+                    self.transfer.catch_up(is_following=self.is_following)
                 self.succeeded()
                 due = now + self._exporter._commit_seconds
             for goal in goals:

@@ -20,6 +20,7 @@ from urllib.parse import unquote
 from headwater import _platform
 from headwater._headwater import S3Client, exchange_paths
 from headwater._runtime.waits import sleep, wait_while, waiting
+from headwater._runtime.worker import is_temporary
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._table import SLOW_SECONDS, ConflictError
 
@@ -136,6 +137,18 @@ def store_at(location: str) -> Store:
             rename(aside, store.root)
             sync(store.root.parent)
     return store
+
+
+@contextmanager
+def storage_errors() -> Iterator[None]:
+    """Converts an error of the file system to a `StorageError`."""
+    try:
+        yield
+    except OSError as error:
+        if error.filename is None:
+            raise
+        message = f"cannot access `{error.filename}`: {error.strerror}"
+        raise StorageError(message, retriable=is_temporary(error)) from error
 
 
 def when_closed(change: Callable[[], T], path: Path) -> T:
