@@ -245,7 +245,7 @@ impl Log {
         let file = active.writable_file(context)?;
         let Err(error) = file.write_all_at(bytes, position) else { return Ok(()) };
         let path = active.path(FileKind::Log);
-        match self.erase_tail(state, &file) {
+        match state.preallocation.erase_tail(context, &file, position) {
             Ok(()) => Err(context.write_failed(&path, "write", error)),
             // A partial batch remains at the end and cannot be removed, so nothing may be appended after it.
             Err(cut) => Err(context.health.fail(&path, "truncate", cut)),

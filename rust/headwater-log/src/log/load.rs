@@ -22,6 +22,7 @@ use headwater_record::BatchView;
 
 use super::append::marker_of;
 use super::damage::INCOMPLETE_FILE;
+use super::preallocate::Preallocation;
 use super::recover::{OpenedSegment, Recovery};
 use crate::checkpoint::read_text;
 use crate::config::{LogConfig, OpenHints};
@@ -59,13 +60,14 @@ pub(crate) struct LoadedLog {
     pub(crate) report: RecoveryReport,
     pub(crate) repairs: Repairs,
     pub(crate) unflushed: Unflushed,
+    pub(super) preallocation: Preallocation,
 }
 
 /// The changes to make on disk before anything can be appended.
 pub(crate) struct Repairs {
     /// Segments to remove, oldest first.
     pub(crate) drop_segments: Vec<i64>,
-    /// The segment whose incomplete tail must be removed.
+    /// The active segment, if its incomplete tail must be removed.
     pub(crate) torn: Option<Arc<Segment>>,
     /// Sealed segments whose indexes must be written.
     pub(crate) reindexed: Vec<Arc<Segment>>,
@@ -206,6 +208,7 @@ pub(crate) fn load(
         report,
         repairs,
         unflushed,
+        preallocation: Preallocation::default(),
     };
     let rebuild_from =
         opened.iter().find(|opened| opened.aborted_lost).map(|opened| opened.segment.base_offset());

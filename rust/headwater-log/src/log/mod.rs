@@ -239,7 +239,7 @@ impl Log {
         let snapshot_position = if loaded.snapshot_offset == loaded.log_end { active.size() } else { 0 };
         let state = State {
             active,
-            preallocation: Preallocation::default(),
+            preallocation: loaded.preallocation,
             producers: loaded.producers,
             draft: Draft::default(),
             epochs: loaded.epochs,

@@ -14,6 +14,7 @@ use headwater_env::{DiskFile, is_held};
 use tokio::time::Instant;
 
 use super::{Log, State};
+use crate::context::Context;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
 
@@ -33,6 +34,28 @@ pub(super) struct Preallocation {
     entered_at: Option<Instant>,
     /// The file has no preallocated zeros beyond this position.
     end: u64,
+}
+
+impl Preallocation {
+    /// Removes everything after the first `size` bytes from the file of the active segment.
+    ///
+    /// Windows cannot shorten a file that another program has mapped, and the caller cannot wait for that program. The
+    /// tail is then overwritten with zeros, which are trimmed later like preallocated ones.
+    pub(super) fn erase_tail(&mut self, context: &Context, file: &DiskFile, size: u64) -> io::Result<()> {
+        match file.set_len(size) {
+            Err(error) if is_held(&error) => {}
+            outcome => return outcome,
+        }
+        let end = file.len()?;
+        for start in (size..end).step_by(ZEROS.len()) {
+            file.write_all_at(&ZEROS[..(end - start).min(ZEROS.len() as u64) as usize], start)?;
+        }
+        self.end = end;
+        if let Some(directory) = context.directory.upgrade() {
+            directory.preallocated.notify_one();
+        }
+        Ok(())
+    }
 }
 
 impl State {
@@ -74,27 +97,6 @@ impl Log {
             Err(StorageError::Temporary { .. }) => self.trim(state),
             outcome => outcome,
         }
-    }
-
-    /// Removes everything after the last batch from `file`, which belongs to the active segment.
-    ///
-    /// Windows cannot shorten a file that another program has mapped, and the caller cannot wait for that program. The
-    /// tail is then overwritten with zeros, which are trimmed later like preallocated ones.
-    pub(super) fn erase_tail(&self, state: &mut State, file: &DiskFile) -> io::Result<()> {
-        let size = state.active.size();
-        match file.set_len(size) {
-            Err(error) if is_held(&error) => {}
-            outcome => return outcome,
-        }
-        let end = file.len()?;
-        for start in (size..end).step_by(ZEROS.len()) {
-            file.write_all_at(&ZEROS[..(end - start).min(ZEROS.len() as u64) as usize], start)?;
-        }
-        state.preallocation.end = end;
-        if let Some(directory) = self.0.context.directory.upgrade() {
-            directory.preallocated.notify_one();
-        }
-        Ok(())
     }
 
     /// Removes the zeros after the last batch. This is durable after the next sync of the segment.

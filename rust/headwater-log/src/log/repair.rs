@@ -96,7 +96,8 @@ pub(super) fn apply(context: &Context, loaded: &mut LoadedLog) -> Result<(), Sto
     if let Some(segment) = &repairs.torn {
         let file = segment.writable_file(context)?;
         let path = segment.path(FileKind::Log);
-        file.set_len(segment.size()).map_err(|error| context.write_failed(&path, "truncate", error))?;
+        let erased = loaded.preallocation.erase_tail(context, &file, segment.size());
+        erased.map_err(|error| context.write_failed(&path, "truncate", error))?;
         segment.sync_log(context)?;
     }
     if !repairs.drop_segments.is_empty() {

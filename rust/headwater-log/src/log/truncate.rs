@@ -349,7 +349,8 @@ impl Log {
         }
         let path = active.path(FileKind::Log);
         let file = active.pin(context)?;
-        self.erase_tail(state, &file).map_err(|error| context.health.fail(&path, "truncate", error))?;
+        let erased = state.preallocation.erase_tail(context, &file, active.size());
+        erased.map_err(|error| context.health.fail(&path, "truncate", error))?;
         active.sync_log(context)?;
         let base = active.base_offset();
         {

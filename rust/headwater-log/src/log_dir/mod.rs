@@ -23,7 +23,7 @@ mod removal;
 mod scrubbing;
 mod temporary;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -201,8 +201,8 @@ struct Checkpoints {
     written: CheckpointFiles,
     /// Checkpointed values of partitions that are not open. They are kept as they were at the start.
     carried: Offsets,
-    /// Whether the last write failed, so that the files may still contain deleted partitions.
-    last_write_failed: bool,
+    /// The partitions that the files may contain. After a failed write, this includes deleted ones.
+    listed: BTreeSet<TopicPartition>,
 }
 
 impl LogDir {
@@ -259,8 +259,8 @@ impl LogDir {
             logs: Mutex::new(BTreeMap::new()),
             checkpoints: Mutex::new(Checkpoints {
                 written: CheckpointFiles::default(),
+                listed: carried.keys().cloned().collect(),
                 carried,
-                last_write_failed: false,
             }),
             unopened: Mutex::default(),
             delayed: Mutex::default(),
@@ -534,7 +534,10 @@ impl Shared {
         }
         let context = self.own_context();
         let updated = checkpoints.written.update(&context, &self.directory, &offsets, with_high_watermarks);
-        checkpoints.last_write_failed = updated.is_err();
+        if updated.is_ok() {
+            checkpoints.listed.clear();
+        }
+        checkpoints.listed.extend(offsets.into_keys());
         updated
     }
 
@@ -547,11 +550,12 @@ impl Shared {
     }
 
     fn forget_offsets(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        let (was_carried, last_write_failed) = {
+        let is_listed = {
             let mut checkpoints = self.checkpoints();
-            (checkpoints.carried.remove(partition).is_some(), checkpoints.last_write_failed)
+            checkpoints.carried.remove(partition);
+            checkpoints.listed.contains(partition)
         };
-        if was_carried || last_write_failed { self.write_checkpoints() } else { Ok(()) }
+        if is_listed { self.write_checkpoints() } else { Ok(()) }
     }
 
     /// Returns the folder to which the name of a partition leads. It belongs to another topic if it is spelled otherwise.

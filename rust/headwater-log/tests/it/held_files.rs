@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::{DiskFile, OpenMode};
-use headwater_log::{AppendError, CleanupPolicy, Log, LogConfig, LogDir, OpenError, StorageError};
+use headwater_log::{
+    AppendError, CleanupPolicy, Log, LogConfig, LogDir, LogIdentity, OpenError, StorageError,
+};
 use tokio::time::sleep;
 
 use crate::compaction::KEYS_MAX;
 use crate::faults::{append, start};
-use crate::support::{identity, read_all, small};
+use crate::support::{TOPIC_ID, identity, read_all, small};
 
 const FOLDER: &str = "/data/flights-0";
 
@@ -77,7 +79,7 @@ fn truncation_waits() {
 }
 
 fn first_segment(env: &SimEnv) -> DiskFile {
-    env.disk().open(&Path::new(FOLDER).join("00000000000000000000.log"), OpenMode::Read).unwrap()
+    env.disk().open(&Path::new(FOLDER).join("00000000000000000000.log"), OpenMode::ReadWrite).unwrap()
 }
 
 #[test]
@@ -123,6 +125,39 @@ fn a_failed_append_to_a_mapped_segment_is_undone() {
         env.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(".log"));
         assert!(matches!(append(&log), Err(AppendError::Storage(StorageError::Temporary { .. }))));
         assert_eq!(append(&log).unwrap(), 309);
+    });
+}
+
+#[test]
+fn recovery_erases_the_incomplete_tail_of_a_mapped_segment() {
+    sim::run(1, |env| async move {
+        let (directory, log) = filled(&env, small()).await;
+        log.truncate_to(10).unwrap();
+        let (size, env) = (log.size(), env.kill().await);
+        drop((log, directory));
+        let file = first_segment(&env);
+        file.write_all_at(&[7; 3000], size).unwrap();
+        let map = file.map().unwrap();
+        let (_directory, loaded) = start(&env).await;
+        let log = &loaded.logs[0].0;
+        assert_eq!(append(log).unwrap(), 19);
+        drop(map);
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(file.len().unwrap(), log.size());
+    });
+}
+
+#[test]
+fn a_held_checkpoint_only_delays_a_new_log_with_the_name_of_a_deleted_one() {
+    sim::run(1, |env| async move {
+        let (directory, log) = filled(&env, small()).await;
+        directory.checkpoint().unwrap();
+        let hold = env.disk().hold(Path::new("/data/recovery-point-offset-checkpoint"));
+        directory.delete_log(&log.identity().topic_partition()).unwrap();
+        directory.create_log(LogIdentity::new("other", TOPIC_ID, 0), small()).unwrap();
+        assert!(directory.create_log(identity(), small()).is_err());
+        drop(hold);
+        directory.create_log(identity(), small()).unwrap();
     });
 }
 
