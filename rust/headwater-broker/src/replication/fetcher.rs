@@ -31,6 +31,8 @@ const FETCH_VERSION: i16 = 18;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after an error of a partition, and after the leader was unreachable.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The longest pause of a partition after an attempt that was slow and has failed.
+const PAUSE_MAX: Duration = Duration::from_secs(4);
 /// How long a flush may delay the next request. After that, only the partition that is not flushed is left out.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often appending is tried again while the disk is full.
@@ -243,14 +245,17 @@ impl Fetcher {
                     self.backoff_until.insert(key, self.context.env.now() + CONFLICT_RETRY);
                     continue;
                 }
+                let started = self.context.env.now();
                 match self.apply_partition_response(partition.clone(), position, data, &mut log_starts).await
                 {
                     Applied::Done => written.push(partition),
                     Applied::Failed => drop(self.backoff_until.insert(key, self.context.env.now() + PAUSE)),
                     Applied::DiskFull => {
-                        self.full.insert(key, self.context.env.now() + FULL_RETRY);
-                        // If the logs diverge, the leader answers the next request at once.
-                        self.backoff_until.insert(key, self.context.env.now() + PAUSE);
+                        let now = self.context.env.now();
+                        self.full.insert(key, now + FULL_RETRY);
+                        // If the logs diverge, the leader answers the next request at once. An attempt that waits for a
+                        // held file delays the other partitions, so the pause grows with its duration.
+                        self.backoff_until.insert(key, now + ((now - started) * 8).clamp(PAUSE, PAUSE_MAX));
                     }
                 }
             }
