@@ -153,3 +153,13 @@ def test_an_export_expands_the_home_folder(
         producer.produce(topic, b"value")
     headwater.export(topic, broker, "~/table")
     assert pq.read_table(tmp_path / "table").num_rows == 1
+
+
+@pytest.mark.parametrize("name", ["table.", "table "], ids=["dot", "space"])
+def test_a_folder_may_end_with_what_windows_drops(
+    broker: headwater.Broker, topic: str, tmp_path: Path, name: str
+) -> None:
+    send(broker.bootstrap_servers, topic, 1)
+    headwater.export(topic, broker, tmp_path / name, value_format=None)
+    [table] = tmp_path.iterdir()
+    assert pq.read_table(table)["value"].to_pylist() == [VALUE]

@@ -128,7 +128,9 @@ def store_at(location: str) -> Store:
             f"expected a local directory or `s3://BUCKET/PREFIX`, got `{shown}`",
             hint="pass an S3 URL as text, and other storage as the path where it is mounted",
         )
-    store = LocalStore(Path(os.path.expanduser(path)).resolve())  # noqa: PTH111 (`Path` rejects `~name`)
+    root = Path(os.path.expanduser(path)).resolve()  # noqa: PTH111 (`Path` rejects `~name`)
+    # Windows drops a final dot or space from a name, but `resolve` only does so if the folder exists.
+    store = LocalStore(Path(os.path.abspath(root)))  # noqa: PTH100
     if store.root.is_file():
         raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
     if not store.root.exists() and (aside := store.beside("replaced")).exists():
@@ -148,7 +150,8 @@ def storage_errors() -> Iterator[None]:
         if error.filename is None:
             raise
         message = f"cannot access `{error.filename}`: {error.strerror}"
-        raise StorageError(message, retriable=is_temporary(error)) from error
+        hint = "check that the path is valid, that you may write there, and that the disk has space"
+        raise StorageError(message, retriable=is_temporary(error), hint=hint) from error
 
 
 def when_closed(change: Callable[[], T], path: Path) -> T:
