@@ -47,6 +47,16 @@ def test_each_row_of_each_format_arrives_once(pipeline, tmp_path, monkeypatch):
     assert pipeline.values()[5:] == [{"n": 6}, {"n": 7}]
 
 
+def test_other_csv_files_of_excel_are_explained(pipeline, tmp_path):
+    source = FileSource(path=tmp_path, topic=pipeline.name, stable_for=0)
+    for text, hint in [("city\nKöln\n", "CSV UTF-8"), ('"city";"degrees"\n', "`delimiter`")]:
+        (tmp_path / "a.csv").write_text(text, "cp1252")
+        with pytest.raises(PipelineError, match=hint):
+            pipeline.run(source)
+    (tmp_path / "a.csv").write_text("city;degrees\nOslo;3\n")
+    assert "'city;degrees' as a single column" in pipeline.run(source).warnings[0]
+
+
 @pytest.mark.parametrize("move", [os.rename, shutil.copy])
 def test_a_log_is_followed_across_rotations(pipeline, tmp_path, move):
     log = tmp_path / "app.log"

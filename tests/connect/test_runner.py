@@ -181,6 +181,11 @@ def test_mistakes_in_the_file(tmp_path, settings, message):
         connect.load(tmp_path / "file")
 
 
+def test_the_file_may_start_with_a_byte_order_mark(tmp_path):
+    (tmp_path / "file").write_text('a = {type="log-source", path="a", topic="t"}', "utf-8-sig")
+    assert list(connect.load(tmp_path / "file")) == ["a"]
+
+
 def test_the_command(tmp_path, monkeypatch):
     file = tmp_path / "pipelines.toml"
     file.write_text(f'[log]\ntype = "mine:Mine"\npath = "{tmp_path}/logs/app"\ntopic = "lines"')

@@ -61,7 +61,7 @@ def load(path: str | os.PathLike[str], *names: str) -> dict[str, Connector]:
 
 def read_tables(path: str | os.PathLike[str]) -> dict[str, Any]:
     try:
-        return tomllib.loads(Path(path).read_text("utf-8"))
+        return tomllib.loads(Path(path).read_text("utf-8-sig"))
     except ValueError as error:
         raise ConfigError(f"{path} is not valid TOML: {error}") from None
 

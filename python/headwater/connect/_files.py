@@ -33,6 +33,10 @@ _FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "p
 _PARQUET_ROWS_MAX = 64
 _PARQUET_BUFFER_BYTES = 64 << 10
 _TYPES: dict[str, Callable[[str], object]] = {"int": int, "float": float, "json": loads}
+_HINTS: dict[type, str] = {
+    UnicodeDecodeError: 'save the file as UTF-8; in Excel, choose "CSV UTF-8"',
+    csv.Error: "check `delimiter`, or repair or remove the file",
+}
 
 
 @dataclass(kw_only=True)
@@ -118,7 +122,7 @@ class FileSource(Source):
             context.warn(f"`{name}` was replaced, and is read from its start")
         entry = {"size": version[0], "checksum": _checksum(file, version[0])}
         messages, size = [], 0
-        for message in islice(self._messages(file, name), rows, None):
+        for message in islice(self._messages(file, name, context), rows, None):
             rows += 1
             error = message.error and f"`{name}`, row {rows}: {message.error}"
             messages.append(Message(self.topic, message.value, message.key, [("file", name)], error=error))
@@ -128,14 +132,19 @@ class FileSource(Source):
                 messages, size = [], 0
         yield messages, {**entry, "rows": rows, "done": version}
 
-    def _messages(self, file: BinaryIO, name: str) -> Iterator[Message]:
-        readers = {"csv": self._csv, "jsonl": self._json_lines, "parquet": self._parquet}
+    def _messages(self, file: BinaryIO, name: str, context: Context) -> Iterator[Message]:
+        readers: dict[str, Callable[[BinaryIO], Iterator[Message]]] = {
+            "csv": lambda file: self._csv(file, context),
+            "jsonl": self._json_lines,
+            "parquet": self._parquet,
+        }
         file.seek(0)
         try:
             yield from readers[self.format or _FORMATS[Path(name).suffix.lower()]](file)
         except (ValueError, csv.Error) as error:
             # Not a dead letter, because the rows after it would be lost.
-            raise PipelineError(f"cannot read `{name}`: {error}", hint="repair or remove the file") from None
+            hint = _HINTS.get(type(error), "repair or remove the file")
+            raise PipelineError(f"cannot read `{name}`: {error}", hint=hint) from None
 
     def _message(self, row: Any, value: str | bytes) -> Message:
         if missing := [name for name in self.key if not isinstance(row, dict) or name not in row]:
@@ -155,11 +164,13 @@ class FileSource(Source):
             except (ValueError, ArithmeticError, RecursionError) as error:
                 yield Message(self.topic, line, error=f"invalid JSON: {error}")
 
-    def _csv(self, file: BinaryIO) -> Iterator[Message]:
+    def _csv(self, file: BinaryIO, context: Context) -> Iterator[Message]:
         csv.field_size_limit(max(csv.field_size_limit(), self.record_bytes_max))
         with io.TextIOWrapper(file, "utf-8-sig", newline="") as text:
             lines = filter(None, csv.reader(text, delimiter=self.delimiter, strict=True))
             names = next(lines, list(self.types))
+            if len(names) == 1 and set(names[0]) & set(",;\t"):
+                context.warn(f"reading {names[0][:100]!r} as a single column: set `delimiter` to split it")
             if len(set(names)) < len(names) or self.types.keys() - set(names):
                 raise ValueError(f"the header {names} repeats a name, or lacks a column of `types`")
             for fields in lines:
