@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import importlib
 import re
-import shlex
 import sys
 from functools import cache
 from typing import Any
@@ -27,7 +26,7 @@ def require(module: str, extra: str) -> Any:
         missing = (error.name or module).partition(".")[0]
         raise MissingLibraryError(
             f"this feature needs the package `{missing}`, which is part of the extra `{extra}`",
-            hint=f"{_pip()} install {shlex.join(_requirements(extra)) or missing}",
+            hint=f"{_pip()} install {' '.join(map(_quote, _requirements(extra))) or missing}",
         ) from error
 
 
@@ -39,13 +38,18 @@ def _check_version(package: Any, extra: str) -> None:
             then = ", and restart the kernel" if _notebook.shell() else ""
             raise MissingLibraryError(
                 f"this feature needs {name} {lowest[1]} or later, but {sys.executable} has {version}",
-                hint=f"run `{_pip()} install --upgrade {shlex.quote(requirement)}`{then}",
+                hint=f"run `{_pip()} install --upgrade {_quote(requirement)}`{then}",
             )
 
 
 def _numbers(version: str) -> list[int]:
     found = re.match(r"\d+(\.\d+)*", version)
     return [int(part) for part in found[0].split(".")] if found else []
+
+
+def _quote(requirement: str) -> str:
+    """Uses double quotes, because not every shell understands single ones."""
+    return requirement if requirement.isalnum() else f'"{requirement}"'
 
 
 def _pip() -> str:

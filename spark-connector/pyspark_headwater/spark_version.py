@@ -10,7 +10,7 @@ except ModuleNotFoundError as error:
     if error.name != "pyspark":
         raise
     raise ImportError(
-        "headwater-spark needs Spark 3.5 or later, but pyspark is not installed\nhint: pip install 'pyspark[sql]>=4'"
+        'headwater-spark needs Spark 3.5 or later, but pyspark is not installed\nhint: pip install "pyspark[sql]>=4"'
     ) from None
 
 __all__ = ["HAS_VARIANTS", "DataSource", "DataSourceReader", "InputPartition"]

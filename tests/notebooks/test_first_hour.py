@@ -160,7 +160,7 @@ def test_an_address_is_no_directory(text: str, tmp_path: Path, monkeypatch: pyte
 
 def test_an_old_library_is_named(broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(duckdb, "__version__", "1.3.2")
-    with pytest.raises(MissingLibraryError, match=r"duckdb 2 or later.* has 1\.3\.2\nhint: .*--upgrade 'duckdb>=2'"):
+    with pytest.raises(MissingLibraryError, match=r'duckdb 2 or later.* has 1\.3\.2\nhint: .*--upgrade "duckdb>=2"'):
         headwater.sql("SELECT 1", broker)
     monkeypatch.setattr(pl, "__version__", "1.35.0")
     with warnings.catch_warnings(action="ignore"), pytest.raises(MissingLibraryError, match=r"polars 2\.1 or later"):
