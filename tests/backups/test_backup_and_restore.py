@@ -302,6 +302,8 @@ def test_apache_kafka_is_restored_from_s3(s3: str, target: headwater.Broker, tmp
         with headwater.Admin(source) as admin:
             admin.alter_group_offsets("g", {("t", 0): 7})
             admin.alter_client_quotas({"user": "alice"}, {"consumer_byte_rate": 5000})
+            # Kafka answers before its broker has applied the change.
+            until(admin.describe_client_quotas)
             offsets, quotas = admin.list_group_offsets("g"), admin.describe_client_quotas()
         assert "copied topic `keys` again" in str(headwater.backup(location, source, on_data_loss="warn").warnings)
         expected = log(source), current(source, "keys")
