@@ -98,10 +98,21 @@ class Node(Server):
         until(lambda: reason in self.problems(), self.log_text)
         assert 'headwater_certificate_rejected{listener="NODES"} 1' in self.rest.send("GET", "/metrics").text
 
-    def connections_to(self, other: Node) -> set[int]:
-        """Returns the local ports of the open connections to another node."""
+    def connections_to(self, other: Node) -> set[tuple[int, int]]:
+        """Returns the local port and the socket of each open connection to another node.
+
+        The port alone does not identify a connection, because a new one can get the port of a closed one.
+        """
         connections = psutil.Process(self.process.pid).net_connections()
-        return {one.laddr.port for one in connections if one.raddr and one.raddr.port == other.node_port}
+        outgoing = [one for one in connections if one.raddr and one.raddr.port == other.node_port]
+        return {(one.laddr.port, self.socket_id(one.fd)) for one in outgoing}
+
+    def socket_id(self, descriptor: int) -> int:
+        """Returns the inode of a socket, or its descriptor if it has just closed or the system has no `/proc`."""
+        try:
+            return Path(f"/proc/{self.process.pid}/fd/{descriptor}").stat().st_ino
+        except FileNotFoundError:
+            return descriptor
 
     def uses(self, name: str) -> bool:
         return served(self.clients) == served(self.http_url) == (self.files / f"{name}.crt").read_text()
@@ -172,7 +183,7 @@ def test_the_authority_changes_only_when_the_other_nodes_are_ready(tmp_path: Pat
 def test_connections_between_nodes_continue_unless_the_principal_changes(tmp_path: Path, files: Path) -> None:
     with running(tmp_path, files, 2) as [first, second]:
 
-        def connections() -> set[int]:
+        def connections() -> set[tuple[int, int]]:
             return first.connections_to(second) | second.connections_to(first)
 
         def renew(key: str) -> None:
