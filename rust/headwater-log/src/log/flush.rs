@@ -183,8 +183,12 @@ impl Log {
                     .map_err(|error| self.0.context.write_failed(&path, "write", error))?;
             }
             // The failed fsync may also have lost the removal of preallocated zeros.
-            file.set_len(segment.size())
-                .map_err(|error| self.0.context.write_failed(&path, "truncate", error))?;
+            let mut state = self.0.state();
+            let erased = match Arc::ptr_eq(&segment, &state.active) {
+                true => state.preallocation.erase_tail(&self.0.context, &file, segment.size()),
+                false => file.set_len(segment.size()),
+            };
+            erased.map_err(|error| self.0.context.write_failed(&path, "truncate", error))?;
         }
         Ok(())
     }

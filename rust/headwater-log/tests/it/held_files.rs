@@ -7,7 +7,8 @@ use std::time::Duration;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::{DiskFile, OpenMode};
 use headwater_log::{
-    AppendError, CleanupPolicy, Log, LogConfig, LogDir, LogIdentity, OpenError, StorageError,
+    AppendError, CleanupPolicy, Log, LogConfig, LogDir, LogDirOptions, LogIdentity, OpenError, Placement,
+    StorageError,
 };
 use tokio::time::sleep;
 
@@ -144,6 +145,72 @@ fn recovery_erases_the_incomplete_tail_of_a_mapped_segment() {
         drop(map);
         sleep(Duration::from_secs(5)).await;
         assert_eq!(file.len().unwrap(), log.size());
+    });
+}
+
+#[test]
+fn the_power_can_fail_while_recovery_erases_the_tail_of_a_mapped_segment() {
+    let completes = |operation| {
+        sim::run(operation, |env| async move {
+            let (directory, log) = filled(&env, small()).await;
+            log.truncate_to(10).unwrap();
+            let (before, size, env) = (read_all(&log, 0), log.size(), env.kill().await);
+            drop((log, directory));
+            first_segment(&env).write_all_at(&[7; 3000], size).unwrap();
+            let map = first_segment(&env).map().unwrap();
+            let directory =
+                LogDir::open(env.clone().into(), Path::new("/data"), LogDirOptions::new(1)).unwrap();
+            env.disk().crash_at_op(operation);
+            let loaded = directory.load(|_| Placement::Open(identity(), small())).await;
+            let is_complete = loaded.is_ok_and(|loaded| loaded.logs.len() == 1);
+            drop((directory, map));
+            let (_directory, loaded) = start(&env.power_cut().await).await;
+            assert_eq!(read_all(&loaded.logs[0].0, 0), before);
+            is_complete
+        })
+    };
+    assert!(!completes(1) && (2..1000).any(completes));
+}
+
+#[test]
+fn the_power_can_fail_while_an_append_to_a_mapped_segment_is_undone() {
+    let completes = |operation| {
+        sim::run(operation, |env| async move {
+            let (directory, log) = filled(&env, LogConfig { segment_bytes: 1 << 20, ..small() }).await;
+            let (before, map) = (read_all(&log, 0), first_segment(&env).map().unwrap());
+            env.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(".log"));
+            env.disk().crash_at_op(operation);
+            assert!(append(&log).is_err());
+            let is_complete = append(&log).is_ok() && log.flush().is_ok();
+            drop((log, directory, map));
+            let (_directory, loaded) = start(&env.power_cut().await).await;
+            let log = &loaded.logs[0].0;
+            assert!(read_all(log, 0).starts_with(&before));
+            assert!(log.log_end() == 310 || (!is_complete && log.log_end() == 300));
+            is_complete
+        })
+    };
+    assert!(!completes(1) && (2..1000).any(completes));
+}
+
+#[test]
+fn a_mapped_segment_does_not_prevent_the_start_after_a_failed_fsync() {
+    sim::run(1, |env| async move {
+        let (directory, log) = filled(&env, LogConfig { segment_bytes: 1 << 20, ..small() }).await;
+        append(&log).unwrap();
+        let (before, size) = (read_all(&log, 0), log.size());
+        env.disk().fail(Fault::new(Operation::Sync, ErrorKind::Other).on(".log"));
+        log.flush().unwrap_err();
+        sleep(Duration::from_secs(1)).await;
+        drop((log, directory));
+        let env = env.kill().await;
+        first_segment(&env).write_all_at(&[7; 3000], size).unwrap();
+        let map = first_segment(&env).map().unwrap();
+        let (directory, loaded) = start(&env).await;
+        assert_eq!(loaded.logs[0].0.flush().unwrap(), 310);
+        drop((loaded, directory, map));
+        let (_directory, loaded) = start(&env.power_cut().await).await;
+        assert_eq!(read_all(&loaded.logs[0].0, 0), before);
     });
 }
 
