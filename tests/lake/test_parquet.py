@@ -15,6 +15,7 @@ import polars as pl
 import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 import pytest
+from headwater._headwater import sync_path
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -84,6 +85,15 @@ def test_an_unusable_path_is_a_storage_error(broker: headwater.Broker, filled: s
     (tmp_path / "notes.csv").touch()
     with pytest.raises(headwater.StorageError, match=f"cannot access `.*{path[:9]}"):
         headwater.export(filled, broker, tmp_path / path)
+
+
+def test_a_failed_sync_is_a_storage_error(
+    broker: headwater.Broker, filled: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headwater._platform.sync_path", lambda _: sync_path(tmp_path / "missing"))
+    with pytest.raises(headwater.StorageError, match=r"cannot access `.*missing`") as raised:
+        headwater.export(filled, broker, tmp_path / "table")
+    assert isinstance(raised.value.__cause__, FileNotFoundError)
 
 
 def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:

@@ -12,11 +12,16 @@ use crate::wait::without_gil;
 /// `errno.EBUSY`, on all systems.
 const EBUSY: i32 = 16;
 
-/// Makes the content of a file, or the names in a directory, durable.
+/// Makes the content of a file, or the names in a directory, durable. An `OSError` names the path.
 #[pyfunction]
 pub(crate) fn sync_path(py: Python<'_>, path: PathBuf) -> PyResult<()> {
     without_gil(py, || headwater_env::real::sync_path(&path)).map_err(|error| {
-        if is_held(&error) { PyOSError::new_err((EBUSY, error.to_string(), path)) } else { error.into() }
+        let (code, text, path) = (error.raw_os_error(), error.to_string(), path.into_os_string());
+        match is_held(&error) {
+            true => PyOSError::new_err((EBUSY, text, path)),
+            // On Windows, Python derives `errno` from the last argument. Other systems ignore it.
+            false => PyOSError::new_err((code, text, path, code)),
+        }
     })
 }
 
