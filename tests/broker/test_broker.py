@@ -251,6 +251,7 @@ def test_waiting_releases_the_gil(broker: headwater.Broker, topic: str) -> None:
         (lambda b: headwater.Consumer(b, "t").poll(max_records=0), "max_records expects"),
         (lambda b: headwater.Consumer(b, "t").seek("t", 0), "TopicPartition"),
         (lambda b: headwater.Admin(b).create_topic("bad name"), "bad name|INVALID_TOPIC"),
+        (lambda b: headwater.Producer(b).produce("bad name", "x").result(), "hint: a topic name has"),
         (lambda b: headwater.Admin(b).create_topic("never-made", partitions=0), "partitions|INVALID_PARTITIONS"),
         (lambda b: headwater.Admin(b).create_topic("never-made", replication_factor=3), "replication"),
         (lambda b: headwater.Admin(b).create_topic("never-made", config={"retention.ms": "long"}), "retention.ms"),

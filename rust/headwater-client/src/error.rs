@@ -172,13 +172,24 @@ pub enum ClientError {
     PolledTooLate(Duration),
 }
 
+/// A Metadata response has no message, so it cannot say which rule a name breaks.
+const TOPIC_NAME_RULES: &str = "a topic name has up to 249 ASCII letters, digits, `.`, `_` and `-`, and is not that \
+    of an internal topic; it must differ from other names in more than `.` and `_`, and on Windows and macOS in more \
+    than case";
+
 impl Explain for ClientError {
     fn explain(&self) -> Explanation {
         match self {
             Self::Authentication { node, reason, .. } => reason.context(&format!("cannot connect to {node}")),
             Self::Rejected { code, subject, message } => {
-                let line = message.as_deref().filter(|line| !line.is_empty()).unwrap_or(code.message());
-                Explanation::received(line).between(&format!("{subject}: {} (", code.name()), ")")
+                let reason = match message.as_deref().filter(|line| !line.is_empty()) {
+                    Some(line) => Explanation::received(line),
+                    None if *code == ErrorCode::InvalidTopicException => {
+                        code.message().with_hint(TOPIC_NAME_RULES)
+                    }
+                    None => Explanation::received(code.message()),
+                };
+                reason.between(&format!("{subject}: {} (", code.name()), ")")
             }
             Self::Unsupported { node, feature, hint } => {
                 format!("{node} does not support {feature}").explain().and_hint(*hint)

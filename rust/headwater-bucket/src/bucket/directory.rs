@@ -72,7 +72,7 @@ impl Directory {
             } else if is_full(&error) {
                 Error::Full(text.with_hint("free some space there, or run again with a shorter retention"))
             } else {
-                Error::Failed(text.into())
+                Error::Failed(text.with_hint("check that the location is a directory that you may use"))
             }
         })
     }

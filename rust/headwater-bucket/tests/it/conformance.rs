@@ -110,3 +110,13 @@ fn a_full_disk_is_reported_and_its_space_is_freed() {
         bucket.create("x", &[vec![0; 900].into()]).await.unwrap();
     });
 }
+
+#[test]
+fn a_location_below_a_file_fails_with_a_hint() {
+    sim::run(1, |env| async move {
+        let open = |location| bucket_at(&env, location).unwrap();
+        open("/backup").create("file", &parts("1")).await.unwrap();
+        let error = open("/backup/file/below").create("x", &parts("1")).await.unwrap_err();
+        assert!(matches!(&error, Error::Failed(reason) if reason.hint().is_some()), "{error}");
+    });
+}
