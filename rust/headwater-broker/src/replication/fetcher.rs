@@ -253,8 +253,9 @@ impl Fetcher {
                     Applied::DiskFull => {
                         let now = self.context.env.now();
                         self.full.insert(key, now + FULL_RETRY);
-                        // If the logs diverge, the leader answers the next request at once. An attempt that waits for a
-                        // held file delays the other partitions, so the pause grows with its duration.
+                        // If the logs diverge, the leader answers the next request at once. Each attempt to truncate
+                        // reads the log or waits for a held file, which delays the other partitions. So the pause grows
+                        // with its duration.
                         self.backoff_until.insert(key, now + ((now - started) * 8).clamp(PAUSE, PAUSE_MAX));
                     }
                 }

@@ -112,25 +112,32 @@ fn a_round_trip_of_300_ms_causes_no_election() {
 /// The others have not reached the node while it was away, but its links were never broken.
 #[test]
 fn the_return_of_a_node_demotes_no_node() {
+    #[derive(Clone, Copy, Debug)]
+    enum Fault {
+        Kill,
+        PowerCut,
+        Pause,
+    }
     for seed in sim::seeds(2) {
         sim::run(seed, |env| async move {
             let (mut cluster, _producer) = loaded(&env, &[]).await;
-            for round in 0..6 {
-                let index = (quorum_leader(&env, &cluster).await + round % 2) % 3;
+            let faults = [Fault::Kill, Fault::PowerCut, Fault::Pause].into_iter();
+            for (fault, hits_follower) in faults.flat_map(|fault| [(fault, false), (fault, true)]) {
+                let index = (quorum_leader(&env, &cluster).await + usize::from(hits_follower)) % 3;
                 let absence = Duration::from_millis(env.random_below(10_000));
-                match round / 2 {
-                    0 => cluster.kill(index).await,
-                    1 => cluster.cut_power(index).await,
-                    _ => cluster.machines[index].env.pause(),
+                match fault {
+                    Fault::Kill => cluster.kill(index).await,
+                    Fault::PowerCut => cluster.cut_power(index).await,
+                    Fault::Pause => cluster.machines[index].env.pause(),
                 }
                 sleep(absence).await;
-                match round / 2 {
-                    0 | 1 => cluster.start(&[index]).await,
-                    _ => cluster.machines[index].env.resume(),
+                match fault {
+                    Fault::Kill | Fault::PowerCut => cluster.start(&[index]).await,
+                    Fault::Pause => cluster.machines[index].env.resume(),
                 }
                 seconds(6).await;
                 let image = cluster.broker((index + 1) % 3).metadata();
-                assert_eq!(image.brokers.demoted(), [], "round {round}, after {absence:?}");
+                assert_eq!(image.brokers.demoted(), [], "{fault:?} of machine {index} for {absence:?}");
                 wait_for_full_isrs(&cluster).await;
             }
         });
