@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import subprocess
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import duckdb
 import headwater
@@ -94,6 +96,12 @@ def test_a_failed_sync_is_a_storage_error(
     with pytest.raises(headwater.StorageError, match=r"cannot access `.*missing`") as raised:
         headwater.export(filled, broker, tmp_path / "table")
     assert isinstance(raised.value.__cause__, FileNotFoundError)
+
+
+def test_a_full_disk_is_a_storage_error(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:
+    full = patch.object(Path, "write_bytes", side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    with full, pytest.raises(headwater.StorageError, match="No space left"):
+        headwater.export(filled, broker, tmp_path)
 
 
 def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:

@@ -147,9 +147,11 @@ def storage_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if error.filename is None:
+        if error.strerror is None:
             raise
-        message = f"cannot access `{error.filename}`: {error.strerror}"
+        # An error of an open file, such as a write to a full disk, has no name.
+        subject = f"`{error.filename}`" if error.filename else "a file of the export"
+        message = f"cannot access {subject}: {error.strerror}"
         hint = "check that the path is valid, that you may write there, and that the disk has space"
         raise StorageError(message, retriable=is_temporary(error), hint=hint) from error
 
