@@ -16,6 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -678,3 +679,29 @@ def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
             shell.kill()
             os.close(keyboard)
             os.close(terminal)
+
+
+def send_prices(broker: headwater.Broker, topic: str, *texts: str) -> None:
+    kind, prices = pa.decimal256(65, 30), list(map(Decimal, texts))
+    nested = pa.array([[{"price": price}, None] for price in prices], pa.list_(pa.struct({"price": kind})))
+    table = pa.table({"id": range(len(prices)), "price": pa.array(prices, kind), "items": nested})
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, table, value_format="avro")
+
+
+def test_wide_decimals_are_exact_numbers(broker: headwater.Broker, topic: str) -> None:
+    send_prices(broker, topic, "9.5", "10", "0.4", "0")
+    assert rows(f'SELECT max(price), sum(items[1].price) FROM "{topic}"', broker) == [(10, Decimal("19.9"))]
+    assert rows(f'SELECT id FROM "{topic}" WHERE price = 0', broker) == [(3,)]
+
+
+@pytest.mark.parametrize("price", ["1e20", "-1e34", "1e-19", str(2**128 + 1) + "e-18"])
+def test_a_decimal_that_duckdb_cannot_hold_is_an_error(broker: headwater.Broker, topic: str, price: str) -> None:
+    send_prices(broker, topic, price)
+    assert rows(f'SELECT id FROM "{topic}"', broker) == [(0,)]
+    for column in ("price", "items"):
+        with pytest.raises(QueryError, match=f"a value of `{column}` does not fit"):
+            rows(f'SELECT {column} FROM "{topic}"', broker)
+    assert rows(f'SELECT price FROM "{topic}"', broker, value_schema="price double, ...") == [(float(price),)]
+    [(text,)] = rows(f'SELECT price FROM "{topic}"', broker, value_schema="price string, ...")
+    assert Decimal(text) == Decimal(price)

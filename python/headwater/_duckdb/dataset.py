@@ -7,7 +7,7 @@ offsets or times, and whether the expression works without given columns.
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from types import SimpleNamespace
@@ -24,8 +24,12 @@ from headwater._duckdb.views import COUNTED
 from headwater._headwater import Plan
 from headwater._sources.pushdown import ALL, Where, where_of
 from headwater._sources.source import Source
+from headwater.errors import QueryError
 
 MICROSECONDS = pa.timestamp("us", "UTC")
+DECIMAL_DIGITS_MAX = 38
+# How many of them a wider decimal keeps after the point, if it has that many.
+KEPT_SCALE_MIN = 18
 
 
 class ScanDataset(ds.Dataset):  # type: ignore[misc]
@@ -103,7 +107,16 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
                 self._interruption.watch()
 
     def _cast(self, column: pa.Array, field: pa.Field) -> pa.Array:
-        """Returns the column with the type that it has in DuckDB, and warns if that drops digits."""
+        """Returns the column with the type that it has in DuckDB, and warns if times lose digits. Decimals never do."""
+        try:
+            column = column.cast(_with_types(field.with_type(column.type), _narrow_decimal).type)
+        except pa.ArrowInvalid:
+            raise QueryError(
+                f"in SQL, decimals have up to {DECIMAL_DIGITS_MAX} digits, "
+                f"and a value of `{field.name}` does not fit into {field.type}",
+                hint="choose `double`, `string` or another decimal for the field with `value_schema`",
+                arguments={"value_schema": None},
+            ) from None
         try:
             return column.cast(field.type, safe=field.name not in self._cut)
         except pa.ArrowInvalid:
@@ -125,14 +138,34 @@ class Probe(ScanDataset):
 
 
 def _as_in_duckdb(field: pa.Field) -> pa.Field:
+    return _with_types(field, lambda kind: _narrow_time(_narrow_decimal(kind)))
+
+
+def _narrow_time(kind: pa.DataType) -> pa.DataType:
     """DuckDB cuts times with a zone to microseconds, so the conditions that it passes on must see the same values."""
-    if pa.types.is_struct(field.type):
-        return field.with_type(pa.struct(map(_as_in_duckdb, field.type)))
-    if pa.types.is_map(field.type):
-        return field.with_type(pa.map_(field.type.key_field, _as_in_duckdb(field.type.item_field)))
-    if pa.types.is_list(field.type):
-        return field.with_type(pa.list_(_as_in_duckdb(field.type.value_field)))
-    return field.with_type(MICROSECONDS) if field.type == pa.timestamp("ns", "UTC") else field
+    return MICROSECONDS if kind == pa.timestamp("ns", "UTC") else kind
+
+
+def _narrow_decimal(kind: pa.DataType) -> pa.DataType:
+    """DuckDB rejects `decimal256`, even in a column that the query does not use."""
+    if not pa.types.is_decimal256(kind):
+        return kind
+    whole_digits = kind.precision - kind.scale
+    return pa.decimal128(DECIMAL_DIGITS_MAX, min(kind.scale, max(DECIMAL_DIGITS_MAX - whole_digits, KEPT_SCALE_MIN)))
+
+
+def _with_types(field: pa.Field, change: Callable[[pa.DataType], pa.DataType]) -> pa.Field:
+    """Applies `change` to the type of a field, or to the types inside it."""
+    kind, inner = field.type, partial(_with_types, change=change)
+    if pa.types.is_struct(kind):
+        return field.with_type(pa.struct(map(inner, kind)))
+    if pa.types.is_map(kind):
+        return field.with_type(pa.map_(kind.key_field, inner(kind.item_field)))
+    if pa.types.is_list(kind):
+        return field.with_type(pa.list_(inner(kind.value_field)))
+    if pa.types.is_large_list(kind):
+        return field.with_type(pa.large_list(inner(kind.value_field)))
+    return field.with_type(change(kind))
 
 
 def _renamed(rows: pa.RecordBatch, fields: dict[str, pa.Field]) -> pa.RecordBatch:
