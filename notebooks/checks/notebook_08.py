@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 import headwater
 import polars as pl
 from course import check
+from headwater._platform import IS_WINDOWS
 
 
 def exercise_1(sizes, topic, admin, january):
@@ -40,6 +41,9 @@ def exercise_2(report, target, january):
 def exercise_3(per_carrier, frame, spark):
     check("it is a stream", getattr(per_carrier, "isStreaming", False), "read with `readStream` instead of `read`")
     check("it has the two columns", per_carrier.columns == ["carrier", "count"], "group by the airline, and count")
+    if IS_WINDOWS:
+        print("The numbers are not checked, because Spark cannot run a stream on Windows. To run it, use WSL.")
+        return
     query = (
         per_carrier.writeStream.format("memory")
         .queryName("per_carrier")
