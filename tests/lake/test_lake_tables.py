@@ -120,7 +120,7 @@ def test_the_day_of_a_field(local: Lake) -> None:
             assert pa.array(days["paid_at_day"]).to_pylist() == local.column("paid_at_day")
 
 
-@pytest.mark.parametrize("limit", ["OPEN_FILES_MAX", "FILE_BYTES_MAX"])
+@pytest.mark.parametrize("limit", ["UNFINISHED_FILES_MAX", "FILE_BYTES_MAX"])
 def test_limits_start_new_files(directory: Lake, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr("headwater.lake._files.SORT_BYTES_MAX", 1)
     monkeypatch.setattr(f"headwater.lake._files.{limit}", 2)

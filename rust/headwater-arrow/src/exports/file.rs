@@ -41,7 +41,8 @@ const SHARED_BYTES_MIN: usize = 256 << 10;
 
 /// A Parquet file being written. Its methods fail with [`ExportError::Write`].
 ///
-/// The rows of a group are collected, and then each of its columns is encoded by one task of the pool.
+/// The rows of a group are collected, and then each of its columns is encoded by one task of the pool. The file is only
+/// open while groups are written to it, so an export can have more unfinished files than the process may open.
 pub struct TableFile {
     path: PathBuf,
     schema: SchemaRef,
@@ -70,9 +71,9 @@ impl TableFile {
         pool: &Pool,
     ) -> Result<Self, ExportError> {
         let properties = encodings(&columns.0, ZstdLevel::try_new(zstd_level)?);
-        let file = disk.open(path, OpenMode::CreateNew).map_err(|error| failed(path, error.into()))?;
-        let (writer, factory) =
-            writer(AppendFile { file, position: 0 }, columns, properties)?.into_serialized_writer()?;
+        disk.open(path, OpenMode::CreateNew).map_err(|error| failed(path, error.into()))?;
+        let file = AppendFile { disk: disk.clone(), path: path.to_owned(), file: None, position: 0 };
+        let (writer, factory) = writer(file, columns, properties)?.into_serialized_writer()?;
         let group_bytes = writer.schema_descr().num_columns() * ROW_GROUP_BYTES_PER_COLUMN;
         Ok(TableFile {
             path: path.to_owned(),
@@ -116,7 +117,7 @@ impl TableFile {
     pub fn finish(&mut self) -> Result<u64, ExportError> {
         self.end_row_group()?;
         self.writer.finish().map_err(|error| failed(&self.path, error))?;
-        self.writer.inner().file.sync().map_err(|error| failed(&self.path, error.into()))?;
+        self.writer.inner_mut().sync_and_close().map_err(|error| failed(&self.path, error.into()))?;
         Ok(self.writer.inner().position)
     }
 
@@ -150,6 +151,7 @@ impl TableFile {
             group.close()?;
             self.written_bytes += bytes;
         }
+        self.writer.inner_mut().file = None;
         Ok(())
     }
 }
@@ -257,13 +259,31 @@ fn failed(path: &Path, error: ParquetError) -> ExportError {
 
 /// Appends to a file of the environment's disk. The Parquet writer buffers small writes.
 struct AppendFile {
-    file: DiskFile,
+    disk: Disk,
+    path: PathBuf,
+    /// `None` until the next write opens it.
+    file: Option<DiskFile>,
     position: u64,
+}
+
+impl AppendFile {
+    fn opened(&mut self) -> io::Result<&DiskFile> {
+        let file = self.file.take().map_or_else(|| self.disk.open(&self.path, OpenMode::ReadWrite), Ok)?;
+        Ok(self.file.insert(file))
+    }
+
+    /// Also syncs what earlier descriptors have written.
+    fn sync_and_close(&mut self) -> io::Result<()> {
+        self.opened()?.sync()?;
+        self.file = None;
+        Ok(())
+    }
 }
 
 impl Write for AppendFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write_all_at(bytes, self.position)?;
+        let position = self.position;
+        self.opened()?.write_all_at(bytes, position)?;
         self.position += bytes.len() as u64;
         Ok(bytes.len())
     }
