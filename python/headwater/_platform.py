@@ -6,12 +6,13 @@ import contextlib
 import errno
 import io
 import os
+import re
 import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, BinaryIO, Protocol
+from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
 from headwater._headwater import is_linux, sync_path
 
@@ -28,6 +29,7 @@ END_OF_INPUT = "Ctrl-Z" if IS_WINDOWS else "Ctrl-D"
 
 # Windows reports these for a file that another program has open: access denied, a sharing or a lock violation.
 _HELD_CODES = (5, 32, 33)
+_LITTER = re.compile(r"\..*|~\$.*|.*~|#.*#|thumbs\.db|desktop\.ini|icon\r|@eadir|lost\+found", re.IGNORECASE)
 
 
 class _Readable(Protocol):
@@ -43,6 +45,11 @@ def sync(path: Path) -> None:
 def is_held(error: OSError) -> bool:
     """Returns whether a call has failed because another program has a file open. It can succeed later."""
     return IS_WINDOWS and (getattr(error, "winerror", None) in _HELD_CODES or error.errno == errno.EBUSY)
+
+
+def is_litter(name: str) -> bool:
+    """Returns whether a file is hidden, or one that file systems, file managers and editors create unasked."""
+    return bool(_LITTER.fullmatch(name))
 
 
 def use_utf8() -> None:
@@ -105,8 +112,6 @@ if sys.platform == "win32":
         _function.restype = wintypes.HANDLE
     _kernel.GetTickCount64.restype = ctypes.c_uint64
     _ACCESS_DENIED, _ALREADY_EXISTS = 5, 183
-    # A lock keeps others from reading its bytes, so it covers one far behind the end of the file.
-    _LOCKED_BYTE = 1 << 30
 
     def real_clock() -> float:
         return float(_kernel.GetTickCount64()) / 1000
@@ -134,10 +139,6 @@ if sys.platform == "win32":
     def machine_id() -> str:
         with winreg.OpenKey(winreg.HKEY_LOCAL_MACHINE, r"SOFTWARE\Microsoft\Cryptography") as key:
             return str(winreg.QueryValueEx(key, "MachineGuid")[0])
-
-    def lock_file(file: IO[Any]) -> None:
-        file.seek(_LOCKED_BYTE)
-        msvcrt.locking(file.fileno(), msvcrt.LK_NBLCK, 1)
 
     @contextlib.contextmanager
     def lock_directory(directory: Path) -> Iterator[os.stat_result]:
@@ -184,6 +185,20 @@ else:
     import fcntl
     import time
 
+    # An `flock` belongs to the open file, so a forked child would keep it after its parent was killed. Each child
+    # therefore closes these descriptors. The mutex keeps a fork from happening between opening one and listing it.
+    _lock_descriptors: dict[object, int] = {}
+    _lock_mutex = threading.RLock()
+
+    def _close_inherited_locks() -> None:
+        while _lock_descriptors:
+            os.close(_lock_descriptors.popitem()[1])
+        _lock_mutex.release()
+
+    os.register_at_fork(
+        before=_lock_mutex.acquire, after_in_parent=_lock_mutex.release, after_in_child=_close_inherited_locks
+    )
+
     def real_clock() -> float:
         """Returns monotonic seconds for test tools. Unlike `time.monotonic`, it also runs under freezegun."""
         return time.clock_gettime(time.CLOCK_MONOTONIC)
@@ -204,24 +219,22 @@ else:
         """Returns an id of this machine, or raises `OSError`."""
         return Path("/etc/machine-id").read_text()
 
-    def lock_file(file: IO[Any]) -> None:
-        """Locks a file until it is closed, or raises `BlockingIOError` or `PermissionError`."""
-        # Unlike `flock`, this lock is not inherited by forked children.
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-
     @contextlib.contextmanager
     def lock_directory(directory: Path) -> Iterator[os.stat_result]:
         """Holds the lock of a directory, also after a rename, and yields its identity. Or raises `BlockingIOError`."""
-        descriptor = os.open(directory, os.O_RDONLY)
+        key = object()
+        with _lock_mutex:
+            descriptor = _lock_descriptors[key] = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            try:
-                yield os.fstat(descriptor)
-            finally:
-                # A forked child would otherwise keep the lock.
-                fcntl.flock(descriptor, fcntl.LOCK_UN)
+            yield os.fstat(descriptor)
         finally:
-            os.close(descriptor)
+            with _lock_mutex:
+                if _lock_descriptors.pop(key, None) is not None:
+                    # A child that has only just been forked still has the descriptor.
+                    with contextlib.suppress(OSError):
+                        fcntl.flock(descriptor, fcntl.LOCK_UN)
+                    os.close(descriptor)
 
     def end_with_this_process() -> dict[str, Any]:
         """Returns options for `start_python` with which the system kills the child if this process is killed.

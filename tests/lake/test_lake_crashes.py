@@ -10,18 +10,16 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import duckdb
 import pyarrow.parquet as pq
 import pytest
 from headwater import StorageError, lake
 from headwater.lake._files import Commit
-from headwater.lake._store import S3Store
+from headwater.lake._store import LocalStore, S3Store
 from support.lakes import FORMATS, Lake, today
 
 Image = frozenset[tuple[Path, bytes]]
@@ -123,41 +121,43 @@ def test_power_fails_while_days_expire(local: Lake, tmp_path: Path) -> None:
         assert len(list(Path(local.to).rglob("part-*"))) == 1
 
 
-@pytest.mark.parametrize("case", ["create", "overwrite", "overwrite without an exchange"])
+@pytest.mark.parametrize("case", ["create", "overwrite", "overwrite without an exchange", "overwrite with days"])
 def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_path: Path, case: str) -> None:
     directory.send(4)
     old = None if case == "create" else directory.export(end=1).records
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         if "without" in case:
-            patch.setattr("headwater.lake._store.exchange_paths", Mock(side_effect=OSError))
+            patch.setattr("headwater.lake._directory.CAN_EXCHANGE_PATHS", False)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
-        directory.export(overwrite=True)
+        directory.export(overwrite=True, partition_by="__timestamp" if "days" in case else None)
     disk.restore(disk.crash())
     directory.check_complete()
     counts = set()
     for image in disk.images:
         disk.restore(image)
         counts.add(getattr(lake.describe(directory.to), "records", None))
+        visible = [n for file in Path(directory.to).glob("*=*/*") for n in pq.ParquetFile(file).read()["n"].to_pylist()]
+        assert len(visible) == len(set(visible))
         directory.export()
         assert directory.column() == [0, 1, 2, 3]
+        assert len(list(Path(directory.to).rglob("table.parquet"))) == 1
     assert counts == {old, 4}
 
 
-def test_a_reader_waits_between_the_renames_of_an_overwrite(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    def read_while_the_table_is_missing(_: Path) -> None:
-        if not Path(directory.to).exists() and not reads:
-            reads.append(pool.submit(lake.describe, directory.to))
-            assert not wait(reads, timeout=0.3).done
+def test_a_reader_finds_a_manifest_that_an_overwrite_moves(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    def list_and_overwrite(store: LocalStore, folder: str) -> list[str]:
+        names = original(store, folder)
+        if folder == "_headwater":
+            monkeypatch.undo()
+            directory.export(overwrite=True, partition_by="__timestamp")
+        return names
 
-    reads: list[Future[Any]] = []
     directory.send(4)
     directory.export(end=1)
-    monkeypatch.setattr("headwater.lake._store.exchange_paths", Mock(side_effect=OSError))
-    monkeypatch.setattr("headwater._platform.sync_path", read_while_the_table_is_missing)
-    with ThreadPoolExecutor() as pool:
-        directory.export(overwrite=True)
-    assert [read.result().records for read in reads] == [4]
+    original = LocalStore.names
+    monkeypatch.setattr(LocalStore, "names", list_and_overwrite)
+    assert lake.describe(directory.to).records == 4
 
 
 def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -76,9 +76,10 @@ def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str
     assert len(pl.read_parquet(to)) == COUNT
     assert list(tmp_path.iterdir()) == [to], "temporary files remain"
     (notes := to / f"topic={filled}" / "notes.csv").write_text("precious")
-    for place, message in [(to, r"contains `topic=.*/notes\.csv`"), (notes.parent, "contains"), (notes, "is a file")]:
+    for place, message in [(notes.parent, "contains"), (notes, "is a file")]:
         with pytest.raises(headwater.MisuseError, match=message):
             headwater.export(filled, broker, place, overwrite=True)
+    assert headwater.export(filled, broker, to, overwrite=True).records == COUNT
     assert notes.read_text() == "precious"
 
 

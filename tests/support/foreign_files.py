@@ -123,6 +123,11 @@ class ForeignFiles:
         """Declares an existing file or folder foreign, with its present content."""
         self._expected[path] = content_of(path)
 
+    def remove(self, path: Path) -> None:
+        """Deletes a foreign file or folder again."""
+        del self._expected[path]
+        shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+
     def check(self) -> None:
         """Fails if a foreign file is gone or has changed, or if a foreign folder has other entries."""
         assert self._expected, "nothing was planted"

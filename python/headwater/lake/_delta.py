@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import date, datetime, timedelta
-from posixpath import basename, dirname
+from posixpath import dirname
 from typing import IO, Any
 from urllib.parse import unquote
 
@@ -32,12 +32,15 @@ from headwater._headwater import TableColumns, __version__
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._arrow import bounds, table_schema
+from headwater.lake._names import is_own_data_path, new_data_path
 from headwater.lake._store import LocalStore, S3Store, Store, scratch_directory
-from headwater.lake._table import KEPT_SECONDS, OWN_NAME, SLOW_SECONDS, STATE_PROPERTY, DataFile, NewFile, State, Table
+from headwater.lake._table import KEPT_SECONDS, SLOW_SECONDS, STATE_PROPERTY, DataFile, NewFile, State, Table
 
 deltalake = require("deltalake", "delta")
 
 LOG = "_delta_log"
+# The entries and the checkpoints in it.
+LOG_FILE = re.compile(r"[0-9]{20}\.(json|checkpoint(\.[0-9]+\.[0-9]+)?\.parquet)")
 CHECKPOINT_COMMITS = 100
 ENGINE = "headwater/"
 # A `txn` whose version is the number of rows after the last export.
@@ -90,12 +93,15 @@ class DeltaTable(Table):
             is_outage = is_remote and isinstance(error, OSError)
             raise StorageError(f"cannot read the Delta table `{self.name}`: {error}", retriable=is_outage) from None
 
+    def _log_files(self) -> list[str]:
+        return list(filter(LOG_FILE.fullmatch, self._store.names(LOG, "0")))
+
     def refresh(self) -> None:
         read = self._store.read
         if self.state and read(_entry(self._version)) and not read(_entry(self._version + 1)):
             return
         self.state, self.gap, self._rows = None, None, 0
-        if not self._store.names(LOG, "0"):
+        if not self._log_files():
             self._version, self._metadata = -1, {}
             return
         with self._loaded(None) as table:
@@ -176,8 +182,8 @@ class DeltaTable(Table):
     def begin(self, state: State) -> TableColumns:
         return state.columns.without_json()
 
-    def own_store(self) -> Store:
-        return self._store
+    def stored_files(self) -> tuple[Store, list[str]]:
+        return self._store, [path for path in self._store.paths() if is_own_data_path(self._metadata["id"], path)]
 
     def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self._store.paths()
@@ -203,8 +209,11 @@ class DeltaTable(Table):
     def _unused_files(self) -> list[str]:
         """Returns our files that no version has listed during `delta.deletedFileRetentionDuration`."""
         with self._loaded(self._version) as table:
-            paths = map(unquote, table.vacuum(dry_run=True, full=True))
-            return [path for path in paths if re.fullmatch(OWN_NAME, basename(path))]
+            # A full vacuum would list the directory, and fail at a file name that deltalake cannot encode.
+            removed = table.vacuum(retention_hours=0, dry_run=True, enforce_retention_duration=False)
+            recent = set(removed) - set(table.vacuum(dry_run=True))
+        used = set(map(unquote, [*recent, *(file.path for file in self.files())]))
+        return [path for path in self.stored_files()[1] if path not in used]
 
     def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         self._store.claim(self.format)
@@ -236,7 +245,7 @@ class DeltaTable(Table):
         rows = self._rows + sum(file.added_rows for file in files) - sum(file.rows for file in removed)
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
-            path = state.folder(file.day) + file.name
+            path = new_data_path(metadata["id"], state.folder(file.day))
             # Streams skip the files that change no data.
             both = {"partitionValues": _partition(state, file.day), "dataChange": not file.replaces}
             added = {"path": path, "size": file.size, "stats": _statistics(file, state)}
@@ -260,11 +269,12 @@ class DeltaTable(Table):
                 table.create_checkpoint()
             return
         # Work in a copy of the log, because a checkpoint that a power failure has cut off makes the table unreadable.
-        names = self._store.names(LOG, "0")
+        names = self._log_files()
         first = max((name for name in names if name.endswith(".checkpoint.parquet")), default="")
         names = [name for name in names if name >= first]
-        with scratch_directory(self.scratch) as copy:
-            (copy / LOG).mkdir()
+        with scratch_directory(self.scratch) as scratch:
+            copy = scratch.new_path()
+            (copy / LOG).mkdir(parents=True)
             for name in names:
                 os.link(self._store.root / LOG / name, copy / LOG / name)
             deltalake.DeltaTable(copy).create_checkpoint()

@@ -10,6 +10,10 @@ record. Any writer completes this step before it makes the next commit, and repe
 A table without days has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically. In a
 decoded table, `topic` may be a field, so the folder is `record_topic=NAME`.
 
+`overwrite` is a commit that replaces all files. If the new table has other folders, the manifest then moves.
+
+Only the files that a manifest lists are replaced or deleted, and the staged ones, whose names prove that they are ours.
+
 Given a directory, Polars reads every file that is not empty, and rejects other formats. So the manifest is the footer
 of a Parquet file without rows, which has the columns of the table and a folder like those of the other files.
 """
@@ -25,17 +29,27 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import date
 from posixpath import basename, dirname
-from typing import IO, Any
+from stat import S_ISREG
+from typing import IO, Any, NamedTuple
 
 from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
 from headwater._platform import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, scratch_directory, sync
-from headwater.lake._table import OWN_NAME, ConflictError, DataFile, NewFile, State, Table, warn
+from headwater.lake._names import is_own_name, new_data_path, new_name
+from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, rename, scratch_directory, sync
+from headwater.lake._table import CONFLICTS_MAX, ConflictError, DataFile, NewFile, State, Table, warn
 
 MANIFEST = "table.parquet"
-OWN_FILE = re.compile(f"[^/]+=[^/]+/{OWN_NAME}")
+# An empty file that shows which folder the manifest has or will have.
+RESERVED = "reserved"
 STAGED = f"{OWN_FOLDER}/staged"
+
+
+class _Manifest(NamedTuple):
+    state: State
+    folder: str
+    content: bytes
+    fields: dict[str, Any]
 
 
 class ParquetDirectory(Table):
@@ -43,21 +57,41 @@ class ParquetDirectory(Table):
     has_schema = False
 
     def __init__(self, store: Store) -> None:
-        self.name, self.scratch, self._store = store.location, store.scratch, store
+        self.name, self.scratch, self.store = store.location, store.scratch, store
         self._stored: bytes | None = None
         self._manifest: dict[str, Any] = {}
+        # Where the loaded manifest is.
+        self._folder: str | None = None
 
-    def _manifest_folders(self) -> list[str]:
-        return [f"{OWN_FOLDER}/{name}/" for name in self._store.names(OWN_FOLDER) if "=" in name]
+    def _folders_with(self, name: str) -> Iterator[tuple[str, bytes]]:
+        """Yields the folders of `OWN_FOLDER` that have this file, and its content."""
+        for folder in [f"{OWN_FOLDER}/{each}/" for each in self.store.names(OWN_FOLDER) if "=" in each]:
+            with suppress(NotADirectoryError):
+                if (content := self.store.read(folder + name)) is not None:
+                    yield folder, content
 
     def refresh(self) -> None:
-        manifests = (self._store.read(folder + MANIFEST) for folder in self._manifest_folders())
-        self._stored, self._manifest = next(filter(None, manifests), None), {"commit": 0, "files": {}}
-        if self._stored:
-            if (text := manifest_text(self._stored)) is None:
-                raise StorageError(f"the manifest of `{self.name}` is damaged", hint="export to a new table")
-            self._manifest = json.loads(text)
-        self.state = State.from_json(self._manifest["state"]) if self._stored else None
+        self.state, self._folder, self._stored, self._manifest = None, None, None, {"commit": 0, "files": {}}
+        # The first search can miss a manifest that is being moved.
+        if found := self._manifests() or self._manifests():
+            # A power failure during the move can leave it in both folders. `recover` then repeats the move.
+            newest = max(found, key=lambda each: (each.fields["commit"], each.folder != _manifest_folder(each.state)))
+            self.state, self._folder, self._stored, self._manifest = newest
+
+    def _manifests(self) -> list[_Manifest]:
+        """Returns the manifests, except for copies in other folders."""
+        found, is_damaged = [], False
+        for folder, stored in self._folders_with(MANIFEST):
+            if (text := manifest_text(stored)) is None:
+                is_damaged = True
+                continue
+            manifest = json.loads(text)
+            state = State.from_json(manifest["state"])
+            if folder in (_manifest_folder(state), manifest.get("first_folder")):
+                found.append(_Manifest(state, folder, stored, manifest))
+        if is_damaged and not found:
+            raise StorageError(f"the manifest of `{self.name}` is damaged", hint="export to a new table")
+        return found
 
     def files(self) -> list[DataFile]:
         files = self._manifest["files"].items()
@@ -65,8 +99,8 @@ class ParquetDirectory(Table):
 
     def open(self, file: DataFile) -> IO[bytes]:
         with suppress(KeyError, FileNotFoundError):
-            return self._store.open(self._manifest["staged"][file.path])
-        return self._store.open(file.path)
+            return self.store.open(self._manifest["staged"][file.path])
+        return self.store.open(file.path)
 
     def begin(self, state: State) -> TableColumns:
         if not state.columns.without([state.folder_column]).names:
@@ -79,45 +113,59 @@ class ParquetDirectory(Table):
         column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
         return state.columns.with_metadata({"pandas": json.dumps({"index_columns": [], "columns": [column]})})
 
-    def own_store(self) -> Store:
-        return self._store
-
     def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
-        paths = self._store.paths()
+        paths = self.store.paths()
         return [file for file in files if file.path not in paths]
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         self.commit(state, [], files)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        self._store.claim(self.format)
-        if self._stored is None:
-            self._reserve(_manifest_folder(state))
+        self._commit(state, files, removed, deletes_removed=state.is_current)
+
+    def _commit(
+        self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile], *, deletes_removed: bool
+    ) -> None:
+        self.store.claim(self.format)
+        folder = self._folder or self._reserve(_manifest_folder(state))
         number = self._manifest["commit"] + 1
         replaced = {old.path for file in files for old in file.replaces}
         dropped = replaced | {file.path for file in removed}
         listed = {path: entry for path, entry in self._manifest["files"].items() if path not in dropped}
         staged = {}
-        with self._store.locked(_manifest_folder(state)):
+        with self.store.locked(folder):
+            if isinstance(self.store, LocalStore) and self.store.read(folder + MANIFEST) != self._stored:
+                # The caller still has its files.
+                raise ConflictError
             for file in files:
-                path = _folder(state, file.day) + file.name
+                path = new_data_path(self.format, _folder(state, file.day))
                 # A file that only gets other columns keeps its name, which replaces it atomically on S3 too.
                 path = file.replaces[0].path if len(file.replaces) == 1 else path
                 listed[path] = (file.day and file.day.isoformat(), file.rows, file.size)
-                staged[path] = f"{STAGED}/{number}-{file.local.name}"
-                self._store.upload(file.local, staged[path])
-            manifest = {"commit": number, "state": state.to_json(), "files": listed}
-            manifest |= {"staged": staged, "replaced": sorted(dropped if state.is_current else replaced)}
+                staged[path] = f"{STAGED}/{number}-{new_name(f'{STAGED}/{number}')}"
+                self.store.upload(file.local, staged[path])
+            manifest = {"commit": number, "state": state.to_json(), "files": listed, "first_folder": folder}
+            manifest |= {"staged": staged, "replaced": sorted(dropped if deletes_removed else replaced)}
             content = manifest_file(self.begin(state), json.dumps(manifest))
-            self._store.write_if(_manifest_folder(state) + MANIFEST, content, self._stored)
+            self.store.write_if(folder + MANIFEST, content, self._stored)
         self.refresh()
         self.recover()
 
-    def _reserve(self, folder: str) -> None:
-        """Keeps two exporters from creating the table with different partitioning."""
-        self._store.write(f"{folder}reserved", b"")
-        if self._manifest_folders() == [folder]:
-            return
+    def replace_with(self, state: State, files: Sequence[NewFile]) -> None:
+        """Commits `state` and these files instead of all others, whatever other writers have committed."""
+        for _ in range(CONFLICTS_MAX):
+            self.refresh()
+            self.recover()
+            with suppress(ConflictError):
+                self._commit(state, files, self.files(), deletes_removed=True)
+                return
+        raise ConflictError
+
+    def _reserve(self, folder: str) -> str:
+        """Keeps two exporters from creating the table with different partitioning. Returns `folder`."""
+        self.store.write(folder + RESERVED, b"")
+        if [each for each, _ in self._folders_with(RESERVED)] == [folder]:
+            return folder
         self.refresh()
         raise (
             ConflictError
@@ -125,18 +173,27 @@ class ParquetDirectory(Table):
             else self.unsupported("an export with another partitioning has started to create it")
         )
 
+    def _staged(self) -> dict[str, int]:
+        """Returns the staged files, with the numbers of their commits."""
+        names = (name.partition("-") for name in self.store.names(STAGED))
+        return {
+            f"{STAGED}/{number}-{name}": int(number)
+            for number, _, name in names
+            if is_own_name(name, f"{STAGED}/{number}")
+        }
+
     def recover(self) -> None:
-        if self.state is None:
+        if self.state is None or self._folder is None:
             return
-        if isinstance(self._store, LocalStore):
-            remove_unfinished(self._store.root / OWN_FOLDER)
-        with self._store.locked(_manifest_folder(self.state)):
-            # Files with a higher number belong to a commit that another writer is preparing.
-            names = self._store.names(STAGED)
-            if names and self._store.read(_manifest_folder(self.state) + MANIFEST) != self._stored:
-                # A later commit, or `overwrite`, has already completed the loaded one.
+        if isinstance(self.store, LocalStore):
+            remove_unfinished(self.store.root / OWN_FOLDER)
+        with self.store.locked(self._folder):
+            numbers, home = self._staged(), _manifest_folder(self.state)
+            if (numbers or self._folder != home) and self.store.read(self._folder + MANIFEST) != self._stored:
+                # Another writer has already completed the loaded commit.
                 return
-            left = {f"{STAGED}/{name}" for name in names if int(name.split("-")[0]) <= self._manifest["commit"]}
+            # Files with a higher number belong to a commit that another writer is preparing.
+            left = {staged for staged, number in numbers.items() if number <= self._manifest["commit"]}
             folders: dict[str, dict[str, str]] = defaultdict(dict)
             added: dict[str, str] = {}
             old = set(self._manifest["replaced"])
@@ -144,57 +201,67 @@ class ParquetDirectory(Table):
             for path, staged in self._manifest["staged"].items():
                 if staged in left:
                     (folders[dirname(path)] if gone or path in old else added)[path] = staged
-            for folder in {dirname(path) for path in old} if self.state.is_current else ():
-                if any(f"{folder}/{name}" in gone for name in self._store.names(folder)):
-                    folders.setdefault(folder, {})
+            # The folders that only lose files come first, because their rows may have moved to the others.
+            for folder in sorted(set(map(dirname, gone)) - set(map(dirname, self._manifest["staged"]))):
+                if any(f"{folder}/{name}" in gone for name in self.store.names(folder)):
+                    self._publish(folder, {})
+                    self.store.delete_if_empty(folder)
             # Readers take the columns from the first file, so replace that file last. Add new records after it,
             # because otherwise DuckDB would round their values to the old types.
             for folder in sorted(folders, reverse=True):
                 self._publish(folder, folders[folder])
-                self._store.delete_if_empty(folder)
             for path, staged in added.items():
-                self._store.move(staged, path)
+                self.store.move(staged, path)
             for staged in left:
-                self._store.delete(staged)
+                self.store.delete(staged)
+            if self._folder != home:
+                self._move_manifest(self._folder, home)
+
+    def _move_manifest(self, source: str, folder: str) -> None:
+        self.store.write(folder + RESERVED, b"")
+        self.store.delete(source + RESERVED)
+        self.store.move(source + MANIFEST, folder + MANIFEST)
+        # A rename does nothing if both names belong to the same file.
+        self.store.delete(source + MANIFEST)
+        self.store.delete_if_empty(source)
+        self._folder = folder
 
     def _publish(self, folder: str, staged: dict[str, str]) -> None:
         replaced = {path for path in self._manifest["replaced"] if dirname(path) == folder}
         removed = {path for path in replaced if path not in self._manifest["files"]}
-        if isinstance(self._store, LocalStore) and replaced and CAN_EXCHANGE_PATHS:
+        if isinstance(self.store, LocalStore) and replaced and CAN_EXCHANGE_PATHS:
             try:
-                _exchange_folder(self._store, folder, staged, removed)
-                return
+                if _exchange_folder(self.store, folder, staged, removed):
+                    return
             except OSError as error:
                 warn(f"cannot replace the files of `{self.name}` atomically ({error}); replacing them one by one")
         # In this order, readers miss rows for a moment, but never see one twice.
         for path in removed:
-            self._store.delete(path)
+            self.store.delete(path)
         for path in sorted(staged, reverse=True):
-            self._store.move(staged[path], path)
+            self.store.move(staged[path], path)
 
 
 @contextmanager
 def replacing(table: Table) -> Iterator[Table]:
     """Yields a new table in a hidden directory, which replaces `table` unless the block raises."""
-    if not isinstance(table, ParquetDirectory) or not isinstance(store := table._store, LocalStore):
+    if not isinstance(table, ParquetDirectory) or not isinstance(store := table.store, LocalStore):
         message = "`overwrite` only replaces a Parquet directory on a local disk"
         raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
 
-    def check_has_only_own_files() -> None:
-        for path in (file.relative_to(store.root) for file in store.root.rglob("*") if not file.is_dir()):
-            if path.parts[0] != OWN_FOLDER and not OWN_FILE.fullmatch(path.as_posix()):
-                raise MisuseError(
-                    f"`{table.name}` contains `{path.as_posix()}`, which no export has written", hint="move it away"
-                )
-
-    check_has_only_own_files()
+    # Inside the table, readers of `**/*.parquet` would find the new files.
     with scratch_directory(store.root.parent) as scratch:
-        (new := scratch / "table").mkdir()
-        shutil.copymode(store.root, new)
-        yield ParquetDirectory(LocalStore(new))
-        with store.locked(""):
-            check_has_only_own_files()
-            store.replace_with(new)
+        root = scratch.new_path() / "table"
+        root.mkdir(parents=True)
+        yield (new := ParquetDirectory(LocalStore(root)))
+        new.refresh()
+        if new.state is None:
+            raise MisuseError(
+                f"cannot replace `{table.name}`, because the new columns need a record or a value schema",
+                hint="export again when the topic has records",
+            )
+        files = [NewFile(root / file.path, file.day, file.rows, file.size) for file in new.files()]
+        table.replace_with(new.state, files)
 
 
 def _folder(state: State, day: date | None) -> str:
@@ -206,18 +273,28 @@ def _manifest_folder(state: State) -> str:
     return f"{OWN_FOLDER}/{_folder(state, None)}"
 
 
-def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> None:
-    """Builds the next content of a folder from hard links, and exchanges the two."""
-    copy = store.beside("merge")
-    kept = {f"{folder}/{name}" for name in store.names(folder)} - removed
-    shutil.rmtree(copy, ignore_errors=True)
-    try:
-        copy.mkdir()
-        shutil.copymode(store.root / folder, copy)
-        for path, source in ({path: path for path in kept} | staged).items():
+def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> bool:
+    """Builds the next content of a folder from hard links, and exchanges the two.
+
+    Returns False, and changes nothing, if the folder is a symbolic link or has other entries than plain files.
+    """
+    live = store.root / folder
+    entries = {f"{folder}/{name}": (live / name).lstat() for name in store.names(folder)}
+    if not live.is_dir() or live.is_symlink() or not all(S_ISREG(entry.st_mode) for entry in entries.values()):
+        return False
+    # Inside the table, readers of `**/*.parquet` would find the files twice.
+    with scratch_directory(store.root.parent) as scratch:
+        (copy := scratch.new_path()).mkdir()
+        shutil.copymode(live, copy)
+        for path, source in ({path: path for path in entries.keys() - removed} | staged).items():
             os.link(store.root / source, copy / basename(path))
         sync(copy)
-        exchange_paths(copy, store.root / folder)
+        exchange_paths(copy, live)
+        # Another program may have saved a file in the meantime.
+        for file in list(copy.iterdir()):
+            known = entries.get(f"{folder}/{file.name}")
+            if known is None or not os.path.samestat(known, file.lstat()):
+                rename(file, live / file.name)
+                sync(live)
         sync(store.root)
-    finally:
-        shutil.rmtree(copy, ignore_errors=True)
+    return True

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
-import uuid
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -16,7 +14,7 @@ from typing import NamedTuple
 from headwater._headwater import Migration, TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._columns import with_wider_numbers
-from headwater.lake._store import scratch_directory
+from headwater.lake._store import Scratch, scratch_directory
 from headwater.lake._table import EPOCH, ConflictError, DataFile, MissingFileError, NewFile, State, Table
 
 FILE_BYTES_MAX = 256 << 20
@@ -24,7 +22,8 @@ FILE_BYTES_MAX = 256 << 20
 SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
 # Rows are collected up to this size and then sorted by day, so that only one file at a time has an open row group.
 SORT_BYTES_MAX = 64 << 20
-OPEN_FILES_MAX = 400
+# Limits the memory of their footers. A `TableFile` needs no descriptor between its row groups.
+UNFINISHED_FILES_MAX = 400
 READ_ROWS_MAX = 65_536
 # Limits the memory of the nulls in a batch. They take no space in a file, but up to 16 bytes each in memory.
 NULL_BYTES_MAX = 64 << 20
@@ -102,7 +101,7 @@ class _OpenFile:
 class Commit:
     """The files of one commit."""
 
-    def __init__(self, table: Table, state: State, directory: Path, encoding: Encoding, first_day: date) -> None:
+    def __init__(self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date) -> None:
         self.files: list[NewFile] = []
         # The files with rows that were changed or deleted.
         self.removed: list[DataFile] = []
@@ -111,7 +110,7 @@ class Commit:
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
         self._first_day = first_day
-        self._table, self._state, self._directory, self._encoding = table, state, directory, encoding
+        self._table, self._state, self._scratch, self._encoding = table, state, scratch, encoding
         self._columns = table.begin(state)
         self._open: dict[date | None, _OpenFile] = {}
 
@@ -147,9 +146,9 @@ class Commit:
 
     def _file(self, day: date | None) -> _OpenFile:
         if day not in self._open:
-            if len(self._open) >= OPEN_FILES_MAX:
+            if len(self._open) >= UNFINISHED_FILES_MAX:
                 self._finish(next(reversed(self._open)))
-            path = self._directory / f"{time.time_ns() // 1000}-{uuid.uuid4().hex[:12]}"
+            path = self._scratch.new_path()
             self._open[day] = _OpenFile(path, TableFile(path, self._columns, *self._encoding))
         return self._open[day]
 
@@ -168,16 +167,16 @@ class Commit:
 @contextmanager
 def committing(table: Table, state: State, encoding: Encoding, first_day: date = date.min) -> Iterator[Commit]:
     """Commits `state` and the files that the block writes, unless it raises."""
-    with scratch_directory(table.scratch) as directory:
-        commit = Commit(table, state, directory, encoding, first_day)
+    with scratch_directory(table.scratch) as scratch:
+        commit = Commit(table, state, scratch, encoding, first_day)
         try:
             yield commit
             state = replace(state, has_deleted_rows=True) if commit.expired_rows else state
             table.commit(replace(state, has_bad_rows=True) if commit.bad_rows else state, commit.files, commit.removed)
         except (OSError, StorageError):
-            if directory.exists():
+            if scratch.path.exists():
                 raise
-            # Another exporter has overwritten the table, including the files of this commit.
+            # Someone has deleted the table, including the files of this commit.
             raise ConflictError from None
 
 

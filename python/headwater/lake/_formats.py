@@ -6,6 +6,7 @@ import os
 from typing import Any, NamedTuple, get_args
 
 from headwater._extras import require
+from headwater._platform import is_litter
 from headwater._types import Offsets
 from headwater.errors import MisuseError
 from headwater.lake._directory import ParquetDirectory
@@ -65,7 +66,7 @@ def open_table(location: Location, format: Format | None, catalog: Any) -> Table
 
 def _in_store(store: Store, format: Format | None) -> Table:
     # List the files before reading the format, because an exporter that creates the table writes the format first.
-    others = sorted(set(store.names("")) - {OWN_FOLDER, "lost+found"})
+    others = sorted(name for name in store.names("") if name != OWN_FOLDER and not is_litter(name))
     found = store.format()
     if others and not found:
         raise MisuseError(

@@ -42,6 +42,7 @@ from headwater.errors import ConfigError, HeadwaterError, MisuseError, StorageEr
 from headwater.lake._arrow import bounds, table_schema
 from headwater.lake._columns import retyped
 from headwater.lake._iceberg_catalog import DirectoryCatalog, SyncedFileIO
+from headwater.lake._names import is_own_data_path, new_data_path
 from headwater.lake._store import Store
 from headwater.lake._table import (
     EPOCH,
@@ -155,10 +156,12 @@ class IcebergTable(Table):
             return cast("IO[bytes]", self._table.io.new_input(file.path).open())
         raise FileNotFoundError(file.path)
 
-    def own_store(self) -> Store | None:
+    def stored_files(self) -> tuple[Store, list[str]] | None:
         # A tag or a second branch asks to keep the files of its snapshot.
-        is_tagged = self._table and len(self._table.metadata.refs) > 1
-        return self._catalog.store if isinstance(self._catalog, DirectoryCatalog) and not is_tagged else None
+        if not (self._table and isinstance(self._catalog, DirectoryCatalog)) or len(self._table.metadata.refs) > 1:
+            return None
+        store, table_id = self._catalog.store, str(self._table.metadata.table_uuid)
+        return store, [path for path in store.paths() if is_own_data_path(table_id, path)]
 
     def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
         if isinstance(self._catalog, DirectoryCatalog):
@@ -263,7 +266,7 @@ class IcebergTable(Table):
             for old in removed:
                 snapshot.delete_data_file(self._files[old.path])
             for file in added:
-                path = f"data/{state.folder(file.day)}{file.name}"
+                path = new_data_path(str(metadata.table_uuid), f"data/{state.folder(file.day)}")
                 snapshot.append_data_file(_entry(file, f"{metadata.location}/{path}", state, metadata))
                 self._upload(file, metadata.location, path)
         transaction.set_properties(properties)

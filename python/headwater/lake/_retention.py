@@ -12,11 +12,13 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import date, timedelta
+from posixpath import dirname
 from time import time
 
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.waits import sleep
-from headwater.lake._directory import OWN_FILE, ParquetDirectory
+from headwater.lake._directory import ParquetDirectory
+from headwater.lake._store import Store
 from headwater.lake._table import CONFLICTS_MAX, EPOCH, ConflictError, DataFile, Table, listed, log, warn
 
 DAY_SECONDS = 86_400
@@ -70,8 +72,8 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
     files, first_kept = table.entries(), first_day or date.min
     expired = [file for file in files if file.day and file.day < first_kept]
     missing = table.missing([file for file in files if not file.day or file.day >= first_kept])
-    if first_day and isinstance(table, ParquetDirectory):
-        _delete_days(table, first_day)
+    if isinstance(table, ParquetDirectory):
+        _delete(table.store, [file.path for file in expired])
     if expired or missing:
         if table.gap != accepted_gap:
             table.check_no_gap()
@@ -80,21 +82,24 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
         log.info("the retention has removed %s from `%s`", _contents(expired), table.name)
     if missing:
         report_missing(table, missing)
-    if first_day and not isinstance(table, ParquetDirectory):
+    if first_day:
         _delete_days(table, first_day - GRACE)
 
 
 def _delete_days(table: Table, first_day: date) -> None:
-    """Deletes the data files before a day, including those that only earlier versions list."""
-    if table.state is None or (store := table.own_store()) is None:
+    """Deletes our data files before a day, which only earlier versions list."""
+    if table.state is None or (stored := table.stored_files()) is None:
         return
-    data_file = re.compile(rf"((?:data/)?{table.state.day_column}=(\d{{4}}-\d\d-\d\d))/[^/]+\.parquet")
-    for path in sorted(store.paths()):
-        is_foreign = isinstance(table, ParquetDirectory) and not OWN_FILE.fullmatch(path)
-        if (match := data_file.fullmatch(path)) and match[2] < first_day.isoformat() and not is_foreign:
-            sleep(0)
-            store.delete(path)
-            store.delete_if_empty(match[1])
+    store, paths = stored
+    day = re.compile(rf"{table.state.day_column}=(\d{{4}}-\d\d-\d\d)/")
+    _delete(store, [path for path in paths if (found := day.search(path)) and found[1] < first_day.isoformat()])
+
+
+def _delete(store: Store, paths: list[str]) -> None:
+    for path in sorted(paths):
+        sleep(0)
+        store.delete(path)
+        store.delete_if_empty(dirname(path))
 
 
 def report_missing(table: Table, files: Sequence[DataFile]) -> None:

@@ -9,7 +9,6 @@ import re
 import shutil
 import tempfile
 import time
-import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
@@ -18,10 +17,11 @@ from typing import IO, TypeVar, cast
 from urllib.parse import unquote
 
 from headwater import _platform
-from headwater._headwater import S3Client, exchange_paths
+from headwater._headwater import S3Client
 from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater._runtime.worker import is_temporary
 from headwater.errors import MisuseError, StorageError
+from headwater.lake._names import is_own_name, new_name
 from headwater.lake._table import SLOW_SECONDS, ConflictError
 
 # Readers of all three formats skip a folder whose name starts with an underscore.
@@ -36,6 +36,8 @@ SCHEME = re.compile(r".*?://|[^/]+:(/|$)|s3:")
 RETRY_SECONDS = (0.1, 0.5, 2, 4)
 # How long to wait for another program to close a file, and how often to try again meanwhile.
 HELD_SECONDS_MAX, HELD_RETRY_SECONDS = 60, 0.05
+# Starts the name of a scratch directory.
+UNFINISHED = ".headwater-unfinished-"
 T = TypeVar("T")
 
 
@@ -133,11 +135,6 @@ def store_at(location: str) -> Store:
     store = LocalStore(Path(os.path.abspath(root)))  # noqa: PTH100
     if store.root.is_file():
         raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
-    if not store.root.exists() and (aside := store.beside("replaced")).exists():
-        # `replace_with` is between its renames, and holds the lock. Or it was killed there.
-        with suppress(FileNotFoundError, ConflictError), locked_directory(aside / OWN_FOLDER):
-            rename(aside, store.root)
-            sync(store.root.parent)
     return store
 
 
@@ -206,32 +203,55 @@ def locked_directory(directory: Path, *, waits: bool = True) -> Iterator[None]:
     with ExitStack() as lock:
         wait_while(is_taken, f"another exporter to finish its commit to `{directory.parent}`; it may be paused")
         if not all(os.path.samestat(earlier, directory.stat()) for earlier in locked):
-            # The other exporter has overwritten the table.
+            # The directory was deleted and created again.
             raise ConflictError
         yield
 
 
+class Scratch:
+    """A directory for unfinished files."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def new_path(self) -> Path:
+        """Returns a path for a file or a folder, which is removed with the directory."""
+        return self.path / new_name(self.path.name)
+
+    def remove(self) -> None:
+        """Removes what `new_path` has named, and then the directory unless it has other files."""
+        with suppress(OSError):
+            for entry in [entry for entry in self.path.iterdir() if is_own_name(entry.name, self.path.name)]:
+                if entry.is_dir():
+                    shutil.rmtree(entry, ignore_errors=True)
+                else:
+                    with suppress(OSError):
+                        entry.unlink()
+            self.path.rmdir()
+
+
 def remove_unfinished(parent: Path) -> None:
     """Removes the scratch directories of killed processes, which hold no lock."""
-    for other in parent.glob(".headwater-unfinished-*"):
-        with suppress(OSError), locked_directory(other, waits=False):
-            shutil.rmtree(other)
+    for other in parent.glob(f"{UNFINISHED}*"):
+        if is_own_name(other.name.removeprefix(UNFINISHED), UNFINISHED) and not other.is_symlink():
+            with suppress(OSError, ConflictError), locked_directory(other, waits=False):
+                Scratch(other).remove()
 
 
 @contextmanager
-def scratch_directory(parent: Path | None) -> Iterator[Path]:
-    """Yields a directory for unfinished files, and removes those of killed processes."""
+def scratch_directory(parent: Path | None) -> Iterator[Scratch]:
+    """Yields a new scratch directory, and removes those of killed processes."""
     parent = parent or Path(tempfile.gettempdir())
     created = [folder for folder in (parent, *parent.parents) if not folder.exists()]
     make_directory(parent)
     remove_unfinished(parent)
     path = Path(tempfile.mkdtemp(prefix=".headwater-new-", dir=parent))
     with locked_directory(path):
-        path = rename(path, parent / f".headwater-unfinished-{uuid.uuid4().hex}")
+        scratch = Scratch(rename(path, parent / f"{UNFINISHED}{new_name(UNFINISHED)}"))
         try:
-            yield path
+            yield scratch
         finally:
-            shutil.rmtree(path, ignore_errors=True)
+            scratch.remove()
             # A first export that fails leaves no empty folders.
             with suppress(OSError):
                 for folder in created:
@@ -243,26 +263,6 @@ class LocalStore(Store):
         self.root = root
         self.location = root.as_posix()
         self.scratch = root / OWN_FOLDER
-
-    def beside(self, purpose: str) -> Path:
-        """Returns a hidden path next to the table. Inside it, readers of `**/*.parquet` would find the files."""
-        return self.root.parent / f".{self.root.name}.headwater-{purpose}"
-
-    def replace_with(self, new: Path) -> None:
-        """Replaces the whole directory, and moves the old content to `new`."""
-        try:
-            exchange_paths(new, self.root)
-        except OSError:
-            # Some file systems, such as NFS, cannot exchange two names.
-            shutil.rmtree(aside := self.beside("replaced"), ignore_errors=True)
-            try:
-                for source, target in [(self.root, aside), (new, self.root), (aside, new)]:
-                    rename(source, target)
-                    sync(self.root.parent)
-            finally:
-                if not self.root.exists():
-                    rename(aside, self.root)
-        sync(self.root.parent)
 
     def open(self, path: str) -> IO[bytes]:
         return when_closed(lambda: _platform.open_shared(self.root / path), self.root / path)
@@ -278,10 +278,10 @@ class LocalStore(Store):
 
     @contextmanager
     def _temporary(self, content: bytes) -> Iterator[Path]:
-        with scratch_directory(self.scratch) as directory:
-            (directory / "file").write_bytes(content)
-            sync(directory / "file")
-            yield directory / "file"
+        with scratch_directory(self.scratch) as scratch:
+            (file := scratch.new_path()).write_bytes(content)
+            sync(file)
+            yield file
 
     def write(self, path: str, content: bytes) -> None:
         with self._temporary(content) as temporary:
@@ -327,7 +327,8 @@ class LocalStore(Store):
         with locked_directory(self.root / OWN_FOLDER):
             # The last holder may have been killed between a rename and its sync.
             sync(self.root / OWN_FOLDER)
-            sync(self.root / folder)
+            with suppress(FileNotFoundError):
+                sync(self.root / folder)
             yield
 
 

@@ -43,8 +43,6 @@ CONFLICTS_MAX = 20
 # A request to a cluster or a store is reported as a wait after this time.
 SLOW_SECONDS = 5.0
 LISTED_MAX = 8
-# The name of a data file that an exporter has written.
-OWN_NAME = r"part-\d+-[0-9a-f]{12}\.parquet"
 # How long Iceberg and Delta keep the replaced files of a current state for running queries, unless a property says so.
 KEPT_SECONDS = 600
 
@@ -216,17 +214,13 @@ class DataFile:
 
 @dataclass(frozen=True)
 class NewFile:
-    """A finished local file with a unique name. It has new records, or the rows of the files that it `replaces`."""
+    """A finished local file. It has new records, or the rows of the files that it `replaces`."""
 
     local: Path
     day: date | None
     rows: int
     size: int
     replaces: Sequence[DataFile] = ()
-
-    @property
-    def name(self) -> str:
-        return f"part-{self.local.name}.parquet"
 
     @property
     def added_rows(self) -> int:
@@ -280,9 +274,12 @@ class Table(ABC):
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         """Commits `state` and a list of files without these, or raises `ConflictError`. Deletes no file."""
 
-    @abstractmethod
-    def own_store(self) -> Store | None:
-        """Returns the store of the table, unless another program decides when its files may be deleted."""
+    def stored_files(self) -> tuple[Store, list[str]] | None:
+        """Returns the store and the paths of all data files that exporters have added to it, also unlisted ones.
+
+        None if the table leaves no files behind, or if another program decides when they may be deleted.
+        """
+        return None
 
     @abstractmethod
     def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
