@@ -42,6 +42,7 @@ __all__ = [
     "Consumer",
     "CopyJob",
     "Delivery",
+    "FileLock",
     "Inference",
     "InferredSchema",
     "Loss",
@@ -141,9 +142,10 @@ class Broker:
     Args:
         data: data directory; None creates a temporary one that is removed when the broker stops. If the process is
             killed, the next broker with a temporary directory removes it, unless you renamed it or passed its path
-            to a `Broker`.
-        listen: address for other processes (port 0 picks a free port); None opens no port, so only clients in this
-            process can connect.
+            to a `Broker`. Your own files in the directory stay as they are. A new directory keeps its records until
+            you set a retention, such as `retention.ms` of a topic or `log.retention.hours` in `config`.
+        listen: address for other processes. A host name means all its addresses, and port 0 picks a free port. None
+            opens no port, so only clients in this process can connect.
         config: settings by their Kafka names, such as `{"num.partitions": 3}`. `listeners` replaces `listen`.
         secure: require TLS and a password at the address, and enforce ACLs. A certificate authority and the
             administrator `admin` are created in the folder `.security` of the data directory; see `client_settings`.
@@ -317,7 +319,7 @@ class Producer:
             partition: default: chosen by the murmur2 hash of the key, as in the Java client; records without a key go
                 to the same partition until their batch is full.
             timestamp: milliseconds since the epoch, or a datetime with a time zone; default: now. `retention.ms` of the
-                topic counts from this time, so old timestamps need `retention.ms=-1`.
+                topic counts from this time.
             on_delivery: called with (error or None, metadata) when the record is delivered or has failed, on a thread
                 that calls `produce`, `poll`, `flush` or `close`. If the callback raises, the next `poll`, `flush` or
                 `close` raises that exception. `send_arrow` also runs callbacks and raises their exceptions.
@@ -384,8 +386,8 @@ class Producer:
             headers: column with lists of structs with `key` (string) and `value` (bytes or string), or with maps.
             partition: column with partition numbers; for null, or without a column, chosen as in `produce`.
             timestamp: column with timestamps of any unit, or with int64 milliseconds; for null, or without a column,
-                the current time. `retention.ms` of the topic counts from this time: create the topic with
-                `retention.ms=-1` before you send historical data, which is deleted soon otherwise.
+                the current time. `retention.ms` of the topic counts from this time, so a server with its default of
+                seven days soon deletes historical data.
             value_format: "json" encodes strings and bytes as JSON too. "avro" writes Avro as Confluent's serializers
                 do, and registers its schema under the subject `<topic>-value`; if that fails, it raises `MisuseError`.
             schema_registry: as in `scan`.
@@ -1374,7 +1376,7 @@ def pinned(cluster: ClusterOrFiles) -> Any:
     """Returns what all plans of one query read: the latest snapshot of a backup, or `Connections`. Internal."""
 
 def topic_names(cluster: Any, config: Mapping[str, Any] | None, isolation_level: str | None = None) -> list[str]:
-    """Returns the names of the topics of a running cluster, without the internal ones. Internal."""
+    """Returns the names of the topics of a cluster or a stopped broker, without the internal ones. Internal."""
 
 def first_rows(data: _ArrowData, count: int) -> list[tuple[str, list[bytes | str | None]]]:
     """Returns the first rows by column: bytes as they are, and other values as JSON text. Internal, for notebooks."""
@@ -1615,6 +1617,13 @@ class S3Client:
 
 def exchange_paths(one: str | PathLike[str], other: str | PathLike[str]) -> None:
     """Exchanges two paths atomically. Internal, for `headwater.lake`."""
+
+@final
+class FileLock:
+    """The lock that a broker has on its data directory. Raises `StorageError`. Internal, for `Cluster`."""
+    def __new__(cls, path: str | PathLike[str]) -> Self: ...
+    def release(self) -> None:
+        """Releases the lock, unless this is a forked child."""
 
 def sync_path(path: str | PathLike[str]) -> None:
     """Makes the content of a file, or the names in a directory, durable. Internal."""

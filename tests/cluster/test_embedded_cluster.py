@@ -228,7 +228,7 @@ def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, mon
         raise OSError("the disk has failed")
 
     headwater.Cluster(1, tmp_path).stop()
-    file = tmp_path / "ports"
+    file = tmp_path / "_headwater_cluster" / "ports"
     saved = (file.read_text(), file.stat().st_mtime_ns)
     headwater.Cluster(1, tmp_path).stop()
     monkeypatch.setattr("headwater._platform.sync_path", fail)

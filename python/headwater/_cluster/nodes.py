@@ -1,6 +1,7 @@
 """The directory and the processes of a `Cluster`. Several `Cluster` objects can share them.
 
-The directory contains `node-N/`, `node-N.log` and `node-N.properties` for each node, the file `ports` and a lock.
+The directory contains the data directory `node-N/` of each node. The user may have other files there, so all of ours
+are in `_headwater_cluster/`: `node-N.log` and `node-N.properties` for each node, the file `ports`, a lock and a marker.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from typing import Any, NamedTuple
 
 from headwater import _exit
 from headwater._cluster.status import POLL_SECONDS, NodeStatus
-from headwater._headwater import Broker, ConsoleServer
-from headwater._platform import lock_file, real_clock, start_python, sync
+from headwater._headwater import Broker, ConsoleServer, FileLock
+from headwater._platform import real_clock, start_python, sync
 from headwater._secure import Secrets
 from headwater.errors import (
     ClosedError,
@@ -39,6 +40,9 @@ from headwater.errors import (
     TimedOutError,
 )
 
+_OWN_FOLDER = "_headwater_cluster"
+# An empty file in that folder, which proves that we have created it.
+_MARKER = "created-by-headwater"
 _HOST = "127.0.0.1"
 # Below Linux's range of ephemeral ports, so that a port is still free after a restart.
 _PORTS = range(20_000, 32_768)
@@ -105,15 +109,16 @@ class Nodes:
             directory = Path(tempfile.mkdtemp(prefix="headwater-cluster-"))
             self._resources.callback(shutil.rmtree, directory, ignore_errors=True)
         self.directory = directory
-        directory.mkdir(parents=True, exist_ok=True)
-        self._lock_file = _lock(directory, self._resources)
+        self._own_folder = _claim(directory / _OWN_FOLDER)
+        self._resources.callback(FileLock(self._own_folder / ".lock").release)
+        self._lock_file = (self._own_folder / ".lock").stat()
         self.secrets = Secrets(directory / ".security", _HOST) if secure else None
-        self._ports = _choose_ports(directory, count)
+        self._ports = _choose_ports(self._own_folder, count)
         self.addresses = [f"{_HOST}:{ports.clients}" for ports in self._ports]
         _check_settings({**self._own_settings(0), **config})
         for node in range(count):
             _write_settings(self._file(node, ".properties"), {**self._own_settings(node), **config})
-        _save_ports(directory, self._ports)
+        _save_ports(self._own_folder, self._ports)
         self._start_supervisor()
 
     def _own_settings(self, node: int) -> dict[str, Any]:
@@ -122,6 +127,7 @@ class Nodes:
         return {
             **(self.secrets.broker_settings(address, _NODE_LISTENER) if self.secrets else {}),
             "node.id": node,
+            "headwater.initial.retention.unlimited": True,
             "listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.listener}",
             "advertised.listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.relay}",
             "listener.security.protocol.map": f"{protocol}:{protocol},{_NODE_LISTENER}:{protocol}",
@@ -133,7 +139,7 @@ class Nodes:
         start = ["-m", "headwater", "start", "--no-http"]
         nodes = [
             {
-                "arguments": [*start, "--data", self._file(node), "--config", self._file(node, ".properties")],
+                "arguments": [*start, "--data", self._data(node), "--config", self._file(node, ".properties")],
                 "log_file": self._file(node, ".log"),
                 "delay_file": self._file(node, ".delay"),
                 "relay_port": ports.relay,
@@ -154,15 +160,18 @@ class Nodes:
             text=True,
         )
 
-    def _file(self, node: int, suffix: str = "") -> Path:
-        return self.directory / f"node-{node}{suffix}"
+    def _data(self, node: int) -> Path:
+        return self.directory / f"node-{node}"
+
+    def _file(self, node: int, suffix: str) -> Path:
+        return self._own_folder / f"node-{node}{suffix}"
 
     def is_usable(self) -> bool:
         """Returns whether this process runs the nodes, in a directory that has not been deleted or replaced since."""
         if self.is_closed or self._owner != os.getpid() or not self._supervisor or self._supervisor.poll() is not None:
             return False
         try:
-            return os.path.samestat(self._lock_file, (self.directory / ".lock").stat())
+            return os.path.samestat(self._lock_file, (self._own_folder / ".lock").stat())
         except OSError:
             return False
 
@@ -199,7 +208,7 @@ class Nodes:
     def status(self) -> list[NodeStatus]:
         """Returns the state of each process."""
         return [
-            NodeStatus(node, report["state"], address, report["pid"], self._file(node), self._file(node, ".log"))
+            NodeStatus(node, report["state"], address, report["pid"], self._data(node), self._file(node, ".log"))
             for node, (address, report) in enumerate(zip(self.addresses, self.send("report"), strict=True))
         ]
 
@@ -271,19 +280,16 @@ class Nodes:
             self.close()
 
 
-def _lock(directory: Path, resources: contextlib.ExitStack) -> os.stat_result:
-    """Locks a directory until `resources` is closed, and returns the identity of the lock file."""
-    file = resources.enter_context((directory / ".lock").open("a+"))
-    try:
-        lock_file(file)
-    except (BlockingIOError, PermissionError):
-        file.seek(0)
-        message = f"{directory} is locked by process {file.read()}"
-        raise StorageError(message, retriable=True, hint="stop that process, or use another directory") from None
-    file.truncate(0)
-    file.write(str(os.getpid()))
-    file.flush()
-    return os.fstat(file.fileno())
+def _claim(folder: Path) -> Path:
+    """Creates and marks the folder for the files of a cluster, or checks its marker."""
+    folder.mkdir(parents=True, exist_ok=True)
+    if _MARKER not in (names := [entry.name for entry in folder.iterdir()]):
+        if names:
+            raise StorageError(f"no Cluster has created {folder}", hint="rename it, or use another directory")
+        (folder / _MARKER).touch()
+        sync(folder)
+        sync(folder.parent)
+    return folder
 
 
 def _save_ports(directory: Path, ports: list[Ports]) -> None:
@@ -306,7 +312,7 @@ def _choose_ports(directory: Path, count: int) -> list[Ports]:
     except (TypeError, ValueError):
         raise MisuseError(f"{file} must contain one line with three ports for each node") from None
     if len(known) > count:
-        raise MisuseError(f"{directory} holds a cluster of {len(known)} nodes, which cannot shrink to {count}")
+        raise MisuseError(f"{directory.parent} holds a cluster of {len(known)} nodes, which cannot shrink to {count}")
     taken = set(itertools.chain(*known))
     # Avoid the global generator, or programs that set the same seed would choose the same ports.
     free = (port for port in random.Random().sample(_PORTS, len(_PORTS)) if port not in taken and _is_free(port))

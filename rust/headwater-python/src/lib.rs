@@ -69,7 +69,7 @@ mod _headwater {
     #[pymodule_export]
     use super::errors::error_codes;
     #[pymodule_export]
-    use super::platform::{exchange_paths, is_linux, local_time_zone, sync_path};
+    use super::platform::{FileLock, exchange_paths, is_linux, local_time_zone, sync_path};
     #[pymodule_export]
     use super::producer::delivery::{Delivery, RecordMetadata};
     #[pymodule_export]

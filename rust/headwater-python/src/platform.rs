@@ -2,11 +2,14 @@
 
 use std::path::PathBuf;
 
-use headwater_env::{Disk, is_held};
+use headwater_env::sync::Mutex;
+use headwater_env::{DirLock, Disk, LockError, is_held};
+use headwater_error::Explain;
 use jiff::tz::TimeZone;
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 
+use crate::errors::ExceptionClass;
 use crate::wait::without_gil;
 
 /// `errno.EBUSY`, on all systems.
@@ -29,6 +32,30 @@ pub(crate) fn sync_path(py: Python<'_>, path: PathBuf) -> PyResult<()> {
 #[pyfunction]
 pub(crate) fn exchange_paths(one: PathBuf, other: PathBuf) -> PyResult<()> {
     Ok(Disk::REAL.exchange(&one, &other)?)
+}
+
+/// The lock that a broker has on its data directory, for other directories.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct FileLock(Mutex<Option<DirLock>>);
+
+#[pymethods]
+impl FileLock {
+    #[new]
+    fn new(py: Python<'_>, path: PathBuf) -> PyResult<Self> {
+        let lock = without_gil(py, || Disk::REAL.lock(&path)).map_err(|error| {
+            let is_held = matches!(error, LockError::Held { .. });
+            let hint = match is_held {
+                true => "stop that process, or use another directory",
+                false => "check that you may write to the directory",
+            };
+            ExceptionClass::Storage.error(py, &error.to_string().with_hint(hint), None, is_held, true)
+        })?;
+        Ok(Self(Mutex::new(Some(lock))))
+    }
+
+    fn release(&self) {
+        self.0.lock().take();
+    }
 }
 
 /// Returns whether the features that only Linux has are used.
