@@ -10,8 +10,8 @@ from __future__ import annotations
 import argparse
 import gc
 import importlib.util
-import shutil
 import sys
+import tempfile
 import threading
 import time
 import zipfile
@@ -27,9 +27,11 @@ import pyarrow.csv
 import pyarrow.dataset
 
 import headwater
+from headwater import lake
 from headwater._platform import use_utf8
+from headwater.lake._formats import open_table
 
-TOPIC = "flights"
+TOPIC = "demo-flights"
 PARTITIONS = 6
 
 
@@ -212,8 +214,11 @@ def mean_delays(flights: Any) -> dict[bytes, float]:
 
 
 def run(data: Path) -> None:
-    """Runs the demo in the folder `data`, which is emptied first."""
-    shutil.rmtree(data, ignore_errors=True)
+    """Runs the demo in the folder `data`. Replaces only the table of an earlier demo."""
+    target = data / TOPIC
+    if (table := lake.describe(target)) and table.topic != TOPIC:
+        sys.exit(f"error: {target} holds an export of `{table.topic}`\nhint: choose another folder with --data")
+    data.mkdir(parents=True, exist_ok=True)
     print("reading the CSV …")
     flights, expected, expected_delays = load()
     # The garbage collector would otherwise scan these lists during the timed steps.
@@ -221,8 +226,8 @@ def run(data: Path) -> None:
     total, size = expected.count, sum(map(len, flights.keys + flights.values))
     print(f"{total:,} departures of 2013, {size / 1e6:,.0f} MB of keys and values\n")
 
-    with headwater.Broker(data / "broker") as broker:
-        headwater.Admin(broker).create_topic(TOPIC, partitions=PARTITIONS, config={"retention.ms": "-1"})
+    with tempfile.TemporaryDirectory(prefix="broker-", dir=data) as folder, headwater.Broker(folder) as broker:
+        headwater.Admin(broker).create_topic(TOPIC, partitions=PARTITIONS)
         step("produce", total, size, lambda p: produce(broker, flights, p))
 
         def read(label: str, reader: Callable[[headwater.Broker, Summary, Progress], Summary]) -> None:
@@ -237,14 +242,14 @@ def run(data: Path) -> None:
         step("scan as typed columns", total, size, lambda _: tables.append(pa.table(scan_delays(broker))))
         delays = mean_delays(tables.pop())
 
-        target = data / "flights"
         step(
             "export to Parquet",
             total,
             size,
-            lambda _: headwater.export(TOPIC, broker, target, value_format=None, progress=False),
+            lambda _: headwater.export(TOPIC, broker, target, value_format=None, overwrite=True, progress=False),
         )
-        parquet = pa.dataset.dataset(target, format="parquet", partitioning="hive").to_table()
+        # The folder may also have files of the user.
+        parquet = pa.dataset.dataset([target / file.path for file in open_table(target, None, None).files()]).to_table()
         summarize_arrow(parquet).check("Parquet", expected)
 
     print("\n  carrier  departures  mean delay (min)")
@@ -259,7 +264,7 @@ def run(data: Path) -> None:
 def main() -> None:
     """Parses the command line and runs the demo."""
     parser = argparse.ArgumentParser(prog="python -m headwater.demo", description=(__doc__ or "").split("\n", 1)[0])
-    parser.add_argument("--data", type=Path, default=Path("headwater-demo"), help="folder to use; it is emptied first")
+    parser.add_argument("--data", type=Path, default=Path("headwater-demo"), help="folder for the exported table")
     use_utf8()
     run(parser.parse_args().data)
 

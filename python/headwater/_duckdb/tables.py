@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
-from os import PathLike
-from pathlib import Path
 from typing import Any
 
 from headwater._duckdb.outline import Outline
@@ -52,9 +49,6 @@ class Catalog:
         """Returns the names of the topics. The scans of the next statement share the connections of this lookup."""
         if isinstance(self._cluster, Snapshot):
             return self._cluster.topics
-        if isinstance(self._cluster, PathLike):
-            found = (re.fullmatch(r"(.+)-\d+", folder.name) for folder in Path(self._cluster).iterdir())
-            return sorted({match[1] for match in found if match and not match[1].startswith("__")})
         self._shared = pinned(self._cluster)
         return topic_names(self._shared, self._options["config"], self._options.get("isolation_level"))
 

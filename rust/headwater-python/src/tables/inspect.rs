@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_arrow::sources::{RawBatches, Reading, TopicSource};
+use headwater_arrow::sources::{RawBatches, ReadOnlySources, Reading, TopicSource};
 use headwater_arrow::{Interrupt, ScanError, SourceError};
 use headwater_client::{ClientError, FetchedPartition};
 use headwater_env::Disk;
@@ -18,8 +18,9 @@ use pyo3::types::PyString;
 
 use crate::consumer::record::{Deserializers, Record, decode};
 use crate::errors::IntoPyErr;
+use crate::runtime::env;
 use crate::signals::python_interrupt;
-use crate::tables::sources::{Metadata, Origin};
+use crate::tables::sources::{Metadata, Origin, directory};
 use crate::wait::without_gil;
 
 /// Bytes per read. Small, because only a few records are needed; a read always returns at least one whole batch.
@@ -45,7 +46,7 @@ pub(crate) fn partition_bounds(
         .collect())
 }
 
-/// Returns the names of the topics of a running cluster, without internal ones.
+/// Returns the names of the topics of a running cluster or a stopped broker, without internal ones.
 #[pyfunction]
 #[pyo3(signature = (cluster, config, isolation_level=None))]
 pub(crate) fn topic_names(
@@ -54,6 +55,12 @@ pub(crate) fn topic_names(
     isolation_level: Option<&str>,
 ) -> PyResult<Vec<String>> {
     let (py, origin) = (cluster.py(), Origin::read(cluster, config, isolation_level)?);
+    if let Some(directory) = directory(cluster)? {
+        let env = env()?;
+        let topics = without_gil(py, || ReadOnlySources::open(env, &directory)?.topics());
+        let topics = topics.map_err(|error| error.into_py_err(py))?;
+        return Ok(topics.iter().filter(|topic| !topic.starts_with("__")).map(ToString::to_string).collect());
+    }
     let topics = origin.connected(py, |connection| {
         connection.style.block(py, connection.cluster.admin.list_topics(false))
     })?;

@@ -154,7 +154,7 @@ impl Origin {
 }
 
 /// Returns the path if `cluster` is the directory of a stopped broker.
-fn directory(cluster: &Bound<'_, PyAny>) -> PyResult<Option<PathBuf>> {
+pub(super) fn directory(cluster: &Bound<'_, PyAny>) -> PyResult<Option<PathBuf>> {
     (!cluster.is_instance_of::<PyString>() && cluster.hasattr("__fspath__")?)
         .then(|| cluster.extract())
         .transpose()
