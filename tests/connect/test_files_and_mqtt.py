@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -17,6 +18,7 @@ from headwater.connect import Context, FileSource, LakeSink, LogSource, MqttSour
 from paho.mqtt import publish
 from support.cluster import until
 from support.pipelines import interrupted
+from support.server import open_files_limit
 from support.services import Mosquitto, program
 
 
@@ -203,3 +205,16 @@ def test_a_pattern_as_path_and_a_misspelt_option_are_explained(pipeline, tmp_pat
         assert message in pipeline.check(connector)
         with pytest.raises(PipelineError, match=message):
             pipeline.run(connector)
+
+
+@pytest.mark.unix("a limit of open files")
+def test_more_rotated_logs_than_open_files(pipeline, broker, tmp_path):
+    for day in range(365):
+        (tmp_path / f"app.log.{day}").write_text(f"{day}\n")
+    code = f"""
+from headwater import connect
+source = connect.LogSource(path={str(tmp_path / "app.log")!r}, topic={pipeline.name!r})
+connect.Runner({{{pipeline.name!r}: source}}, {broker.bootstrap_servers!r}).catch_up(timeout=200)
+"""
+    subprocess.run([*open_files_limit(256), sys.executable, "-c", code], check=True)
+    assert sorted(pipeline.values()) == list(range(365))

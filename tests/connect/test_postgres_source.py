@@ -11,6 +11,7 @@ import pytest
 from headwater.connect import PipelineError, PostgresSource, SqlSink
 from headwater.connect._postgres import replication as _replication
 from headwater.connect._postgres import source as _postgres
+from headwater.connect._postgres.source import _slot
 from headwater.connect._runner.topics import position_topic, put
 from support import debezium
 from support.cluster import until
@@ -233,6 +234,14 @@ def test_truncated_and_recreated_tables_are_reported(pipeline, pg, source):
     pg("drop table t; create table t (id int primary key)")
     with pytest.raises(PipelineError, match="not in the publication"):
         pipeline.run(source)
+
+
+def test_a_publication_of_the_user_is_never_dropped(pipeline, pg, source):
+    pg(f"create publication {_slot(pipeline.name)} for all tables")
+    with pytest.raises(PipelineError, match="no pipeline has created it"):
+        pipeline.run(source)
+    pipeline.reset(source)
+    assert pg("select puballtables from pg_publication") == [(True,)]
 
 
 def test_check_changes_nothing_and_protects_tables_without_a_key(pipeline, pg, source):

@@ -14,7 +14,7 @@ from typing import Any, BinaryIO, Literal
 
 from headwater._durations import Duration, seconds
 from headwater._extras import require
-from headwater._platform import open_shared, read_at
+from headwater._platform import is_litter, open_shared, read_at
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
@@ -44,6 +44,7 @@ class FileSource(Source):
     """Sends each row of the CSV, JSON Lines and Parquet files in a directory as JSON, exactly once.
 
     Names that start with `.` or `_` are ignored: write a file under such a name, and rename it when it is complete.
+    So are the files that editors and file managers leave, such as `orders.csv~` and `Thumbs.db`.
     The header `file` of a record has the name of its file.
 
     Attributes:
@@ -103,9 +104,11 @@ class FileSource(Source):
         self.check(context)
         for path in Path(self.path).glob(self.pattern):
             name = path.relative_to(self.path)
-            if not path.is_file() or any(part.startswith((".", "_")) for part in name.parts):
+            if not path.is_file() or any(part.startswith("_") or is_litter(part) for part in name.parts):
                 continue
-            if self.format or path.suffix.lower() in _FORMATS:
+            if (text := name.as_posix().encode(errors="replace").decode()) != name.as_posix():
+                context.warn(f"ignoring `{text}`, whose name is not UTF-8: rename it")
+            elif self.format or path.suffix.lower() in _FORMATS:
                 yield name.as_posix(), _version(path.stat())
             else:
                 context.warn(f"ignoring files that do not end in {', '.join(_FORMATS)}: set `format` or `pattern`")

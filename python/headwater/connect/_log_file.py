@@ -2,16 +2,18 @@
 
 Names change with each rotation, inodes are reused, and `copytruncate` moves the content to another inode. So a file is
 recognized by its first bytes, and the inode only decides between files that start alike.
+
+There can be more rotated files than the process may open, so a file is only open while it is read.
 """
 
 from __future__ import annotations
 
-import glob
 import os
+import re
 import time
 import zlib
-from collections.abc import Generator
-from contextlib import ExitStack
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -22,6 +24,8 @@ from headwater.connect._connector import Batch, Context, Message, Source, file_i
 
 _HEAD_BYTES = 4096
 _COMPRESSED = {".gz", ".bz2", ".xz", ".zst", ".zip", ".lz4"}
+# What rotation appends to a name: a number or a time. Copies such as `app.log.1~` and `app.log.1 (1)` do not match.
+_ROTATED = r"[._-][0-9][0-9TZ:._-]*(\.log|\.txt)?"
 # After this time without a write, a rotated file is complete even if it does not end with a line break.
 _COMPLETE_SECONDS = 5
 
@@ -35,9 +39,25 @@ class _Mark(NamedTuple):
     may_have_more: bool
 
 
+class _RotatedError(Exception):
+    """A name no longer belongs to the file that was listed."""
+
+
+@contextmanager
+def _opened(path: Path, inode: int | None = None) -> Iterator[int]:
+    try:
+        file = open_shared(path)
+    except FileNotFoundError:
+        raise _RotatedError from None
+    with file:
+        if inode not in (None, os.fstat(file.fileno()).st_ino):
+            raise _RotatedError
+        yield file.fileno()
+
+
 @dataclass
 class _File:
-    descriptor: int
+    path: Path
     stat: os.stat_result
     head: bytes
     is_live: bool
@@ -52,10 +72,11 @@ class _File:
         if not live.head.startswith(self.head):
             return False
         length = min(_HEAD_BYTES, self.stat.st_size)
-        ours, theirs = (read_at(file.descriptor, length, self.stat.st_size - length) for file in (self, live))
-        # If the live file was truncated just now, the next round decides.
-        has_shrunk = os.fstat(live.descriptor).st_size < live.stat.st_size
-        return ours == theirs or has_shrunk or read_at(live.descriptor, len(live.head), 0) != live.head
+        with _opened(self.path, self.stat.st_ino) as copy, _opened(live.path, live.stat.st_ino) as original:
+            ours, theirs = (read_at(each, length, self.stat.st_size - length) for each in (copy, original))
+            # If the live file was truncated just now, the next round decides.
+            has_shrunk = os.fstat(original).st_size < live.stat.st_size
+            return ours == theirs or has_shrunk or read_at(original, len(live.head), 0) != live.head
 
     def mark(self) -> _Mark:
         may_have_more = self.is_live or self.offset < self.stat.st_size
@@ -88,53 +109,58 @@ class LogSource(Source):
         return file_id(Path(self.path).parent)
 
     def check(self, context: Context) -> None:
-        with ExitStack() as stack:
-            self._open(stack)
+        with suppress(_RotatedError):
+            self._files()
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
         marks = [_Mark(*mark) for mark in context.position.get("files", [])]
         name = Path(self.path).name
         while True:
-            with ExitStack() as stack:
-                files = self._open(stack)
-                if not files:
+            # After a rotation, the next round finds the files under their new names.
+            with suppress(_RotatedError):
+                if not (files := self._files()):
                     context.warn(f"`{self.path}` did not exist; waiting for it")
                     yield Batch(caught_up=True)
                     continue
                 files = _recognize(files, marks, context)
-                for file in files:
-                    while lines := self._lines(file, context):
-                        marks = [each.mark() for each in files if each.offset]
-                        lag = sum(max(0, each.stat.st_size - each.offset) for each in files)
-                        yield Batch([Message(self.topic, line, name) for line in lines], {"files": marks}, lag=lag)
-            earlier, marks = marks, [each.mark() for each in files if each.offset]
-            yield Batch(position=None if marks == earlier else {"files": marks}, caught_up=True)
+                for file in [file for file in files if file.offset < file.stat.st_size]:
+                    with _opened(file.path, file.stat.st_ino) as descriptor:
+                        while lines := self._lines(file, descriptor, context):
+                            marks = [each.mark() for each in files if each.offset]
+                            lag = sum(max(0, each.stat.st_size - each.offset) for each in files)
+                            yield Batch([Message(self.topic, line, name) for line in lines], {"files": marks}, lag=lag)
+                earlier, marks = marks, [each.mark() for each in files if each.offset]
+                yield Batch(position=None if marks == earlier else {"files": marks}, caught_up=True)
 
     def _list(self) -> dict[Path, int]:
         live = Path(self.path)
-        os.scandir(live.parent).close()
-        rotated = live.parent.glob(self.rotated or f"{glob.escape(live.name)}[._-][0-9]*")
-        paths = [*sorted(rotated, reverse=True), live]
-        return {path: path.stat().st_ino for path in paths if path.suffix not in _COMPRESSED and path.exists()}
+        # Also fails if the directory is missing or unreadable, which `glob` treats as empty.
+        rotated = [path for path in live.parent.iterdir() if re.fullmatch(re.escape(live.name) + _ROTATED, path.name)]
+        if self.rotated:
+            rotated = list(live.parent.glob(self.rotated))
+        paths = [*sorted((path for path in rotated if path.is_file()), reverse=True), live]
+        try:
+            return {path: path.stat().st_ino for path in paths if path.suffix not in _COMPRESSED and path.exists()}
+        except FileNotFoundError:
+            raise _RotatedError from None
 
-    def _open(self, stack: ExitStack) -> list[_File]:
-        """Opens all files, the oldest first. Starts again if they are rotated meanwhile."""
-        while True:
-            listed, files = self._list(), []
-            # The live file first: if it is already truncated, its copy is complete.
-            for path in reversed(listed):
-                descriptor = stack.enter_context(open_shared(path)).fileno()
+    def _files(self) -> list[_File]:
+        """Returns all files, the oldest first."""
+        listed, files = self._list(), []
+        # The live file first: if it is already truncated, its copy is complete.
+        for path in reversed(listed):
+            with _opened(path) as descriptor:
                 stat = os.fstat(descriptor)
-                files.append(_File(descriptor, stat, read_at(descriptor, _HEAD_BYTES, 0), path == Path(self.path)))
-            if self._list() == listed:
-                return sorted(reversed(files), key=lambda file: (file.is_live, file.stat.st_mtime_ns))
-            stack.close()
+                files.append(_File(path, stat, read_at(descriptor, _HEAD_BYTES, 0), path == Path(self.path)))
+        if self._list() != listed:
+            raise _RotatedError
+        return sorted(reversed(files), key=lambda file: (file.is_live, file.stat.st_mtime_ns))
 
-    def _lines(self, file: _File, context: Context) -> list[bytes]:
+    def _lines(self, file: _File, descriptor: int, context: Context) -> list[bytes]:
         """Reads the next complete lines, and advances the offset of the file."""
         size_max = self.record_bytes_max - len(Path(self.path).name.encode())
-        data = read_at(file.descriptor, max(0, min(size_max, file.stat.st_size - file.offset)), file.offset)
-        if not data or read_at(file.descriptor, len(file.head), 0) != file.head:
+        data = read_at(descriptor, max(0, min(size_max, file.stat.st_size - file.offset)), file.offset)
+        if not data or read_at(descriptor, len(file.head), 0) != file.head:
             return []
         if b"\n" in data:
             data = data[: data.rindex(b"\n") + 1]

@@ -42,6 +42,8 @@ from headwater.errors import ConfigError
 SNAPSHOT_COMMIT_SECONDS = 600
 _VERIFY_SECONDS = 10
 _WRITERS = "select pid, transactionid::text from pg_locks where locktype = 'transactionid' and granted and pid > 0"
+# Marks the publications that we may drop.
+_OUR_COMMENT = "created by a Headwater pipeline"
 _OUR_SLOT = f"from pg_replication_slots where slot_name = {MARK} and database = current_database()"
 
 
@@ -110,7 +112,7 @@ class PostgresSource(DatabaseConnector, Source):
                 _check_slot_is_ours(database, context)
                 _check_slot_is_not_newer(database, context)
             _drop_slot(database, slot)
-            if not self.publication:
+            if not self.publication and not _is_foreign_publication(database, slot):
                 database.execute(f"drop publication if exists {slot}")
 
     def _publish(self, database: Postgres, slot: str) -> None:
@@ -123,10 +125,16 @@ class PostgresSource(DatabaseConnector, Source):
         for table in self._tables:
             _check_table(database, table)
         if not self.publication:
+            if _is_foreign_publication(database, slot):
+                raise ConfigError(
+                    f"the publication `{slot}` exists, but no pipeline has created it",
+                    hint=f'rename the pipeline, or use that publication with the setting `publication="{slot}"`',
+                )
             tables = ", ".join(f"only {quote_table(table)}" for table in self._tables)
             database.execute(
                 f"drop publication if exists {slot};"
-                f"create publication {slot} for table {tables} with (publish_via_partition_root)"
+                f"create publication {slot} for table {tables} with (publish_via_partition_root);"
+                f"comment on publication {slot} is '{_OUR_COMMENT}'"
             )
         self._oids = {table: _oid(database, table) for table in self._tables}
         self._verify(database, slot)
@@ -333,6 +341,11 @@ def _slot(pipeline: str) -> str:
     if "-" not in pipeline:
         return f"headwater_{pipeline}"
     return f"headwater_{pipeline.replace('-', '_')[:44]}_{zlib.crc32(pipeline.encode()):08x}"
+
+
+def _is_foreign_publication(database: Postgres, name: str) -> bool:
+    sql = f"select obj_description(oid, 'pg_publication') from pg_publication where pubname = {MARK}"
+    return any(comment != _OUR_COMMENT for (comment,) in database.execute(sql, name))
 
 
 def _check_slot_is_ours(database: Postgres, context: Context) -> None:

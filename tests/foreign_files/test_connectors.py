@@ -1,0 +1,40 @@
+"""The sources that read a folder, in which others also have files."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import headwater
+import pytest
+from headwater.connect import FileSource, LogSource
+from support.foreign_files import COMPANIONS, LITTER, ForeignFiles
+from support.pipelines import Pipeline
+
+
+@pytest.fixture
+def pipeline(broker: headwater.Broker, fresh) -> Pipeline:
+    return Pipeline(broker, fresh("pipeline"))
+
+
+def test_a_file_source_skips_litter(pipeline: Pipeline, tmp_path: Path) -> None:
+    (tmp_path / "a.data").write_text('{"n": 1}\n')
+    foreign = ForeignFiles()
+    for name in (*LITTER, *(pattern.format(name="a.data") for pattern in COMPANIONS)):
+        foreign.add(tmp_path, name)
+    with contextlib.suppress(OSError, UnicodeError):
+        foreign.add(tmp_path, "caf\udce9.data")
+    pipeline.run(FileSource(path=tmp_path, topic=pipeline.name, pattern="**/*", format="jsonl", stable_for=0))
+    assert pipeline.values() == [{"n": 1}]
+    foreign.check()
+
+
+def test_a_log_source_skips_copies_of_its_files(pipeline: Pipeline, tmp_path: Path) -> None:
+    (folder := tmp_path / "logs").mkdir()
+    for number, name in enumerate(("app.log-20260131", "app.log.1", "app.log")):
+        (folder / name).write_text(f"{number}\n")
+    (foreign := ForeignFiles()).plant(folder)
+    foreign.add(folder, "app.log.2024/notes.txt")
+    pipeline.run(LogSource(path=folder / "app.log", topic=pipeline.name))
+    assert sorted(pipeline.values()) == [0, 1, 2]
+    foreign.check()
