@@ -22,9 +22,10 @@ from headwater.streams._operators.inputs import Source, TableSource, is_key_type
 from headwater.streams._operators.node import Node
 from headwater.streams._operators.rows import column_names
 from headwater.streams._picture import draw
+from headwater.streams._runner.definition import reset
 from headwater.streams._runner.instance import ClosingGoal, Instance
 from headwater.streams._runner.progress import Progress
-from headwater.streams._runner.topics import Settings, delete_state
+from headwater.streams._runner.topics import Settings
 from headwater.streams._stream import Stream, Table, TopicTable
 
 _BATCH_SIZE_MAX = 65_536
@@ -196,7 +197,7 @@ class Job(Runnable[Instance, Progress]):
             MisuseError: an instance is running.
         """
         self._require_stopped()
-        delete_state(self._settings)
+        reset(self._settings)
         self._workers = ()
 
     @property

@@ -3,6 +3,9 @@
 An instance compares itself with the topic `NAME-definition` before it joins the group. The changelog cannot do this,
 because an instance without tasks never reads it. Each record has a version, and the first record of a version wins, so
 instances that start at the same time agree.
+
+The definition is also the proof that the group and the internal topics belong to the job. It is only stored if none of
+these topics has had a record, and a reset deletes nothing without it.
 """
 
 from __future__ import annotations
@@ -20,7 +23,14 @@ from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.tables import ChangeSource
 from headwater.streams._operators.task import JobPlan, require_known_format
-from headwater.streams._runner.topics import Settings, describe_read, has_expired_records
+from headwater.streams._runner.topics import (
+    Settings,
+    check_changelog,
+    delete_state,
+    describe_read,
+    has_expired_records,
+    has_had_records,
+)
 
 
 class Start(TypedDict):
@@ -49,8 +59,12 @@ def claim_name(admin: Admin, settings: Settings, plan: JobPlan) -> dict[str, Sta
     """Stores the definition in the first run, and checks it in later ones. Returns the start of each stream's topic."""
     inputs = sorted({node.topic for node in (*plan.sources, *plan.tables)})
     ours = _Definition(1, inputs, sorted({node.topic for node in plan.sinks}), plan.definition, {})
+    if not (stored := _read(admin, settings)):
+        stored = _require_unused_topics(admin, settings, plan)
+    if settings.changelog in admin.list_topics():
+        check_changelog(admin, settings)
     while True:
-        if stored := _read(admin, settings):
+        if stored:
             _check(settings, plan, stored, ours)
             if stored.route == ours.route and all(node.topic in stored.starts for node in plan.sources):
                 return stored.starts
@@ -59,6 +73,27 @@ def claim_name(admin: Admin, settings: Settings, plan: JobPlan) -> dict[str, Sta
         with settings.clients.producer() as producer:
             value = json.dumps(asdict(replace(ours, starts=ours.starts | new)))
             producer.send(settings.definition, value, partition=0).result()
+        stored = _read(admin, settings)
+
+
+def reset(settings: Settings) -> None:
+    """Deletes the group and the internal topics of the job that has stored its definition under this name."""
+    with settings.clients.admin() as admin:
+        if settings.definition in admin.list_topics() and (stored := _read(admin, settings)):
+            delete_state(admin, settings, stored.operators)
+
+
+def _require_unused_topics(admin: Admin, settings: Settings, plan: JobPlan) -> _Definition | None:
+    """Fails if another program uses an internal topic. Returns the definition if an instance has just stored one."""
+    existing = {settings.definition, *settings.internal_topics(plan.definition)} & set(admin.list_topics())
+    used = [topic for topic in existing if has_had_records(admin, topic)]
+    # An instance stores the definition before it writes anything else, so read it afterwards.
+    if (stored := _read(admin, settings) if used else None) or not used:
+        return stored
+    raise StateError(
+        f"the job `{settings.name}` needs the topic `{min(used)}`, which has records of another program",
+        hint="give the job another name, or delete that topic",
+    )
 
 
 def _check(settings: Settings, plan: JobPlan, stored: _Definition, ours: _Definition) -> None:

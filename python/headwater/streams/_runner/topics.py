@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
@@ -60,6 +59,11 @@ class Settings:
     def definition(self) -> str:
         return f"{self.name}-definition"
 
+    def internal_topics(self, operators: Iterable[str]) -> list[str]:
+        """Returns the topics of a job with these operators, except for `definition`. The changelog is the last."""
+        repartitions = [f"{self.name}-{name}" for name in operators if name.startswith("repartition-")]
+        return [*repartitions, self.tasks, self.changelog]
+
     @cached_property
     def clients(self) -> Clients:
         if self.cluster is None:
@@ -98,6 +102,10 @@ def offsets(admin: Admin, topic: str, partitions: Sequence[int], at: Any = "late
     """Returns the offset of each partition at `at`. "latest" lies after the records of open transactions."""
     found = admin.list_offsets([(topic, partition) for partition in partitions], at=at)
     return {each.partition: offset or 0 for each, offset in found.items()}
+
+
+def has_had_records(admin: Admin, topic: str) -> bool:
+    return any(offsets(admin, topic, range(len(admin.describe_topic(topic).partitions))).values())
 
 
 def has_expired_records(admin: Admin, topic: str) -> bool:
@@ -141,9 +149,18 @@ def create_definition_topic(admin: Admin, settings: Settings, plan: JobPlan) -> 
         raise StateError(
             f"the group `{settings.name}` has offsets, but the topic `{settings.changelog}` does not exist: it was "
             f"deleted, or the group belongs to another program",
-            hint=RESET_HINT,
+            hint=RESET_HINT
+            if settings.definition in admin.list_topics()
+            else f'give the job another name, or call `Admin.delete_groups("{settings.name}")`',
         )
     ensure_topic(admin, settings.definition, 1, _KEPT, replicas=_replicas(admin, plan))
+
+
+def check_changelog(admin: Admin, settings: Settings) -> None:
+    if admin.describe_config(settings.changelog)["cleanup.policy"].value != "compact":
+        raise StateError(
+            f"the topic `{settings.changelog}` would lose state", hint="set its `cleanup.policy` to `compact`"
+        )
 
 
 def create_topics(admin: Admin, settings: Settings, plan: JobPlan) -> None:
@@ -160,32 +177,26 @@ def create_topics(admin: Admin, settings: Settings, plan: JobPlan) -> None:
         if has_run and any(sink.topic == topic for sink in plan.sinks):
             log.warning("job %s: the new topic `%s` lacks earlier results; see `job.reset()`", settings.name, topic)
         ensure_topic(admin, topic, plan.count, configs[topic], replicas=_replicas(admin, plan))
-    if (
-        settings.changelog in existing
-        and admin.describe_config(settings.changelog)["cleanup.policy"].value != "compact"
-    ):
-        raise StateError(
-            f"the topic `{settings.changelog}` would lose state", hint="set its `cleanup.policy` to `compact`"
-        )
     for topic in sorted(existing & {settings.changelog, settings.tasks}):
         if len(admin.describe_topic(topic).partitions) < plan.count:
             with _ignoring("INVALID_PARTITIONS"):
                 admin.create_partitions(topic, plan.count)
 
 
-def delete_state(settings: Settings) -> None:
-    """Deletes the group, which fails while an instance runs, and then the internal topics of any definition."""
-    with settings.clients.admin() as admin:
-        try:
-            with _ignoring("GROUP_ID_NOT_FOUND"):
-                admin.delete_groups(settings.name)
-        except BrokerError as error:
-            if error.code != "NON_EMPTY_GROUP":
-                raise
-            raise MisuseError(
-                f"the job `{settings.name}` is running", hint="stop all instances; a killed one counts until `timeout`"
-            ) from None
-        internal = re.compile(rf"{re.escape(settings.name)}-(repartition-\d+|task-assignment|definition|changelog)")
-        # Delete the changelog last. If this is interrupted, its stored topic ids make the next run stop.
-        for topic in sorted(filter(internal.fullmatch, admin.list_topics()), reverse=True):
+def delete_state(admin: Admin, settings: Settings, operators: Iterable[str]) -> None:
+    """Deletes the group, which fails while an instance runs, and then the topics of a job with these operators."""
+    try:
+        with _ignoring("GROUP_ID_NOT_FOUND"):
+            admin.delete_groups(settings.name)
+    except BrokerError as error:
+        if error.code != "NON_EMPTY_GROUP":
+            raise
+        raise MisuseError(
+            f"the job `{settings.name}` is running", hint="stop all instances; a killed one counts until `timeout`"
+        ) from None
+    existing = admin.list_topics()
+    # If this is interrupted, the topic ids in the changelog make the next run stop, and the definition lets the next
+    # reset continue.
+    for topic in (*settings.internal_topics(operators), settings.definition):
+        if topic in existing:
             admin.delete_topics(topic)
