@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import shutil
 import socket
 import subprocess
 import sys
 import textwrap
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import headwater
@@ -107,6 +108,46 @@ def test_a_forked_child_does_not_keep_the_lock(tmp_path: Path) -> None:
             assert values(broker) == [b"value"]
             assert values(address) == [b"value"]
             os.kill(child, 0)
+
+
+def delete_lock_files(data: Path) -> None:
+    for lock in data.rglob(".lock"):
+        lock.unlink()
+
+
+HABITS = [
+    pytest.param(lambda data: shutil.make_archive(str(data.with_name("copy")), "zip", data), id="archive"),
+    pytest.param(lambda data: shutil.copytree(data, data.with_name("copy")), id="copy"),
+    pytest.param(delete_lock_files, id="delete", marks=pytest.mark.unix("locks of directories")),
+]
+
+
+@pytest.mark.parametrize("habit", HABITS)
+def test_the_host_program_cannot_release_the_lock(tmp_path: Path, habit: Callable[[Path], object]) -> None:
+    data = tmp_path / "data"
+    with headwater.Broker(data):
+        # A temporary file can disappear during the copy.
+        with suppress(FileNotFoundError, shutil.Error):
+            habit(data)
+        for lock in data.rglob(".lock"):
+            lock.read_bytes()
+        command = [sys.executable, "-W", "ignore", "-c", "import sys, headwater; headwater.Broker(sys.argv[1])", data]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert f"is locked by process {os.getpid()}" in done.stderr
+
+
+@pytest.mark.unix("POSIX locks")
+def test_the_lock_and_that_of_apache_kafka_exclude_each_other(tmp_path: Path) -> None:
+    lock = (
+        "import fcntl, sys; file = open(sys.argv[1] + '/.lock', 'a'); fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    )
+    with headwater.Broker(tmp_path):
+        assert subprocess.run([sys.executable, "-c", lock, tmp_path], capture_output=True, check=False).returncode == 1
+    with (
+        holder(lock + "; print(flush=True); sys.stdin.read()", tmp_path),
+        pytest.raises(headwater.StorageError, match="locked by another program"),
+    ):
+        headwater.Broker(tmp_path)
 
 
 @pytest.mark.unix("symbolic links for all users")

@@ -1,8 +1,9 @@
-"""Another program keeps files open. On Windows, that must only delay their deletion or rename."""
+"""Another program keeps files open. With the rules of Windows, that must only delay their deletion or rename."""
 
 from __future__ import annotations
 
 import mmap
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -14,6 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 from headwater import lake
 from headwater.testing import wait_for_records
+from support import TESTS
 from support.server import Server
 
 QUICK = ("log.retention.check.interval.ms=200", "log.cleaner.backoff.ms=200")
@@ -53,9 +55,14 @@ def size(folder: Path) -> int:
     return 1 << 40
 
 
-@pytest.fixture
-def server(tmp_path: Path) -> Iterator[Server]:
-    with Server(tmp_path / "data", *QUICK) as server:
+@pytest.fixture(params=["native", pytest.param("wsl", marks=pytest.mark.linux("LD_PRELOAD and /proc"))])
+def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Server]:
+    run_with = []
+    if request.param == "wsl":
+        source, library = TESTS / "support/programs/windows_rules.c", tmp_path / "windows_rules.so"
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+        run_with = ["env", f"LD_PRELOAD={library}"]
+    with Server(tmp_path / "data", *QUICK, run_with=run_with) as server:
         yield server
 
 

@@ -223,6 +223,10 @@ pub fn removing(disk: &Disk, root: &Path) {
     write(disk, &directory.join("a/b/file"), b"");
     assert!(disk.remove_file(&directory).is_err(), "a directory is not removed as a file");
     fails(disk.remove_dir_all(&path), ErrorKind::NotADirectory, "a file is not removed as a directory");
+    fails(disk.remove_dir(&directory), ErrorKind::DirectoryNotEmpty, "only an empty directory is removed");
+    good(disk.create_dir_all(&directory.join("empty")), "create");
+    good(disk.remove_dir(&directory.join("empty")), "remove an empty directory");
+    fails(disk.remove_dir(&directory.join("empty")), ErrorKind::NotFound, "removing it again");
     good(disk.remove_dir_all(&directory), "remove all");
     assert!(!good(disk.exists(&directory), "exists"), "gone with its content");
     fails(disk.remove_dir_all(&directory), ErrorKind::NotFound, "removing it again");
@@ -266,8 +270,9 @@ pub fn locking(disk: &Disk, root: &Path) {
             other => panic!("a second lock must fail, got {other:?}"),
         }
     }
-    let other =
-        disk.lock(&root.join("other")).unwrap_or_else(|error| panic!("another file is free: {error}"));
+    good(disk.create_dir_all(&root.join("other")), "create");
+    let other = disk.lock(&root.join("other/.lock"));
+    let other = other.unwrap_or_else(|error| panic!("another directory is free: {error}"));
     drop(lock);
     disk.lock(&path).unwrap_or_else(|error| panic!("a dropped lock is free: {error}"));
     drop(other);

@@ -3,8 +3,8 @@
 //! All calls are synchronous, because a write into the page cache is cheaper than passing it to another thread. Files
 //! have no cursor, so several threads can use them concurrently. Content is durable after [`DiskFile::sync`]; a
 //! created, renamed or removed name only after [`Disk::sync_dir`] of its directory. [`crate::crashsafe`] has the usual
-//! combinations. On Windows, a call waits briefly for a file that another program holds, and then fails with an error
-//! for which [`crate::is_held`] is true.
+//! combinations. On a file system with the rules of Windows, a call waits briefly for a file that another program holds,
+//! and then fails with an error for which [`crate::is_held`] is true.
 
 pub(crate) mod held;
 
@@ -107,8 +107,13 @@ impl Disk {
         if self.holds_files() {
             self.remove_open_file(path)
         } else {
-            dispatch!(DiskKind, self.remove_file(path))
+            self.retry(&|| dispatch!(DiskKind, self.remove_file(path)))
         }
+    }
+
+    /// Removes a directory, or fails with `DirectoryNotEmpty`. On Windows, a removed file counts until it is closed.
+    pub fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.retry(&|| dispatch!(DiskKind, self.remove_dir(path)))
     }
 
     /// Removes a directory with its content. Not atomic: after an error or a crash, any part may remain.
@@ -134,6 +139,11 @@ impl Disk {
         dispatch!(DiskKind, self.exists(path))
     }
 
+    /// Like [`Disk::exists`], but also true for a broken link.
+    pub fn has_entry(&self, path: &Path) -> io::Result<bool> {
+        dispatch!(DiskKind, self.has_entry(path))
+    }
+
     /// Returns the size of the file system that contains `path`.
     pub fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         dispatch!(DiskKind, self.space(path))
@@ -149,8 +159,8 @@ impl Disk {
         self.open_dir(path)?()
     }
 
-    /// Locks the lock file at `path` for this process, and creates it if necessary. Never waits. The lock ends when the
-    /// [`DirLock`] is dropped or the process ends, even if it is killed.
+    /// Locks a directory through the lock file at `path`, which is created if necessary. Never waits. The lock ends
+    /// only when the [`DirLock`] is dropped or the process ends, even if it is killed and a forked child lives on.
     pub fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
         dispatch!(DiskKind, self.lock(path))
     }
@@ -310,7 +320,7 @@ impl fmt::Debug for DirLock {
 /// The process that holds a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockHolder {
-    /// Its process id; 0 if it runs in another container or on another machine.
+    /// Its process id; 0 if it is another program, or runs in another container or on another machine.
     pub pid: u32,
     /// Its command line, if it is another process and the system provides it.
     pub command: Option<String>,
@@ -319,7 +329,8 @@ pub struct LockHolder {
 impl fmt::Display for LockHolder {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.pid, &self.command) {
-            (0, _) => formatter.write_str("a process in another container or on another machine"),
+            (0, _) => formatter
+                .write_str("another program, or a process in another container or on another machine"),
             (pid, _) if pid == std::process::id() => write!(formatter, "this process itself ({pid})"),
             (pid, Some(command)) => write!(formatter, "process {pid} (`{command}`)"),
             (pid, None) => write!(formatter, "process {pid}"),

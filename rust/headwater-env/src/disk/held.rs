@@ -1,6 +1,7 @@
 //! Files that another handle keeps open.
 //!
-//! On Unix, an open file does not restrict its name. On Windows it does, depending on the version and the file system:
+//! Usually, an open file does not restrict its name on Unix. On Windows it does, and also on its file systems when Unix
+//! mounts them. The rules depend on the version and the file system:
 //!
 //! | Rule | What [`Disk`] does |
 //! |---|---|
@@ -25,7 +26,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 /// How long to wait for a held file if the caller cannot try again later.
 pub const LONG_PATIENCE: Duration = Duration::from_secs(60);
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(128));
-/// How the name of a removed file starts.
+/// How the name of a removed file starts. 16 hexadecimal digits follow.
 const REMOVED_PREFIX: &str = ".headwater-removed-";
 
 /// Keeps other programs from holding a file, until it is dropped. See [`Disk::claim`].
@@ -47,7 +48,7 @@ impl Disk {
     }
 
     /// Makes sure that no other program prevents renaming or removing these files, for a change that must not fail
-    /// halfway. Skips missing files, and does nothing on Unix.
+    /// halfway. Skips missing files. Unix has no such claims, so this does nothing there.
     ///
     /// # Errors
     /// The path and the error of the first file that cannot be claimed, usually because it is held.
@@ -70,7 +71,7 @@ impl Disk {
     /// crash, `from` may still exist although `to` is gone.
     pub fn displace(&self, from: &Path, to: &Path) -> io::Result<()> {
         match dispatch!(DiskKind, self.rename(from, to)) {
-            Err(error) if is_held(&error) && self.holds_files() => {}
+            Err(error) if is_held(&error) => {}
             outcome => return outcome,
         }
         let aside = match self.move_aside(to) {
@@ -99,7 +100,8 @@ impl Disk {
 
     /// Returns whether an entry of a directory is a removed file. Deletes it, in case a crash has left it there.
     pub(crate) fn is_removed(&self, directory: &Path, name: &str) -> bool {
-        let is_removed = name.starts_with(REMOVED_PREFIX);
+        let is_number = |rest: &str| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_removed = name.strip_prefix(REMOVED_PREFIX).is_some_and(is_number);
         if is_removed {
             self.discard(&directory.join(name));
         }

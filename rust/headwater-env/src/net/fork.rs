@@ -1,4 +1,4 @@
-//! Closes inherited sockets in forked child processes.
+//! Closes inherited sockets and locks in forked child processes.
 //!
 //! Python programs fork without an exec (multiprocessing, Spark's workers). The child inherits every descriptor, so a
 //! port stays in use and connections stay open until the child exits. The fork handler in the child closes them. It
@@ -58,10 +58,10 @@ impl Slot {
     }
 }
 
-/// Owns a socket, or a file received from another process. It is listed in the table, and only closed by the process
-/// that created it.
+/// Owns a socket, a locked file, or a file received from another process. It is listed in the table, and only closed by
+/// the process that created it.
 #[derive(Debug)]
-pub(super) struct ProcessOwned<S: AsFd> {
+pub(crate) struct ProcessOwned<S: AsFd> {
     // `Some` until it is dropped.
     socket: Option<S>,
     slot: Slot,
@@ -69,7 +69,7 @@ pub(super) struct ProcessOwned<S: AsFd> {
 }
 
 impl<S: AsFd> ProcessOwned<S> {
-    pub(super) fn new(socket: S) -> Self {
+    pub(crate) fn new(socket: S) -> Self {
         let slot = Slot::take(socket.as_fd().as_raw_fd());
         Self { socket: Some(socket), slot, pid: process::id() }
     }

@@ -5,12 +5,12 @@ use std::ops::{Deref, DerefMut};
 /// Does nothing, because Windows cannot fork.
 pub fn close_inherited_in_child() {}
 
-/// Owns a socket.
+/// Owns a socket or a locked file.
 #[derive(Debug)]
-pub(super) struct ProcessOwned<S>(S);
+pub(crate) struct ProcessOwned<S>(S);
 
 impl<S> ProcessOwned<S> {
-    pub(super) fn new(socket: S) -> Self {
+    pub(crate) fn new(socket: S) -> Self {
         Self(socket)
     }
 }

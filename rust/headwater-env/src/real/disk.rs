@@ -21,7 +21,7 @@ use crate::disk::{
     SyncDir,
 };
 use crate::net::Descriptor;
-use crate::os::{self, mark_held, mark_held_name, native};
+use crate::os::{self, mark_held, mark_held_file, mark_held_name, native};
 use crate::{descriptors, is_linux};
 
 /// The real file system.
@@ -47,7 +47,7 @@ pub fn sync_path(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         RealDisk.open_dir(path)?()
     } else {
-        os::open_to_sync(path).map_err(mark_held)?.sync_all()
+        os::open_to_sync(path).map_err(|error| mark_held_file(error, path))?.sync_all()
     }
 }
 
@@ -57,7 +57,7 @@ impl RealDisk {
     }
 
     pub(crate) fn claim(&self, path: &Path) -> io::Result<Claim> {
-        os::claim(&native(path)?).map(Claim::new).map_err(mark_held)
+        os::claim(&native(path)?).map(Claim::new).map_err(|error| mark_held_file(error, path))
     }
 
     pub(crate) fn pause(&self, duration: Duration) {
@@ -77,7 +77,8 @@ impl RealDisk {
             OpenMode::CreateNew => options.create_new(true),
             OpenMode::Truncate => options.create(true).truncate(true),
         };
-        options.open(native(path)?).map(|file| DiskFile(FileKind::Real(RealFile(file)))).map_err(mark_held)
+        let file = options.open(native(path)?).map_err(|error| mark_held_file(error, path))?;
+        Ok(DiskFile(FileKind::Real(RealFile(file))))
     }
 
     pub(crate) fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -85,7 +86,7 @@ impl RealDisk {
     }
 
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(native(from)?, native(to)?).map_err(mark_held_name)
+        fs::rename(native(from)?, native(to)?).map_err(|error| mark_held_name(error, &[from, to]))
     }
 
     pub(crate) fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
@@ -93,11 +94,15 @@ impl RealDisk {
     }
 
     pub(crate) fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(native(path)?).map_err(mark_held_name)
+        fs::remove_file(native(path)?).map_err(|error| mark_held_name(error, &[path]))
+    }
+
+    pub(crate) fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir(native(path)?).map_err(|error| mark_held_name(error, &[path]))
     }
 
     pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(native(path)?).map_err(mark_held_name)
+        fs::remove_dir_all(native(path)?).map_err(|error| mark_held_name(error, &[path]))
     }
 
     pub(crate) fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -117,12 +122,16 @@ impl RealDisk {
         native(path)?.try_exists()
     }
 
+    pub(crate) fn has_entry(&self, path: &Path) -> io::Result<bool> {
+        Ok(native(path)?.is_symlink() || self.exists(path)?)
+    }
+
     pub(crate) fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         os::space(&native(path)?)
     }
 
     pub(crate) fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
-        let directory = os::open_dir(&native(path)?).map_err(mark_held)?;
+        let directory = os::open_dir(&native(path)?).map_err(|error| mark_held_file(error, path))?;
         Ok(Box::new(move || {
             delay_sync();
             os::sync_dir(&directory)

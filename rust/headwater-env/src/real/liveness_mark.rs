@@ -1,10 +1,8 @@
 //! [`LivenessMark`]: a locked file that shows whether the process that owns a directory is still alive.
 //!
-//! On Unix, it uses `flock` instead of the `fcntl` lock of [`super::lock`], because closing another descriptor of the file does
-//! not release it. A forked child that inherits the lock only makes a dead process look alive for longer. The file is
-//! locked before it gets its final name, so it is never visible without its lock. It contains the path of its
-//! directory, because the file may be copied, and the boot id, because locks are not visible across machines that
-//! share a directory.
+//! A forked child that inherits the lock only makes a dead process look alive for longer. The file is locked before it
+//! gets its final name, so it is never visible without its lock. It contains the path of its directory, because the
+//! file may be copied, and the boot id, because locks are not visible across machines that share a directory.
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 

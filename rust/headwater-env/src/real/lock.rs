@@ -1,71 +1,119 @@
-//! The lock that prevents two brokers from using the same data directory.
+//! The lock that prevents two processes from using the same directory.
 //!
-//! On Unix, it uses `fcntl(F_SETLK)` instead of `flock`. An flock belongs to the open file, so a forked child that inherits it
-//! keeps the directory locked after its owner has died. An fcntl lock belongs to the process and ends with it, and
-//! `F_GETLK` returns its holder. But it has two pitfalls:
-//! - The process that holds the lock can acquire it again. [`HELD`] prevents this.
-//! - Closing *any* descriptor of the file releases the lock. So the file is only opened if [`HELD`] shows that this
-//!   process does not hold the lock, and no other code may open lock files.
+//! The lock belongs to an open file, not to the process. A classic POSIX lock would end as soon as the host program
+//! closes *any* descriptor of the file, for example after copying the directory. This has two consequences:
+//! - A forked child inherits the lock, so it closes its copy at once. Otherwise it would keep the directory locked
+//!   after its parent has died.
+//! - The system does not name the holder, so the holder writes its id to [`HOLDER_FILE`]. The lock file itself is never
+//!   written, because it may belong to another program.
+//!
+//! Where the system allows it, the directory is locked too, so that deleting the lock file does not end the lock.
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
-use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process;
+use std::sync::Once;
 
-use crate::crashsafe::parent;
-use crate::disk::{DirLock, LockError, LockHolder};
+use crate::crashsafe::{parent, read_file};
+use crate::disk::{DirLock, Disk, LockError, LockHolder};
+use crate::net::{ProcessOwned, close_inherited_in_child};
 use crate::os;
-use crate::sync::{Mutex, MutexGuard};
 
+/// The file beside the lock file that names its holder: `<process id> <namespace of that id>`.
+const HOLDER_FILE: &str = ".headwater-lock-holder";
+const HOLDER_BYTES_MAX: usize = 1024;
 /// Longest command line in error messages, in characters. Notebook kernels have long ones.
 const COMMAND_CHARACTERS_MAX: usize = 120;
 
-/// Canonical paths of the locks that this process holds, with its process id. Entries with another id were inherited
-/// by a forked child and do not count. The mutex is never held during a system call.
-static HELD: Mutex<BTreeMap<PathBuf, u32>> = Mutex::new(BTreeMap::new());
-
-/// An entry in [`HELD`], which is removed on drop.
-struct Claim {
-    path: PathBuf,
+/// A lock of this process. Dropping it in a forked child has no effect.
+struct Held {
+    /// The lock file, and its directory if that can be locked.
+    files: Vec<ProcessOwned<File>>,
+    /// `None` until the lock is complete.
+    holder_file: Option<PathBuf>,
     pid: u32,
 }
 
-/// The locked file. Fields are dropped in order: the lock is released before the claim, so that this process never
-/// opens a file that is still locked. In a forked child, dropping this is harmless, because the child has no locks.
-struct Held {
-    _file: File,
-    _claim: Claim,
-}
-
 pub(super) fn acquire(path: &Path) -> Result<DirLock, LockError> {
+    close_locks_in_forked_children();
     let failed = |source: io::Error| LockError::Io { path: path.to_owned(), source };
-    let native = os::native(path).map_err(failed)?;
-    let claim = Claim::new(canonical(&native).map_err(failed)?).map_err(|pid| LockError::Held {
-        holder: LockHolder { pid, command: None },
-        path: path.to_owned(),
-    })?;
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(native)
-        .map_err(os::mark_held)
-        .map_err(failed)?;
-    if let Some(pid) = os::try_lock_for_process(&file).map_err(failed)? {
-        let holder = LockHolder { pid, command: command(pid) };
-        return Err(LockError::Held { holder, path: path.to_owned() });
+    // The host program may change its working directory before the lock is released.
+    let absolute = std::path::absolute(os::native(path).map_err(failed)?).map_err(failed)?;
+    let holder_file = absolute.with_file_name(HOLDER_FILE);
+    let mut held = Held { files: Vec::new(), holder_file: None, pid: process::id() };
+    if !held.lock(&absolute).map_err(failed)? {
+        return Err(LockError::Held { holder: read_holder(&holder_file), path: path.to_owned() });
     }
     // Best effort: a broker must be able to start on a full disk.
-    write_pid(&file, claim.pid).ok();
-    Ok(DirLock::new(path.to_owned(), Box::new(Held { _file: file, _claim: claim })))
+    fs::write(&holder_file, format!("{} {}", held.pid, pid_namespace())).ok();
+    held.holder_file = Some(holder_file);
+    Ok(DirLock::new(path.to_owned(), Box::new(held)))
 }
 
-/// Returns the command line of another process from Linux's `/proc`; `None` on other systems. It is not stored in the
-/// lock file, because it may contain secrets.
+impl Held {
+    /// Returns `false` if another handle has the lock.
+    fn lock(&mut self, path: &Path) -> io::Result<bool> {
+        let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
+        let file = ProcessOwned::new(opened.map_err(|error| os::mark_held_file(error, path))?);
+        if !os::try_lock_exclusively(&file)? {
+            return Ok(false);
+        }
+        self.files.push(file);
+        // Windows and network file systems cannot lock a directory.
+        let Ok(directory) = os::open_dir_to_lock(parent(path)).map(ProcessOwned::new) else {
+            return Ok(true);
+        };
+        match os::try_lock_for_handle(&directory) {
+            Ok(false) => return Ok(false),
+            Ok(true) => self.files.push(directory),
+            Err(_) => {}
+        }
+        Ok(true)
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        if process::id() != self.pid {
+            return;
+        }
+        if let Some(path) = &self.holder_file {
+            fs::remove_file(path).ok();
+        }
+        // Closing is not enough, because a child process that is just starting has a copy of each descriptor.
+        self.files.iter().rev().for_each(|file| os::unlock(file));
+    }
+}
+
+fn close_locks_in_forked_children() {
+    extern "C" fn in_child() {
+        close_inherited_in_child();
+    }
+    static REGISTERED: Once = Once::new();
+    // SAFETY: the handler is async-signal-safe. The call only fails without memory.
+    REGISTERED.call_once(|| drop(unsafe { os::after_fork(in_child) }));
+}
+
+/// Returns text that differs between two processes if they cannot see each other's ids.
+fn pid_namespace() -> String {
+    let boot_id = os::boot_id().unwrap_or_default();
+    let container = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
+    format!("{} {}", String::from_utf8_lossy(&boot_id).trim(), container.display())
+}
+
+fn read_holder(path: &Path) -> LockHolder {
+    let bytes = read_file(&Disk::REAL, path, HOLDER_BYTES_MAX).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let visible = text.split_once(' ').filter(|(_, namespace)| *namespace == pid_namespace());
+    let pid = visible.and_then(|(pid, _)| pid.parse().ok()).unwrap_or(0);
+    LockHolder { pid, command: command(pid).filter(|_| pid != process::id()) }
+}
+
+/// Returns the command line of another process from Linux's `/proc`; `None` on other systems. It is not stored in a
+/// file, because it may contain secrets.
 fn command(pid: u32) -> Option<String> {
     let line = os::is_linux().then(|| fs::read(format!("/proc/{pid}/cmdline")))?.ok()?;
     let words: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
@@ -74,49 +122,5 @@ fn command(pid: u32) -> Option<String> {
     match text.char_indices().nth(COMMAND_CHARACTERS_MAX) {
         Some((end, _)) => Some(format!("{}…", &text[..end])),
         None => (!text.is_empty()).then(|| text.to_owned()),
-    }
-}
-
-/// Writes the process id for people who look at the file, and for systems that do not name the holder of a lock.
-fn write_pid(file: &File, pid: u32) -> io::Result<()> {
-    file.set_len(0)?;
-    os::write_all_at(file, format!("{pid}\n").as_bytes(), 0)
-}
-
-/// Returns the canonical path of a file that may not exist yet, so that links cannot hide that two paths are the same
-/// file.
-fn canonical(path: &Path) -> io::Result<PathBuf> {
-    match fs::canonicalize(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-            Ok(fs::canonicalize(parent(path))?.join(name))
-        }
-        other => other,
-    }
-}
-
-fn held() -> MutexGuard<'static, BTreeMap<PathBuf, u32>> {
-    HELD.lock()
-}
-
-impl Claim {
-    /// Adds an entry. Fails with this process's id if it already holds the lock.
-    fn new(path: PathBuf) -> Result<Self, u32> {
-        let pid = process::id();
-        let mut held = held();
-        if held.get(&path) == Some(&pid) {
-            return Err(pid);
-        }
-        held.insert(path.clone(), pid);
-        Ok(Self { path, pid })
-    }
-}
-
-impl Drop for Claim {
-    fn drop(&mut self) {
-        // In a forked child, the mutex may be locked by a thread that does not exist there.
-        if process::id() == self.pid {
-            held().remove(&self.path);
-        }
     }
 }

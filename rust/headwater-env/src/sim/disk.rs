@@ -134,6 +134,12 @@ impl SimDisk {
         world.strict.get_or_insert_with(|| Strict::new(seed));
     }
 
+    /// Like [`SimDisk::be_strict`], but [`Disk::claim`] has no effect until the next power failure, as in WSL.
+    pub fn be_strict_without_claims(&self) {
+        self.be_strict();
+        self.mount.any_world().strict.iter_mut().for_each(|strict| strict.has_claims = false);
+    }
+
     /// Returns whether [`SimDisk::be_strict`] was called.
     pub fn is_strict(&self) -> bool {
         self.mount.holds_files()
@@ -273,6 +279,10 @@ impl Mount {
         self.world()?.remove_file(path)
     }
 
+    pub(crate) fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.world()?.remove_dir(path)
+    }
+
     pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.world()?.remove_dir_all(path)
     }
@@ -280,6 +290,11 @@ impl Mount {
     pub(crate) fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let entries = self.world()?.list(path)?;
         Ok(entries.into_iter().map(|(name, is_dir)| DirEntry { name, is_dir }).collect())
+    }
+
+    /// The simulation has no links.
+    pub(crate) fn has_entry(&self, path: &Path) -> io::Result<bool> {
+        self.exists(path)
     }
 
     pub(crate) fn exists(&self, path: &Path) -> io::Result<bool> {

@@ -30,6 +30,7 @@ pub(super) struct Strict {
     /// Separate from that of the disk, so that the scanner does not change what a crash loses.
     random: SmallRng,
     pub(super) is_slow: bool,
+    pub(super) has_claims: bool,
     /// The files that the scanner holds, and how many more calls it rejects.
     scanned: BTreeMap<NodeId, u32>,
     /// The files that a test holds, like a program that reads them.
@@ -45,6 +46,7 @@ impl Strict {
         Self {
             random: SmallRng::seed_from_u64(seed),
             is_slow: false,
+            has_claims: true,
             scanned: BTreeMap::new(),
             read: Handles::new(),
             claimed: Handles::new(),
@@ -178,6 +180,9 @@ impl World {
     pub(super) fn claim(&mut self, path: &Path) -> io::Result<Arc<()>> {
         let file = self.resolve(path)?;
         self.length(file)?;
+        if self.strict.as_ref().is_some_and(|strict| !strict.has_claims) {
+            return Ok(Arc::default());
+        }
         self.check_removal(file)?;
         Ok(self.strict.as_mut().map(|strict| shared_handle(&mut strict.claimed, file)).unwrap_or_default())
     }

@@ -460,7 +460,6 @@ impl World {
 
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let node = self.resolve(path)?;
-        let name = self.locate(path)?;
         let children: Vec<(String, NodeId)> =
             self.dir(node)?.names.iter().map(|(name, node)| (name.clone(), *node)).collect();
         for (child, id) in children {
@@ -470,6 +469,12 @@ impl World {
             }
             if self.is_dir(id) { self.remove_dir_all(&below) } else { self.remove_file(&below) }?;
         }
+        self.remove_dir(path)
+    }
+
+    pub(super) fn remove_dir(&mut self, path: &Path) -> io::Result<()> {
+        let node = self.resolve(path)?;
+        let name = self.locate(path)?;
         if !self.dir(node)?.names.is_empty() {
             return Err(error_of(io::ErrorKind::DirectoryNotEmpty));
         }

@@ -58,8 +58,6 @@ fn a_lock_excludes_other_processes_and_names_its_holder() {
     end(other);
 
     drop(lock);
-    // Only read the file now, because closing a descriptor of it releases the lock.
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("{}\n", std::process::id()));
     let (other, answer) = start_other(&path);
     assert_eq!(answer, "got", "a dropped lock is free");
     let Err(LockError::Held { holder, .. }) = Disk::REAL.lock(&path) else {
@@ -71,6 +69,35 @@ fn a_lock_excludes_other_processes_and_names_its_holder() {
     }
     end(other);
     Disk::REAL.lock(&path).expect("the lock of a killed process is taken over");
+}
+
+#[test]
+fn reading_the_directory_releases_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join(".lock");
+    std::fs::write(&path, "of another program").unwrap();
+    let lock = Disk::REAL.lock(&path).unwrap();
+    for entry in std::fs::read_dir(directory.path()).unwrap() {
+        std::fs::read(entry.unwrap().path()).unwrap();
+    }
+    let (other, answer) = start_other(&path);
+    assert_eq!(answer, format!("held by {}", std::process::id()));
+    end(other);
+    drop(lock);
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), "of another program");
+    assert_eq!(Disk::REAL.read_dir(directory.path()).unwrap().len(), 1);
+}
+
+#[cfg(unix)]
+#[test]
+fn deleting_the_lock_file_releases_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join(".lock");
+    let _lock = Disk::REAL.lock(&path).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    let (other, answer) = start_other(&path);
+    assert_eq!(answer, format!("held by {}", std::process::id()));
+    end(other);
 }
 
 #[cfg(unix)]

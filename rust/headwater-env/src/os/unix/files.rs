@@ -7,35 +7,59 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use rustix::fs::{CWD, FlockOperation, OFlags, RenameFlags, fcntl_lock, renameat_with};
+use rustix::fs::{Access, CWD, OFlags, RenameFlags, access, renameat_with};
 use rustix::io::Errno;
-use rustix::process::{Flock, FlockType, Pid, fcntl_getlk, geteuid};
+use rustix::process::geteuid;
 
+use crate::crashsafe::parent;
 use crate::os::{DiskSpace, FileId};
 
-/// Whether an open file can prevent its deletion or a rename.
+/// Whether files can be claimed, and keep their names while they are open. A file system with the rules of Windows can
+/// also refuse a call here, but offers no claims; see [`mark_held`].
 pub(crate) const HOLDS_FILES: bool = false;
 /// The error codes for too many open files.
 pub(crate) const OUT_OF_DESCRIPTORS: &[i32] = &[libc::EMFILE, libc::ENFILE];
 /// The error codes of a device that cannot read or write.
 pub(crate) const DEVICE_ERRORS: &[i32] = &[libc::EIO];
 
-/// How often to retry if the lock is held, but the holder has released it before it could be identified.
-const ATTEMPTS_MAX: usize = 16;
-
 /// Returns the form of a path that the system's calls need.
 pub(crate) fn native(path: &Path) -> io::Result<Cow<'_, Path>> {
     Ok(path.into())
 }
 
-/// Gives the error of a file that another handle holds the kind `ResourceBusy`.
+/// Gives the error of a file that another handle holds the kind `ResourceBusy`. `error` comes from a writable handle.
+///
+/// File systems with the rules of Windows, such as `/mnt/c` in WSL or an SMB share, report a held file as a missing
+/// permission. So a refusal counts as a held file if the permissions allow the call.
 pub(crate) fn mark_held(error: io::Error) -> io::Error {
-    error
+    mark_held_if(error, &|| true)
 }
 
-/// Like [`mark_held`], for the error of a rename or a deletion.
-pub(crate) fn mark_held_name(error: io::Error) -> io::Error {
-    error
+/// Like [`mark_held`], for the error of opening or creating `path`.
+pub(crate) fn mark_held_file(error: io::Error, path: &Path) -> io::Error {
+    mark_held_if(error, &|| match access(path, Access::READ_OK | Access::WRITE_OK) {
+        Err(Errno::NOENT) => may_change_name(path),
+        outcome => outcome.is_ok(),
+    })
+}
+
+/// Like [`mark_held`], for the error of renaming or deleting `paths`.
+pub(crate) fn mark_held_name(error: io::Error, paths: &[&Path]) -> io::Error {
+    mark_held_if(error, &|| paths.iter().all(|path| may_change_name(path)))
+}
+
+fn mark_held_if(error: io::Error, is_permitted: &dyn Fn() -> bool) -> io::Error {
+    match error.raw_os_error() {
+        Some(code @ (libc::EACCES | libc::EPERM | libc::ETXTBSY)) if is_permitted() => {
+            let text = format!("another program has a file open, or access is denied (os error {code})");
+            io::Error::new(io::ErrorKind::ResourceBusy, text)
+        }
+        _ => error,
+    }
+}
+
+fn may_change_name(path: &Path) -> bool {
+    access(parent(path), Access::WRITE_OK | Access::EXEC_OK).is_ok()
 }
 
 /// Opens a handle that keeps other programs from holding the file.
@@ -57,6 +81,11 @@ pub(crate) fn open_dir(path: &Path) -> io::Result<File> {
 
 pub(crate) fn sync_dir(directory: &File) -> io::Result<()> {
     directory.sync_all()
+}
+
+/// Opens a directory for [`try_lock_for_handle`].
+pub(crate) fn open_dir_to_lock(path: &Path) -> io::Result<File> {
+    File::open(path)
 }
 
 /// Opens a file only to sync it.
@@ -84,7 +113,7 @@ pub(crate) fn file_number(file: &File) -> u64 {
 }
 
 impl FileId {
-    /// Identifies a file without following a link, and without releasing a lock that this process has on it.
+    /// Identifies a file without following a link.
     pub fn of(path: &Path) -> io::Result<FileId> {
         fs::symlink_metadata(path).map(Self::from_metadata)
     }
@@ -113,24 +142,48 @@ pub(crate) fn try_lock_for_handle(file: &File) -> io::Result<bool> {
     }
 }
 
-/// Locks a file for this process, or returns the id of the process that holds it (0 if it is not visible from here).
-pub(crate) fn try_lock_for_process(file: &File) -> io::Result<Option<u32>> {
-    for _ in 0..ATTEMPTS_MAX {
-        match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => return Ok(None),
-            Err(Errno::AGAIN | Errno::ACCESS) => {}
-            Err(error) => return Err(error.into()),
-        }
-        // `None` means that the holder has released the lock between the two calls.
-        if let Some(holder) = fcntl_getlk(file, &Flock::from(FlockType::WriteLock))? {
-            return Ok(Some(holder.pid.map_or(0, pid_number)));
-        }
+/// Like [`try_lock_for_handle`], but also excludes the POSIX lock that Apache Kafka takes. On Linux, `flock` does not.
+pub(crate) fn try_lock_exclusively(file: &File) -> io::Result<bool> {
+    match set_open_file_lock(file, true) {
+        Ok(()) => Ok(true),
+        Err(Errno::AGAIN | Errno::ACCESS) => Ok(false),
+        Err(Errno::INVAL | Errno::NOSYS) => try_lock_for_handle(file),
+        Err(error) => Err(error.into()),
     }
-    Ok(Some(0))
 }
 
-fn pid_number(pid: Pid) -> u32 {
-    pid.as_raw_nonzero().get().unsigned_abs()
+/// Releases the lock of a handle and of its copies in other processes.
+pub(crate) fn unlock(file: &File) {
+    // The handle has only one of the two kinds of lock.
+    set_open_file_lock(file, false).ok();
+    file.unlock().ok();
+}
+
+/// Sets or releases an open file description lock. It covers one byte far behind the end, because a lock on an SMB share
+/// keeps others from reading its range.
+#[cfg(target_os = "linux")]
+fn set_open_file_lock(file: &File, is_locked: bool) -> Result<(), Errno> {
+    if !crate::os::is_linux() {
+        return Err(Errno::NOSYS);
+    }
+    let kind = if is_locked { libc::F_WRLCK } else { libc::F_UNLCK };
+    let range = libc::flock {
+        l_type: kind as _,
+        l_whence: libc::SEEK_SET as _,
+        l_start: 1 << 30,
+        l_len: 1,
+        l_pid: 0,
+    };
+    // SAFETY: the descriptor is open, and the call only reads `range`.
+    match unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const range) } {
+        0 => Ok(()),
+        _ => Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO)),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_open_file_lock(_file: &File, _is_locked: bool) -> Result<(), Errno> {
+    Err(Errno::NOSYS)
 }
 
 /// Returns whether a file belongs to the user of this process.

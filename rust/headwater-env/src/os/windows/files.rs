@@ -58,7 +58,11 @@ pub(crate) fn mark_held(error: io::Error) -> io::Error {
     if is_one_of(&error, &codes) { io::Error::new(io::ErrorKind::ResourceBusy, error) } else { error }
 }
 
-pub(crate) fn mark_held_name(error: io::Error) -> io::Error {
+pub(crate) fn mark_held_file(error: io::Error, _path: &Path) -> io::Error {
+    mark_held(error)
+}
+
+pub(crate) fn mark_held_name(error: io::Error, _paths: &[&Path]) -> io::Error {
     // An open target, or an open file in a folder, gives the same code as a missing permission.
     if is_one_of(&error, &[ERROR_ACCESS_DENIED]) {
         let text = "another program has a file open, or access is denied (os error 5)";
@@ -102,6 +106,10 @@ pub(crate) fn sync_dir(directory: &File) -> io::Result<()> {
     }
 }
 
+pub(crate) fn open_dir_to_lock(_path: &Path) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub(crate) fn open_to_sync(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).open(path)
 }
@@ -125,7 +133,7 @@ pub(crate) fn file_number(_file: &File) -> u64 {
 }
 
 impl FileId {
-    /// Identifies a file without following a link, and without releasing a lock that this process has on it.
+    /// Identifies a file without following a link.
     pub fn of(path: &Path) -> io::Result<FileId> {
         let flags = FILE_FLAG_BACKUP_SEMANTICS | FILE_FLAG_OPEN_REPARSE_POINT;
         Self::of_open(&OpenOptions::new().access_mode(0).custom_flags(flags).open(path)?)
@@ -153,15 +161,12 @@ pub(crate) fn try_lock_for_handle(file: &File) -> io::Result<bool> {
     }
 }
 
-/// The system does not name the holder of a lock, so this reads the id that the holder has written into the file.
-pub(crate) fn try_lock_for_process(file: &File) -> io::Result<Option<u32>> {
-    if try_lock_for_handle(file)? {
-        return Ok(None);
-    }
-    let mut text = [0; 16];
-    let length = read_at(file, &mut text, 0)?;
-    Ok(Some(String::from_utf8_lossy(&text[..length]).trim_end().parse().unwrap_or(0)))
+pub(crate) fn try_lock_exclusively(file: &File) -> io::Result<bool> {
+    try_lock_for_handle(file)
 }
+
+/// Does nothing: no other process has a copy of the handle, so closing it releases the lock.
+pub(crate) fn unlock(_file: &File) {}
 
 /// This is only asked about temporary directories, and each user has a separate folder for those.
 pub(crate) fn is_own(_metadata: &Metadata) -> bool {
