@@ -107,6 +107,13 @@ impl LogConfig {
     }
 }
 
+impl LogConfig {
+    /// Returns whether records are deleted when they are older than `retention.ms`.
+    pub(crate) fn deletes_by_time(&self) -> bool {
+        self.cleanup_policy.delete && self.retention_ms >= 0
+    }
+}
+
 impl Default for LogConfig {
     fn default() -> LogConfig {
         const DAY_MS: i64 = 24 * 60 * 60 * 1000;

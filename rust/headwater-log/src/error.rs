@@ -128,10 +128,16 @@ pub enum OpenError {
         /// The folder.
         folder: PathBuf,
     },
-    /// The folder of a new log already exists.
+    /// The folder of a new log still has an earlier log of this data directory.
     #[error("{} already exists", folder.display())]
     Exists {
         /// The folder.
+        folder: PathBuf,
+    },
+    /// A file or folder that the data directory has not created has the name of a new log's folder.
+    #[error("{} already exists, and this broker has not created it; move it away, or use another topic name", folder.display())]
+    Foreign {
+        /// The file or folder.
         folder: PathBuf,
     },
     /// The file system ignores case, and another topic has the folder of a new log.

@@ -4,6 +4,13 @@ use std::path::{Path, PathBuf};
 
 use crate::descriptors::FileKind;
 
+/// Ends the name of a producer snapshot.
+pub(crate) const SNAPSHOT_SUFFIX: &str = ".snapshot";
+/// Follows the name of a file while compaction writes its next version.
+pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
+/// Ends the name of the new log file while a damaged segment is rebuilt.
+pub(crate) const REBUILT_SUFFIX: &str = ".rebuilt.tmp";
+
 /// Returns `<folder>/<base offset, 20 digits><suffix>`.
 pub(crate) fn file_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
     folder.join(format!("{base_offset:020}{}", kind.suffix()))
@@ -11,7 +18,7 @@ pub(crate) fn file_path(folder: &Path, base_offset: i64, kind: FileKind) -> Path
 
 /// Returns the temporary path of the compacted version of a file. The next open removes left-over ones.
 pub(crate) fn cleaned_path(folder: &Path, base_offset: i64, kind: FileKind) -> PathBuf {
-    with_suffix(file_path(folder, base_offset, kind), ".cleaned")
+    with_suffix(file_path(folder, base_offset, kind), CLEANED_SUFFIX)
 }
 
 pub(crate) fn with_suffix(path: PathBuf, suffix: &str) -> PathBuf {
@@ -22,7 +29,7 @@ pub(crate) fn with_suffix(path: PathBuf, suffix: &str) -> PathBuf {
 
 /// Returns `<folder>/<offset, 20 digits>.snapshot`.
 pub(crate) fn snapshot_path(folder: &Path, offset: i64) -> PathBuf {
-    folder.join(format!("{offset:020}.snapshot"))
+    folder.join(format!("{offset:020}{SNAPSHOT_SUFFIX}"))
 }
 
 /// Splits `00000000000000000042.log` into its offset and suffix.

@@ -11,7 +11,10 @@
 //!   headwater-<number>.journal         headwater-<first>-<last>.segments  which segments must exist
 //!   headwater-forgotten-offset-checkpoint
 //!   headwater-spare-space              00000000000000000000.aborts-crc  checksums of the .txnindex
+//!   headwater-unlimited-retention
 //! ```
+//!
+//! Both may also contain other files and folders, which are never changed.
 //!
 //! - [`Log`] appends, reads, truncates, recovers, deletes and compacts the records of one partition.
 //! - [`LogDir`] opens, creates and deletes logs, writes checkpoints, and flushes new records of all logs together.
@@ -34,6 +37,7 @@ mod epoch_cache;
 mod error;
 mod file_names;
 mod flusher;
+mod folder;
 #[cfg(feature = "sim")]
 pub mod invariants;
 mod journal;
@@ -64,7 +68,7 @@ pub use headwater_record::AbortedTransaction;
 pub use log::{CheckedCopy, Compacted, CopyEnd, Log};
 pub use log_dir::{
     FlushCounters, FoundLog, LIVENESS_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir, LogDirOptions,
-    OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, compaction_keys_in, lock_to_keep,
+    OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, compaction_keys_in, find_logs, lock_to_keep,
 };
 pub use rebuild::{CopiedBatches, Hole, LogFiles, SegmentRebuild};
 pub use reserve::{Space, Writer};

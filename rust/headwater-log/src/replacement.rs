@@ -30,7 +30,7 @@ pub(crate) struct Replacement {
 }
 
 impl Replacement {
-    fn parse(name: &str) -> Option<Replacement> {
+    pub(crate) fn parse(name: &str) -> Option<Replacement> {
         let (base, suffix) = parse_name(name)?;
         let end = suffix.strip_prefix(".log.")?.strip_suffix(".replacement")?.parse().ok()?;
         (base < end).then_some(Replacement { base, end })

@@ -13,6 +13,9 @@
 //! Other programs ignore these limits. So a part of the reserve is the *spare file*, which shrinks when the disk has no
 //! other room. It shrinks in steps, because a program that keeps writing takes whatever is released.
 //!
+//! Shortly before it must reject producers, the reserve asks retention for room, so that they need not wait for its next
+//! check.
+//!
 //! The reserve does not grow with the disk, so a large disk that is nearly full stays usable.
 
 use std::io;
@@ -36,6 +39,9 @@ const STEP_BYTES: u64 = 512 << 10;
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);
 /// Writers measure again after using their room divided by this, because indexes and partial blocks are not counted.
 const ROOM_DIVISOR: u64 = 8;
+
+/// The longest time between two retention checks while the disk is full, or writers are about to fill it.
+pub(crate) const FULL_RETENTION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Who needs disk space. Later variants may use more of the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +87,9 @@ struct Usage {
     claimed_bytes: u64,
     spare_bytes: u64,
     compaction_bytes: u64,
+    /// After retention was asked for room: until when, and for how many more bytes of records, it is not asked again.
+    /// Some file systems take seconds to show freed space, and more would be deleted meanwhile.
+    asked: Option<(Instant, u64)>,
 }
 
 impl Usage {
@@ -115,6 +124,12 @@ impl Usage {
         self.usable().saturating_add(self.spare_bytes).saturating_sub(self.floor(writer))
     }
 
+    /// Returns how much retention should free because producers are about to be rejected; otherwise 0.
+    fn shortage(&self) -> u64 {
+        let room = self.room(Writer::Producer);
+        if room < self.base() / 2 { self.base() - room } else { 0 }
+    }
+
     /// Returns whether `writer` may write `bytes`. It may if it has any room left, even if this write then exceeds that
     /// room. Otherwise a disk could stay full for large batches, but not for small ones.
     fn admits(&self, writer: Writer, bytes: u64) -> bool {
@@ -132,6 +147,8 @@ pub(crate) struct Reserve {
     resizing: Mutex<()>,
     /// Notified when there is no room for producers.
     pub(crate) found_full: Notify,
+    /// Notified when records arrive while the disk is almost full.
+    pub(crate) needs_room: Notify,
 }
 
 impl Reserve {
@@ -145,6 +162,7 @@ impl Reserve {
             usage: Mutex::new(Usage { spare_bytes, ..Usage::default() }),
             resizing: Mutex::default(),
             found_full: Notify::new(),
+            needs_room: Notify::new(),
         };
         reserve.release(STEP_BYTES.max(spare_bytes / 4), 0);
         reserve
@@ -182,8 +200,33 @@ impl Reserve {
         }
     }
 
+    /// Asks retention for room if there is a shortage, unless it was just asked.
+    fn ask_for_room(&self, now: Instant) {
+        let mut usage = self.usage.lock();
+        let was_just_asked = usage.asked.is_some_and(|(until, bytes)| now < until && bytes > 0);
+        if usage.shortage() > 0 && !was_just_asked {
+            usage.asked = Some((now + FULL_RETENTION_INTERVAL, u64::MAX));
+            self.needs_room.notify_one();
+        }
+    }
+
+    /// Returns how many bytes retention should free for new records. Blocking.
+    pub(crate) fn measure_shortage(&self) -> u64 {
+        self.measure().shortage()
+    }
+
+    /// Notes how many bytes retention has freed after it was asked for room.
+    pub(crate) fn note_freed(&self, bytes: u64) {
+        let mut usage = self.usage.lock();
+        let lasts_for = if bytes == 0 { u64::MAX } else { bytes.min(usage.base() / 2) };
+        usage.asked = Some((self.env.now() + FULL_RETENTION_INTERVAL, lasts_for));
+    }
+
     fn count(&self, usage: &mut Usage, bytes: u64) {
         usage.claimed_bytes += bytes;
+        if let Some((_, left)) = &mut usage.asked {
+            *left = left.saturating_sub(bytes);
+        }
         self.notify_if_full(usage);
     }
 
@@ -201,6 +244,9 @@ impl Reserve {
             }
         }
         let usage = self.measure();
+        if writer != Writer::Internal {
+            self.ask_for_room(now);
+        }
         if !usage.admits(writer, bytes) {
             let message = format!(
                 "the last {} MB of the disk are reserved for deletion, compaction, commits and metadata; free some \

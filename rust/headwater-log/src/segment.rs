@@ -7,11 +7,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use headwater_env::crashsafe::TEMPORARY_SUFFIX;
 use headwater_env::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use headwater_env::{DiskFile, OpenMode};
+use headwater_env::{CLOCK_TOLERANCE_MS, DiskFile, OpenMode, TimeRange};
 use headwater_record::{BatchHeader, NO_TIMESTAMP};
 
 use crate::checked_ranges::CheckedRanges;
@@ -47,6 +47,8 @@ pub(crate) struct Segment {
     durable: AtomicU64,
     /// Bytes that were synced or written back. Only a hint for background writes.
     written: AtomicU64,
+    /// The uptime at which this process has last written the segment, or else opened it.
+    changed_at_ms: AtomicI64,
     /// The open file while the segment is active or not yet synced, unless descriptors are scarce.
     pinned: Mutex<Option<Arc<DiskFile>>>,
     /// Whether the files were closed permanently, so that readers must not leave them in the descriptor cache.
@@ -158,9 +160,22 @@ impl Indexes {
     }
 }
 
+impl PendingAppend {
+    /// Returns whether this append would keep records from being deleted that have expired long before it.
+    fn is_fresh_after_expired(&self, config: &LogConfig, newest_ms: i64) -> bool {
+        // The minimum keeps a very short retention from giving each batch its own segment.
+        let retention_ms = config.retention_ms.max(CLOCK_TOLERANCE_MS.cast_signed());
+        let oldest_kept_ms = self.now_ms.saturating_sub(retention_ms);
+        config.deletes_by_time()
+            && (0..oldest_kept_ms).contains(&newest_ms)
+            && self.max_timestamp >= oldest_kept_ms
+    }
+}
+
 impl Segment {
     /// Creates a segment. Bytes from `own_from` on were written by this process and need no CRC check.
     pub(crate) fn new(
+        context: &Context,
         folder: &Arc<Path>,
         base_offset: i64,
         size: u64,
@@ -175,6 +190,7 @@ impl Segment {
             size: AtomicU64::new(size),
             durable: AtomicU64::new(0),
             written: AtomicU64::new(0),
+            changed_at_ms: AtomicI64::new(context.env.uptime_ms()),
             pinned: Mutex::new(pinned),
             is_released: AtomicBool::new(false),
             indexes: RwLock::new(indexes),
@@ -217,7 +233,7 @@ impl Segment {
         create(FileKind::TimeIndex)?;
         let file = Arc::new(create(FileKind::Log)?);
         let indexes = Indexes::empty(context.env.wall_ms());
-        Ok(Segment::new(folder, base_offset, 0, 0, Some(file), indexes))
+        Ok(Segment::new(context, folder, base_offset, 0, 0, Some(file), indexes))
     }
 
     /// Returns the paths that [`Segment::move_into_place`] renames.
@@ -396,6 +412,26 @@ impl Segment {
         self.is_released.load(Ordering::Acquire)
     }
 
+    /// Notes that records were appended now.
+    pub(crate) fn note_append(&self, context: &Context) {
+        self.changed_at_ms.store(context.env.uptime_ms(), Ordering::Relaxed);
+    }
+
+    /// Returns for how long this process has seen the segment unchanged. Its records are at least that old.
+    pub(crate) fn unchanged_ms(&self, context: &Context) -> i64 {
+        context.env.uptime_ms() - self.changed_at_ms.load(Ordering::Relaxed)
+    }
+
+    /// Returns the age that a record of this segment with `timestamp_ms` has for certain.
+    ///
+    /// After a jump of the clock, or a night in which the machine was off, `now.earliest_ms` is behind even the newest
+    /// timestamps. The monotonic clock then still shows how old they are.
+    pub(crate) fn age_ms(&self, context: &Context, timestamp_ms: i64, now: TimeRange) -> i64 {
+        let at_least = now.earliest_ms.saturating_sub(timestamp_ms);
+        let at_most = now.latest_ms.saturating_sub(timestamp_ms);
+        self.unchanged_ms(context).min(at_most).max(at_least)
+    }
+
     /// Returns whether a batch with this last offset fits into the relative offsets of this segment.
     pub(crate) fn can_hold(&self, last_offset: i64) -> bool {
         last_offset - self.base_offset <= RELATIVE_OFFSET_MAX
@@ -426,6 +462,7 @@ impl Segment {
         };
         size + append.size > u64::from(config.segment_bytes)
             || age_ms > config.segment_ms - self.jitter_ms(config)
+            || append.is_fresh_after_expired(config, indexes.max_timestamp)
             || indexes.is_full(config)
             || !self.can_hold(append.last_offset)
     }

@@ -31,7 +31,7 @@ impl SegmentRange {
     pub(crate) fn parse(name: &str) -> Option<SegmentRange> {
         let (first, last) = name.strip_prefix("headwater-")?.strip_suffix(".segments")?.split_once('-')?;
         let range = SegmentRange { first: first.parse().ok()?, last: last.parse().ok()? };
-        (range.first <= range.last).then_some(range)
+        (range.first <= range.last && range.name() == name).then_some(range)
     }
 
     /// Returns the range of a folder with these files. If a crash has left several, the smallest range is true.
@@ -47,7 +47,11 @@ impl SegmentRange {
     }
 
     pub(crate) fn path(self, folder: &Path) -> PathBuf {
-        folder.join(format!("headwater-{}-{}.segments", self.first, self.last))
+        folder.join(self.name())
+    }
+
+    fn name(self) -> String {
+        format!("headwater-{}-{}.segments", self.first, self.last)
     }
 
     /// Adds what the range proves to the checkpoints, which may be older.

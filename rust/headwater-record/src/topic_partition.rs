@@ -18,12 +18,11 @@ impl TopicPartition {
         TopicPartition { topic: topic.into(), partition }
     }
 
-    /// Parses a folder name such as `my-topic-3`; `None` if there is no number after the last hyphen.
+    /// Parses a folder name such as `my-topic-3`; `None` if no partition has a folder with this name.
     pub fn from_folder_name(name: &str) -> Option<TopicPartition> {
         let (topic, number) = name.rsplit_once('-')?;
-        let plain = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
-        let partition = if plain { number.parse().ok()? } else { return None };
-        (!topic.is_empty()).then(|| TopicPartition::new(topic, partition))
+        let partition: i32 = number.parse().ok()?;
+        (!topic.is_empty() && partition.to_string() == number).then(|| TopicPartition::new(topic, partition))
     }
 }
 

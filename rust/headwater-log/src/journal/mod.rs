@@ -300,7 +300,10 @@ fn file_path(directory: &Path, number: u64) -> PathBuf {
 
 /// Returns the numbers of the journal files in a directory, oldest first.
 fn numbers(disk: &Disk, directory: &Path) -> io::Result<Vec<u64>> {
-    let number = |name: &str| name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok();
+    let number = |name: &str| {
+        let number: u64 = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok()?;
+        file_path(directory, number).ends_with(name).then_some(number)
+    };
     let entries = disk.read_dir(directory)?;
     let mut numbers: Vec<u64> = entries.iter().filter_map(|entry| number(&entry.name)).collect();
     numbers.sort_unstable();

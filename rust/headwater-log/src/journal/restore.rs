@@ -3,8 +3,8 @@
 //! After a power failure, the segments may lack bytes that the journal has. Restoring twice has the same result as
 //! restoring once.
 //!
-//! If a segment cannot be written, its entries move to a separate file, `<partition>.unrestored`. Only that log
-//! stays closed, and the next start tries again.
+//! If a segment cannot be written, its entries move to a separate file, `headwater-<partition>.unrestored`. Only
+//! that log stays closed, and the next start tries again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,12 +16,13 @@ use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
 use headwater_record::TopicPartition;
 
 use super::entry::{self, Entry, entries};
-use super::{Journal, file_path, numbers};
+use super::{Journal, PREFIX, file_path, numbers};
 use crate::aligned_buffer::AlignedBuffer;
 use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
 use crate::file_names;
 use crate::log::mark_incomplete;
+use crate::log_dir::find_logs;
 
 /// Upper bound for the size of a journal file. Larger files were not written by this program.
 const FILE_SIZE_MAX: usize = 1 << 30;
@@ -61,7 +62,9 @@ pub(crate) struct Restore {
 impl Restore {
     /// Reads the journal of a directory.
     pub(crate) fn read(disk: &Disk, directory: &Path) -> io::Result<Restore> {
-        let partition_of = |name: &str| TopicPartition::from_folder_name(name.strip_suffix(UNRESTORED.0)?);
+        let partition_of = |name: &str| {
+            TopicPartition::from_folder_name(name.strip_prefix(PREFIX)?.strip_suffix(UNRESTORED.0)?)
+        };
         let unrestored: Vec<_> =
             disk.read_dir(directory)?.iter().filter_map(|entry| partition_of(&entry.name)).collect();
         let earlier =
@@ -119,10 +122,9 @@ impl Journal {
         let disk = self.context.env.disk();
         if let Some(damage) = &restore.damage {
             tracing::error!(%damage, "damaged journal");
-            let folders = disk.read_dir(&self.directory).into_iter().flatten();
-            for folder in folders.filter(|entry| TopicPartition::from_folder_name(&entry.name).is_some()) {
+            for found in find_logs(disk, &self.directory).into_iter().flatten() {
                 // Ignore errors: the mark is only needed if this process ends before it has reported the loss.
-                mark_incomplete(disk, &self.directory.join(folder.name)).ok();
+                mark_incomplete(disk, &found.folder).ok();
             }
         }
         let (mut kept, mut errors) = (BTreeMap::new(), BTreeMap::new());
@@ -155,7 +157,7 @@ impl Journal {
 }
 
 fn unrestored_path(directory: &Path, partition: &TopicPartition) -> PathBuf {
-    directory.join(format!("{partition}{}", UNRESTORED.0))
+    directory.join(format!("{PREFIX}{partition}{}", UNRESTORED.0))
 }
 
 impl SegmentPatch {

@@ -263,6 +263,7 @@ impl Log {
 
     fn publish_append(&self, state: &State, size: u64, log_end: i64) {
         let active_size = state.active.size() + size;
+        state.active.note_append(&self.0.context);
         state.active.set_size(active_size);
         self.0.context.counters.appended_bytes.fetch_add(size, Ordering::Relaxed);
         let mut published = self.0.published_mut();

@@ -13,12 +13,10 @@ use super::{Inner, Log};
 use crate::epoch_cache::EpochCache;
 use crate::error::{Damage, StorageError};
 use crate::file_names::base_of;
+use crate::folder::INCOMPLETE_FILE;
 use crate::rebuild::{LogFiles, SegmentRebuild};
 use crate::segment::Segment;
 use crate::segment_range::SegmentRange;
-
-/// Marks the folder of a log that may lack records at its end that it once had on stable storage.
-pub(crate) const INCOMPLETE_FILE: &str = "headwater-incomplete";
 
 /// Durably marks a log as incomplete. Call this before removing the damaged data, so that the next start still knows of
 /// the loss after a crash.
@@ -57,6 +55,7 @@ impl Log {
     fn seal_damaged(&self, damage: &[Damage]) -> Result<(), StorageError> {
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
+        self.finish_replacement()?;
         let mut state = self.0.state();
         let active = Some(state.active.base_offset());
         if damage.iter().any(|damage| base_of(&damage.file) == active) {

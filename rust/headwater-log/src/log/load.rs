@@ -21,7 +21,6 @@ use std::sync::Arc;
 use headwater_record::BatchView;
 
 use super::append::marker_of;
-use super::damage::INCOMPLETE_FILE;
 use super::preallocate::Preallocation;
 use super::recover::{OpenedSegment, Recovery};
 use crate::checkpoint::read_text;
@@ -31,6 +30,7 @@ use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Damage, OpenError, StorageError};
 use crate::file_names::{parse_name, snapshot_path};
+use crate::folder::{INCOMPLETE_FILE, is_temporary_file};
 use crate::producer_state::{Producers, SNAPSHOT_SIZE_MAX, is_barrier};
 use crate::scan::{Walk, read_batch};
 use crate::segment::Segment;
@@ -114,7 +114,7 @@ fn list(context: &Context, folder: &Path) -> Result<Listing, OpenError> {
     for entry in entries.into_iter().filter(|entry| !entry.is_dir) {
         let name = entry.name;
         let is_other_range = SegmentRange::parse(&name).is_some_and(|other| Some(other) != range);
-        if is_other_range || [".deleted", ".cleaned", ".tmp"].iter().any(|suffix| name.ends_with(suffix)) {
+        if is_other_range || is_temporary_file(&name) {
             listing.leftovers.push(name);
             continue;
         }
@@ -182,7 +182,7 @@ pub(crate) fn load(
             return Err(OpenError::Missing { folder: folder.to_path_buf() });
         }
         let indexes = crate::segment::Indexes::empty(context.env.wall_ms());
-        segments.push(Arc::new(Segment::new(&folder, log_start, 0, 0, None, indexes)));
+        segments.push(Arc::new(Segment::new(context, &folder, log_start, 0, 0, None, indexes)));
         repairs.create = true;
     }
     let active = Arc::clone(segments.last().ok_or(StorageError::Closed)?);

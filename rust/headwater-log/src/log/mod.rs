@@ -43,7 +43,6 @@ use headwater_env::sync::{Mutex, MutexGuard};
 pub(crate) use load::{LoadedLog, load};
 use preallocate::Preallocation;
 pub(crate) use preallocate::TRIM_DELAY;
-pub(crate) use repair::{METADATA_FILE, parse_topic_id, read_topic_id};
 pub(crate) use scrub::Scrub;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -81,7 +80,8 @@ pub(crate) struct Inner {
     damage: Mutex<BTreeMap<PathBuf, Damage>>,
     /// The segments that must exist, as the folder records it. Changes under the flush lock.
     range: Mutex<Option<SegmentRange>>,
-    future_records: Mutex<Option<retain::FutureRecords>>,
+    /// A compacted segment whose files are not all in place yet. Changes under the flush lock.
+    committed: Mutex<Option<compact::Committed>>,
     /// The log has been compacted below this offset. The next compaction reads keys from here.
     cleaned: AtomicI64,
     /// The log end when the log was opened or last truncated. It is unknown which transactions below it have an
@@ -265,7 +265,7 @@ impl Log {
             compacting: Mutex::new(()),
             damage: Mutex::default(),
             range: Mutex::new(loaded.range),
-            future_records: Mutex::default(),
+            committed: Mutex::default(),
             cleaned: AtomicI64::new(hints.cleaned.min(loaded.log_end)),
             reloaded_to: AtomicI64::new(loaded.log_end),
             replicated: AtomicI64::new(0),

@@ -125,7 +125,7 @@ impl Recovery<'_> {
             }
             report.warnings.push(format!("{}: no records in {end_offset}..{next}", file.display()));
         }
-        let segment = Segment::new(self.folder, base, length, length, None, indexes);
+        let segment = Segment::new(self.context, self.folder, base, length, length, None, indexes);
         Ok(OpenedSegment {
             segment: Arc::new(segment),
             end_offset,
@@ -249,7 +249,7 @@ impl Recovery<'_> {
         let first = Walk::new(&log, 0, size).next().ok().flatten();
         indexes.first_timestamp = first.map(|first| first.header.max_timestamp);
         let aborted_lost = self.open_aborted(base, &mut indexes, self.hints.clean_shutdown)?;
-        let segment = Segment::new(self.folder, base, size, size, None, indexes);
+        let segment = Segment::new(self.context, self.folder, base, size, size, None, indexes);
         if let Some(from) = scan.checked_from {
             segment.checked_ranges().add(from, size);
             report.scanned_bytes += size - from;

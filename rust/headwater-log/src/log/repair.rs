@@ -6,41 +6,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use headwater_env::{Disk, OpenMode, crashsafe};
-use headwater_record::Uuid;
+use headwater_env::{OpenMode, crashsafe, is_temporary};
 
 use super::load::LoadedLog;
 use super::mark_incomplete;
-use super::truncate::TRUNCATION_FILE;
-use crate::checkpoint::read_text;
 use crate::config::LogIdentity;
 use crate::context::{Context, read_failed};
 use crate::descriptors::FileKind;
 use crate::error::{OpenError, StorageError};
 use crate::file_names::file_path;
+use crate::folder::{FolderMetadata, METADATA_FILE, TRUNCATION_FILE};
 use crate::replacement::ignore_missing;
 use crate::segment::Segment;
-
-/// Name of the file with the topic id.
-pub(crate) const METADATA_FILE: &str = "partition.metadata";
-
-/// Returns the topic id in the text of `partition.metadata`.
-pub(crate) fn parse_topic_id(text: &str) -> Option<Uuid> {
-    text.strip_prefix("version: 0\ntopic_id: ")?.trim_end().parse().ok()
-}
-
-/// Reads the topic id from a folder's `partition.metadata`; `None` if the file is missing or damaged.
-pub(crate) fn read_topic_id(disk: &Disk, folder: &Path) -> Result<Option<Uuid>, StorageError> {
-    let path = folder.join(METADATA_FILE);
-    let Some(text) = read_text(disk, &path).map_err(|error| read_failed(&path, error))? else {
-        return Ok(None);
-    };
-    let topic_id = parse_topic_id(&text);
-    if topic_id.is_none() {
-        tracing::warn!(path = %path.display(), "ignoring a damaged file");
-    }
-    Ok(topic_id)
-}
 
 /// Creates the folder if it is missing, and compares or writes the topic id.
 pub(super) fn prepare_folder(
@@ -54,16 +31,24 @@ pub(super) fn prepare_folder(
             .map_err(|error| context.write_failed(folder, "create", error))?;
     }
     let expected = identity.topic_id;
-    match read_topic_id(disk, folder)? {
-        _ if expected.is_zero() => Ok(()),
-        Some(found) if found == expected => Ok(()),
-        Some(found) => Err(OpenError::WrongTopicId { folder: folder.to_owned(), found, expected }),
-        None => {
-            let path = folder.join(METADATA_FILE);
-            let text = format!("version: 0\ntopic_id: {expected}");
-            crashsafe::write_file(disk, &path, text.as_bytes())
-                .map_err(|error| context.write_failed(&path, "write", error).into())
+    if expected.is_zero() {
+        return Ok(());
+    }
+    let path = folder.join(METADATA_FILE);
+    let stored = FolderMetadata::read(disk, folder).map_err(|error| read_failed(&path, error))?;
+    let stored = stored.filter(|stored| !stored.topic_id.is_zero());
+    let directory_id = context.directory.upgrade().map(|directory| directory.id());
+    let wanted = FolderMetadata::new(expected, folder, directory_id);
+    match &stored {
+        Some(stored) if stored.topic_id != expected => {
+            Err(OpenError::WrongTopicId { folder: folder.to_owned(), found: stored.topic_id, expected })
         }
+        Some(stored) if *stored == wanted || directory_id.is_none() => Ok(()),
+        _ => match wanted.write(disk, folder) {
+            // The folder comes from another directory. The log can be used, and the next open tries again.
+            Err(error) if stored.is_some() && is_temporary(&error) => Ok(()),
+            written => written.map_err(|error| context.write_failed(&path, "write", error).into()),
+        },
     }
 }
 

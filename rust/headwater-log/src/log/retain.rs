@@ -28,15 +28,14 @@ pub(super) struct ExpiredSegments {
     pub(super) log_end: Option<i64>,
 }
 
-/// Records with timestamps that the broker would reject now, because a clock was ahead when they were written. They
-/// would keep all later segments, so their age counts from when they were noticed.
+/// A segment that has expired if the clock is right.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FutureRecords {
-    /// The latest timestamp that the broker accepts.
-    limit_ms: i64,
-    /// The log end, and the uptime at which it was seen.
-    end: i64,
-    seen_at_ms: i64,
+pub(crate) struct Expiring {
+    /// The newest timestamp in this segment and those before it, which must be deleted first.
+    pub(crate) newest_ms: i64,
+    pub(crate) bytes: u64,
+    /// The offset after its last record.
+    pub(crate) end: i64,
 }
 
 impl Log {
@@ -101,26 +100,40 @@ impl Log {
     /// # Errors
     /// [`StorageError`].
     pub fn apply_retention(&self, now: impl Into<TimeRange>) -> Result<Retired, StorageError> {
-        self.apply_retention_at(now.into())
+        self.apply_retention_below(now.into(), i64::MAX)
     }
 
     /// Returns whether retention would delete more if the time were certain.
     pub fn awaits_expiry(&self, now: TimeRange) -> bool {
-        self.expired_segments(now.latest_ms).count > self.expired_segments(now.earliest_ms).count
+        self.expired_segments(now.latest_ms.into(), i64::MAX).count
+            > self.expired_segments(now, i64::MAX).count
     }
 
-    fn apply_retention_at(&self, now: TimeRange) -> Result<Retired, StorageError> {
-        let now_ms = now.earliest_ms;
+    /// Returns the segments that retention would delete if the time were `now_ms`, oldest first.
+    pub(crate) fn expiring(&self, now_ms: i64) -> Vec<Expiring> {
+        let count = self.expired_segments(now_ms.into(), i64::MAX).count;
+        let segments = self.0.segments.load();
+        let (mut expiring, mut newest_ms) = (Vec::new(), i64::MIN);
+        for (index, segment) in segments.iter().enumerate().take(count) {
+            newest_ms = newest_ms.max(segment.indexes().max_timestamp);
+            let end = segments.get(index + 1).map_or(self.log_end(), |next| next.base_offset());
+            expiring.push(Expiring { newest_ms, bytes: segment.size(), end });
+        }
+        expiring
+    }
+
+    /// Like [`Log::apply_retention`], but keeps the segments with records at or above `end`.
+    pub(crate) fn apply_retention_below(&self, now: TimeRange, end: i64) -> Result<Retired, StorageError> {
         let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let config = self.0.config.load();
-        self.0.state().producers.remove_expired(now_ms, config.producer_id_expiration_ms);
+        self.0.state().producers.remove_expired(now.earliest_ms, config.producer_id_expiration_ms);
         // First delete what an earlier pass has left, because segments must be deleted from the oldest to the newest.
         self.delete_pending_segments()?;
-        self.watch_future_segments(now.latest_ms);
+        self.finish_replacement()?;
         let mut retired = Retired::default();
         let outcome = loop {
-            let expired = self.expired_segments(now_ms);
+            let expired = self.expired_segments(now, end);
             if expired.count == 0 {
                 break Ok(());
             }
@@ -250,45 +263,31 @@ impl Log {
         Ok(())
     }
 
-    /// Keeps [`FutureRecords`] up to date.
-    fn watch_future_segments(&self, now_ms: i64) {
-        let (segments, log_end) = (self.0.segments.load(), self.0.published().log_end);
-        let limit_ms = now_ms.saturating_add(self.0.config.load().timestamp_after_ms_max);
-        let first = segments.iter().position(|segment| segment.indexes().max_timestamp > limit_ms);
-        let first_end = first.map(|index| segments.get(index + 1).map_or(log_end, |next| next.base_offset()));
-        let mut future = self.0.future_records.lock();
-        *future = first_end.map(|first_end| match future.filter(|known| known.end >= first_end) {
-            Some(known) => FutureRecords { limit_ms, ..known },
-            None => FutureRecords { limit_ms, end: log_end, seen_at_ms: self.0.context.env.uptime_ms() },
-        });
-    }
-
-    /// Returns the segments that can be deleted.
-    pub(super) fn expired_segments(&self, now_ms: i64) -> ExpiredSegments {
+    /// Returns the segments below `end` that can be deleted.
+    pub(super) fn expired_segments(&self, now: TimeRange, end: i64) -> ExpiredSegments {
         let config = self.0.config.load();
         let segments = self.0.segments.load();
         let published = self.0.published();
-        let by_policy = config.cleanup_policy.delete;
         let mut excess = match config.retention_bytes {
-            keep @ 0.. if by_policy => self.size().saturating_sub(keep as u64),
+            keep @ 0.. if config.cleanup_policy.delete => self.size().saturating_sub(keep as u64),
             _ => 0,
         };
-        let (future, uptime_ms) = (*self.0.future_records.lock(), self.0.context.env.uptime_ms());
+        let accepted_ms_max = now.latest_ms.saturating_add(config.timestamp_after_ms_max);
         let mut count = 0;
         for (index, segment) in segments.iter().enumerate() {
             let next_base = segments.get(index + 1).map_or(published.log_end, |next| next.base_offset());
             let is_empty_active = index + 1 == segments.len() && segment.size() == 0;
-            if is_empty_active || published.high_watermark < next_base {
+            if is_empty_active || published.high_watermark.min(end) < next_base {
                 break;
             }
             let indexes = segment.indexes();
-            let age_ms = match future {
-                Some(future) if indexes.max_timestamp > future.limit_ms && next_base <= future.end => {
-                    uptime_ms - future.seen_at_ms
-                }
-                _ => now_ms.saturating_sub(indexes.newest_ms()),
+            let age_ms = if indexes.max_timestamp > accepted_ms_max {
+                // A clock was ahead when these records were written. They must not keep all later segments.
+                segment.unchanged_ms(&self.0.context)
+            } else {
+                segment.age_ms(&self.0.context, indexes.newest_ms(), now)
             };
-            let too_old = by_policy && config.retention_ms >= 0 && age_ms > config.retention_ms;
+            let too_old = config.deletes_by_time() && age_ms > config.retention_ms;
             let too_large = excess > 0 && excess >= segment.size();
             let below_start = index + 1 < segments.len() && next_base <= published.log_start;
             excess = excess.saturating_sub(segment.size());

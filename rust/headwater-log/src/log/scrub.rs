@@ -70,7 +70,7 @@ impl Scrub {
         if let Err(error) = &outcome {
             // Wait for a running compaction or truncation, which changes the files before the list of segments.
             let _flush_guard = self.log.0.lock_flushing();
-            if self.is_current() {
+            if self.is_current() && self.log.0.committed.lock().is_none() {
                 self.log.0.note_damage(error, self.generation);
             }
         }

@@ -25,14 +25,11 @@ use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::StorageError;
 use crate::file_names::{parse_name, segment_paths, snapshot_path};
+use crate::folder::TRUNCATION_FILE;
 use crate::producer_state::Producers;
 use crate::scan::Walk;
 use crate::segment::Segment;
 use crate::sparse_index::{IndexEntry, SparseIndex, read_entries};
-
-/// Exists while a log is truncated. If the process is killed meanwhile, the next open syncs what was cut. Otherwise a
-/// later power cut could bring the removed records back.
-pub(super) const TRUNCATION_FILE: &str = "truncation.tmp";
 
 /// The producer state at the new log end.
 struct Restored {
@@ -56,6 +53,7 @@ impl Log {
         let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         if offset < self.log_end() {
+            self.finish_replacement()?;
             // Recovery would restore the truncated records from the journal. Sync the segments, so that all journal
             // entries of this log can be discarded.
             self.flush_work(true)?;
@@ -122,6 +120,7 @@ impl Log {
     pub fn restart_at(&self, offset: i64) -> Result<(), StorageError> {
         let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
+        self.finish_replacement()?;
         // The new segment may have the same name as one that is waiting for deletion.
         self.delete_pending_segments()?;
         // If the restart fails because the disk is full, the records must be in the segments. Syncing needs no space.

@@ -4,6 +4,7 @@
 //! The number of permanent tasks does not depend on the number of logs. They hold weak references, so that dropping the
 //! directory ends them. Simulated crashes rely on this.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -13,11 +14,9 @@ use tokio::time::{sleep, sleep_until};
 
 use super::{Shared, scrubbing};
 use crate::error::StorageError;
-use crate::log::TRIM_DELAY;
-use crate::reserve::Reserve;
-
-/// The longest time between two retention checks while the disk is full.
-const FULL_RETENTION_INTERVAL: Duration = Duration::from_secs(5);
+use crate::log::{Log, TRIM_DELAY};
+use crate::reserve::{FULL_RETENTION_INTERVAL, Reserve};
+use crate::types::Retired;
 
 /// Starts the tasks.
 pub(super) fn start(shared: &Arc<Shared>) {
@@ -49,6 +48,7 @@ enum WakeReason {
     Checkpoint,
     Retention,
     Full,
+    NeedsRoom,
     Failed,
     Stop,
 }
@@ -60,6 +60,7 @@ struct Housekeeping {
     closing: watch::Receiver<bool>,
     failed: watch::Receiver<bool>,
     reserve: Arc<Reserve>,
+    retention_due: Arc<Notify>,
     checkpoint_interval: Duration,
     retention_interval: Duration,
 }
@@ -72,6 +73,7 @@ impl Housekeeping {
             closing: shared.closing.subscribe(),
             failed: shared.health.watch(),
             reserve: Arc::clone(&shared.reserve),
+            retention_due: Arc::clone(&shared.retention_due),
             checkpoint_interval: shared.options.checkpoint_interval,
             retention_interval: shared.options.retention_check_interval,
         }
@@ -86,16 +88,20 @@ async fn housekeeping(mut task: Housekeeping) {
     loop {
         let woken = tokio::select! {
             biased;
+            // Before the stop, so that the shortest run still makes a check that was overdue at its start.
+            () = task.retention_due.notified() => WakeReason::Retention,
             _ = task.closing.wait_for(|closing| *closing) => WakeReason::Stop,
             Ok(_) = task.failed.wait_for(|failed| *failed), if !failure_reported => WakeReason::Failed,
             () = sleep_until(checkpoint_at) => WakeReason::Checkpoint,
             () = sleep_until(retention_at) => WakeReason::Retention,
+            () = task.reserve.needs_room.notified() => WakeReason::NeedsRoom,
             () = task.reserve.found_full.notified() => WakeReason::Full,
         };
         let Some(shared) = task.shared.upgrade() else { return };
         match woken {
             WakeReason::Stop => return,
             WakeReason::Full => retention_at = retention_at.min(env.now() + FULL_RETENTION_INTERVAL),
+            WakeReason::NeedsRoom => env.blocking(move || shared.free_space_for_records()).await,
             WakeReason::Failed => {
                 failure_reported = true;
                 let logs: Vec<_> = shared.logs().values().cloned().collect();
@@ -174,20 +180,67 @@ impl Shared {
         }
     }
 
-    pub(super) fn apply_retention(&self, now: TimeRange) {
+    /// Returns the number of freed bytes.
+    pub(super) fn apply_retention(&self, now: TimeRange) -> u64 {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         if self.reserve.measure_space().is_full() {
             logs.iter().for_each(|log| log_failure("roll", log.roll_to_free_space()));
         }
-        for log in logs {
-            match log.apply_retention(now) {
-                Ok(retired) if retired.segments > 0 => tracing::info!(
-                    partition = %log.identity().topic_partition(), retired.segments, retired.bytes, "segments deleted"
-                ),
-                other => log_failure("retention", other.map(|_| ())),
-            }
-        }
+        logs.iter().map(|log| log_retention(log, log.apply_retention(now))).sum()
     }
+
+    /// Deletes expired records because the disk is almost full. If that is not enough, it also deletes the oldest ones
+    /// that only wait for the clock to be confirmed: rejecting new records is the greater harm if the clock is right.
+    fn free_space_for_records(&self) {
+        let (shortage, now) = (self.reserve.measure_shortage(), self.env.time_range());
+        let mut freed = self.apply_retention(now);
+        // Until the clock has been compared with others, the earliest time is not above 0.
+        if freed < shortage && now.earliest_ms > 0 && now.earliest_ms < now.latest_ms {
+            freed += self.delete_oldest(shortage - freed, self.env.wall_ms());
+        }
+        self.reserve.note_freed(freed);
+    }
+
+    /// Deletes the oldest segments that have expired at `now_ms`, until `bytes` are free. Returns the freed bytes.
+    fn delete_oldest(&self, bytes: u64, now_ms: i64) -> u64 {
+        let logs: Vec<_> = self.logs().values().cloned().collect();
+        let mut expiring = Vec::new();
+        for (index, log) in logs.iter().enumerate() {
+            expiring.extend(log.expiring(now_ms).into_iter().map(|segment| (index, segment)));
+        }
+        expiring.sort_by_key(|(_, segment)| segment.newest_ms);
+        let (mut ends, mut chosen_bytes) = (BTreeMap::new(), 0);
+        for (index, segment) in expiring {
+            if chosen_bytes >= bytes {
+                break;
+            }
+            chosen_bytes += segment.bytes;
+            ends.insert(index, segment.end);
+        }
+        let delete = |(index, end): (usize, i64)| {
+            log_retention(&logs[index], logs[index].apply_retention_below(now_ms.into(), end))
+        };
+        let freed = ends.into_iter().map(delete).sum();
+        if freed > 0 {
+            tracing::warn!(
+                bytes = freed,
+                "deleted expired records before the clock was confirmed, because the disk is almost full"
+            );
+        }
+        freed
+    }
+}
+
+/// Logs the outcome of a retention check, and returns the number of freed bytes.
+fn log_retention(log: &Log, outcome: Result<Retired, StorageError>) -> u64 {
+    let Retired { segments, bytes } = outcome.unwrap_or_else(|error| {
+        log_failure("retention", Err(error));
+        Retired::default()
+    });
+    if segments > 0 {
+        tracing::info!(partition = %log.identity().topic_partition(), segments, bytes, "segments deleted");
+    }
+    bytes
 }
 
 impl Shared {

@@ -1,35 +1,26 @@
 //! Finding the logs of a directory and opening them, several at once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
-use headwater_record::{TopicPartition, Uuid};
+use headwater_record::TopicPartition;
 
+use super::folders::{FoundLog, candidates};
 use super::offsets::{self, Offsets};
-use super::{LogDir, OpenDirError, background};
+use super::{LogDir, OpenDirError, Shared, background};
 use crate::config::{LogConfig, LogIdentity};
 use crate::context::{Context, FAILED_FSYNC_FILE, read_failed};
 use crate::error::{OpenError, StorageError};
 use crate::journal::{Restore, SegmentPatch};
-use crate::log::{Log, read_topic_id};
+use crate::log::Log;
 use crate::types::RecoveryReport;
 
-/// A partition's folder in a data directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundLog {
-    /// The partition, from the folder's name.
-    pub topic_partition: TopicPartition,
-    /// The topic id, from `partition.metadata`; `None` if the file is missing or damaged.
-    pub topic_id: Option<Uuid>,
-    /// The folder.
-    pub folder: PathBuf,
-}
-
-/// What to do with a partition's folder.
+/// What to do with a partition's folder. One that is not [the directory's own](FoundLog::is_own) is never renamed or
+/// deleted.
 #[derive(Clone, Debug)]
 pub enum Placement {
     /// Open it as a log of this partition.
@@ -59,34 +50,6 @@ pub struct LoadedLogs {
     pub failed: Vec<LoadFailure>,
     /// The new names of folders that were set aside.
     pub stray: Vec<PathBuf>,
-}
-
-/// Suffixes that Kafka uses for folders that are not partitions any more, or not yet.
-const OTHER_SUFFIXES: [&str; 3] = ["-delete", "-stray", "-future"];
-
-/// Returns the partitions' folders in a directory, and the folders that are waiting for deletion.
-pub(super) fn find(
-    context: &Context,
-    directory: &Path,
-) -> Result<(Vec<FoundLog>, Vec<PathBuf>), OpenDirError> {
-    let entries = context.env.disk().read_dir(directory).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => OpenDirError::Missing { directory: directory.to_owned() },
-        _ => read_failed(directory, error).into(),
-    })?;
-    let (mut found, mut deleted) = (Vec::new(), Vec::new());
-    for entry in entries.into_iter().filter(|entry| entry.is_dir) {
-        let folder = directory.join(&entry.name);
-        if entry.name.ends_with("-delete") {
-            deleted.push(folder);
-        } else if OTHER_SUFFIXES.iter().all(|suffix| !entry.name.ends_with(suffix))
-            && let Some(topic_partition) = TopicPartition::from_folder_name(&entry.name)
-        {
-            // An unreadable file is reported when the log is opened.
-            let topic_id = read_topic_id(context.env.disk(), &folder).ok().flatten();
-            found.push(FoundLog { topic_partition, topic_id, folder });
-        }
-    }
-    Ok((found, deleted))
 }
 
 impl LogDir {
@@ -181,13 +144,16 @@ impl LogDir {
         &self,
         place: impl Fn(&FoundLog) -> Placement,
     ) -> Result<(Vec<(FoundLog, LogIdentity, LogConfig)>, Vec<PathBuf>), OpenDirError> {
-        let context = self.0.own_context();
-        let (found, deleted) = find(&context, &self.0.directory)?;
-        deleted.into_iter().for_each(|folder| self.0.flusher.pacer.remove_folder(folder));
+        let Shared { env, directory, .. } = &*self.0;
+        let failed = |error| read_failed(directory, error);
+        let found = candidates(env.disk(), directory, Some(self.0.id())).map_err(failed)?;
+        self.0.continue_deletions().map_err(failed)?;
+        let mut placed = Vec::from_iter(found.into_iter().map(|found| (place(&found), found)));
+        placed.retain(|(placement, found)| found.is_own || matches!(placement, Placement::Open(..)));
         {
             // Drop the checkpointed offsets of missing folders. A new partition with the same name must not inherit
             // them.
-            let there: BTreeSet<_> = found.iter().map(|found| &found.topic_partition).collect();
+            let there: BTreeSet<_> = placed.iter().map(|(_, found)| &found.topic_partition).collect();
             let carried = &mut self.0.checkpoints().carried;
             carried.retain(|partition, _| there.contains(partition));
             // Note the clean shutdown also for logs without a checkpoint, so that recovery does not mistake their
@@ -197,8 +163,8 @@ impl LogDir {
             }
         }
         let (mut to_open, mut stray) = (Vec::new(), Vec::new());
-        for found in found {
-            match place(&found) {
+        for (placement, found) in placed {
+            match placement {
                 Placement::Open(identity, config) => to_open.push((found, identity, config)),
                 Placement::Stray => stray.extend(self.set_aside(&found.topic_partition)?),
                 Placement::Delete => self.delete_log(&found.topic_partition)?,

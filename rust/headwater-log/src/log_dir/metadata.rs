@@ -3,16 +3,19 @@
 
 use std::path::Path;
 
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::{Disk, Env, OpenMode, crashsafe};
 use headwater_record::Uuid;
 
-use super::OpenDirError;
+use super::{LogDirOptions, OpenDirError};
 use crate::checkpoint::read_text;
 use crate::context::{Context, read_failed};
 
 /// Name of the file.
 pub(crate) const FILE_NAME: &str = "meta.properties";
 const VERSION: &str = "1";
+/// An empty file that marks a directory without a default retention by time. It is separate, so that the choice survives
+/// the loss of `meta.properties`.
+const UNLIMITED_RETENTION_FILE: &str = "headwater-unlimited-retention";
 
 /// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,9 +75,9 @@ impl Metadata {
     pub(crate) fn open(
         context: &Context,
         directory: &Path,
-        node_id: i32,
-        cluster_id: Option<Uuid>,
+        options: &LogDirOptions,
     ) -> Result<Metadata, OpenDirError> {
+        let LogDirOptions { node_id, cluster_id, .. } = *options;
         let foreign = |what, found: String, expected: String| OpenDirError::Foreign {
             directory: directory.to_owned(),
             what,
@@ -92,6 +95,13 @@ impl Metadata {
                 _ => Ok(found),
             };
         }
+        if options.unlimited_retention_if_new {
+            // First, because the directory is no longer new once it has `meta.properties`.
+            let path = directory.join(UNLIMITED_RETENTION_FILE);
+            let created = context.env.disk().open(&path, OpenMode::Create);
+            created.map_err(|error| context.write_failed(&path, "create", error))?;
+            context.try_sync_dir(directory)?;
+        }
         let cluster_id = cluster_id.unwrap_or_else(|| random_uuid(&context.env)).to_string();
         let made = Metadata { cluster_id, node_id, directory_id: random_uuid(&context.env) };
         let path = directory.join(FILE_NAME);
@@ -101,8 +111,13 @@ impl Metadata {
     }
 }
 
+pub(super) fn has_unlimited_retention(disk: &Disk, directory: &Path) -> Result<bool, OpenDirError> {
+    let path = directory.join(UNLIMITED_RETENTION_FILE);
+    Ok(disk.exists(&path).map_err(|error| read_failed(&path, error))?)
+}
+
 /// Returns a random id that Kafka accepts.
-pub(crate) fn random_uuid(env: &Env) -> Uuid {
+fn random_uuid(env: &Env) -> Uuid {
     Uuid::random(|bytes| env.fill_random(bytes))
 }
 

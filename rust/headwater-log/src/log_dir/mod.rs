@@ -15,6 +15,7 @@
 
 mod background;
 mod damage;
+mod folders;
 mod load;
 mod metadata;
 mod offsets;
@@ -29,11 +30,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use folders::{FoundLog, find_logs};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_env::{DirLock, Disk, Env, Latencies, LockError, TaskHandle, crashsafe};
 use headwater_macros::boxed;
 use headwater_record::{TopicPartition, Uuid};
-pub use load::{FoundLog, LoadFailure, LoadedLogs, Placement};
+pub use load::{LoadFailure, LoadedLogs, Placement};
 pub(crate) use metadata::Metadata;
 pub(crate) use offsets::StoredOffsets;
 use offsets::{CheckpointFiles, Offsets};
@@ -68,6 +70,8 @@ pub struct LogDirOptions {
     pub node_id: i32,
     /// The cluster id, which must match `meta.properties`. `None` accepts any, and generates one for a new directory.
     pub cluster_id: Option<Uuid>,
+    /// Whether a new directory gets [unlimited retention](LogDir::has_unlimited_retention). Default `false`.
+    pub unlimited_retention_if_new: bool,
     /// `log.retention.check.interval.ms`. Default 5 minutes.
     pub retention_check_interval: Duration,
     /// `log.cleaner.backoff.ms`: how often to check for logs to compact; `None` disables compaction. Default 15
@@ -93,6 +97,7 @@ impl LogDirOptions {
         LogDirOptions {
             node_id,
             cluster_id: None,
+            unlimited_retention_if_new: false,
             retention_check_interval: Duration::from_secs(5 * 60),
             compaction_check_interval: Some(Duration::from_secs(15)),
             compaction_keys_max: compaction_keys_in(128 << 20),
@@ -166,6 +171,7 @@ pub(crate) struct Shared {
     metadata: Metadata,
     cluster_id: Uuid,
     was_closed: bool,
+    has_unlimited_retention: bool,
     /// Whether names that differ only in case are the same file here.
     ignores_case: bool,
     is_loaded: AtomicBool,
@@ -175,6 +181,8 @@ pub(crate) struct Shared {
     counters: Arc<Counters>,
     /// Notified when a log has preallocated zeros, which must be trimmed later.
     pub(crate) preallocated: Arc<Notify>,
+    /// Notified for a retention check before its time.
+    retention_due: Arc<Notify>,
     /// Notified when damage is found in a log.
     pub(crate) damage_found: Notify,
     rechecks: Mutex<damage::Rechecks>,
@@ -222,7 +230,8 @@ impl LogDir {
         let lock = temporary::lock_to_keep(env.disk(), directory)?;
         let reserve = Arc::new(Reserve::open(env.clone(), directory));
         context.reserve = Some(Arc::clone(&reserve));
-        let metadata = Metadata::open(&context, directory, options.node_id, options.cluster_id)?;
+        let metadata = Metadata::open(&context, directory, &options)?;
+        let has_unlimited_retention = metadata::has_unlimited_retention(env.disk(), directory)?;
         let cluster_id = metadata.cluster_id.parse().map_err(|_| OpenDirError::Malformed {
             path: directory.join(metadata::FILE_NAME),
             reason: format!("cluster.id `{}` is not a UUID", metadata.cluster_id),
@@ -247,12 +256,14 @@ impl LogDir {
             metadata,
             cluster_id,
             was_closed,
+            has_unlimited_retention,
             ignores_case,
             is_loaded: AtomicBool::new(false),
             health,
             reserve,
             descriptors,
             preallocated: Arc::default(),
+            retention_due: Arc::default(),
             flusher: Arc::new(Flusher::new(Arc::clone(&journal), pacer, Arc::clone(&counters))),
             journal,
             counters,
@@ -281,6 +292,12 @@ impl LogDir {
     /// Returns whether the last process closed the directory cleanly.
     pub fn was_closed(&self) -> bool {
         self.0.was_closed
+    }
+
+    /// Returns whether topics keep their records unless a setting limits their age. The directory only stores this
+    /// choice; the caller applies it.
+    pub fn has_unlimited_retention(&self) -> bool {
+        self.0.has_unlimited_retention
     }
 
     /// The data directory.
@@ -318,7 +335,7 @@ impl LogDir {
 
     /// Returns `directory.id`.
     pub fn directory_id(&self) -> Uuid {
-        self.0.metadata.directory_id
+        self.0.id()
     }
 
     /// Returns why the directory is offline, or `None` if it is not.
@@ -365,26 +382,22 @@ impl LogDir {
     /// Durably creates the log of a new partition. Blocking.
     ///
     /// # Errors
-    /// [`OpenError::Exists`] if the folder already exists, whether its log is open or not.
+    /// [`OpenError::Exists`] if the folder has a log, whether it is open or not, and [`OpenError::Foreign`].
     pub fn create_log(&self, identity: LogIdentity, config: LogConfig) -> Result<Log, OpenError> {
         let shared = &self.0;
         shared.health.check()?;
         let partition = identity.topic_partition();
         let folder = shared.directory.join(partition.to_string());
         shared.finish_removal(shared.env.disk(), &partition)?;
-        match shared.folder_of(&partition)? {
-            Some(other) if other != folder => return Err(OpenError::NameTaken { folder, other }),
-            Some(folder) => return Err(OpenError::Exists { folder }),
-            None => {}
-        }
+        shared.check_unused(&partition)?;
         // The new partition must not inherit checkpointed offsets and records of a deleted one with the same name.
         shared.forget_offsets(&partition)?;
         shared.journal.discard(&partition, i64::MAX)?;
         shared.journal.discard_unrestored(&partition)?;
         let opened = Log::open_in(shared.context(), &folder, identity, config, OpenHints::default());
         if opened.is_err() {
-            // The next attempt must not find an incomplete folder. If the removal fails, too, that attempt reports that
-            // the folder exists.
+            // The next attempt must not find an incomplete log. If the removal fails, too, that attempt reports that the
+            // log exists.
             let _ = self.delete_log(&partition);
         }
         let (log, _) = opened?;
@@ -397,8 +410,8 @@ impl LogDir {
         self.0.ignores_case
     }
 
-    /// Deletes a partition: closes its log and durably renames its folder. The files are removed in the background.
-    /// Does nothing if there is no folder. If another program holds a file, the rename follows later. Blocking.
+    /// Deletes a partition: closes its log and durably frees the name of its folder. Other files in the folder stay.
+    /// Does nothing if there is no folder. If another program holds a file, the deletion follows later. Blocking.
     ///
     /// # Errors
     /// [`StorageError`].
@@ -442,6 +455,16 @@ impl LogDir {
         self.0.apply_retention(now_ms.into());
     }
 
+    /// Returns `log.retention.check.interval.ms`.
+    pub fn retention_check_interval(&self) -> Duration {
+        self.0.options.retention_check_interval
+    }
+
+    /// Starts the next retention check now, in the background.
+    pub fn start_retention_check(&self) {
+        self.0.retention_due.notify_one();
+    }
+
     /// Changes how often to check for logs to compact. Has no effect if compaction is disabled.
     pub fn set_compaction_check_interval(&self, interval: Duration) {
         self.0.compaction_interval.send_replace(interval);
@@ -481,6 +504,11 @@ impl LogDir {
 }
 
 impl Shared {
+    /// Returns `directory.id`.
+    pub(crate) fn id(&self) -> Uuid {
+        self.metadata.directory_id
+    }
+
     fn logs(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Log>> {
         self.logs.lock()
     }
@@ -563,7 +591,7 @@ impl Shared {
         let (disk, name) = (self.env.disk(), partition.to_string());
         let folder = self.directory.join(&name);
         let failed = |error| crate::context::read_failed(&folder, error);
-        if !disk.exists(&folder).map_err(failed)? {
+        if !disk.has_entry(&folder).map_err(failed)? {
             return Ok(None);
         }
         let entries =

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use headwater_env::{DirLock, Env};
 use headwater_record::{TopicPartition, Uuid};
 
-use super::load::{FoundLog, find};
+use super::folders::{FoundLog, find_logs};
 use super::metadata::Metadata;
 use super::offsets::{Offsets, StoredOffsets};
 use super::{OpenDirError, temporary};
@@ -77,7 +77,8 @@ impl ReadOnlyDir {
     /// # Errors
     /// [`OpenDirError::Storage`].
     pub fn partitions(&self) -> Result<Vec<FoundLog>, OpenDirError> {
-        let (mut found, _) = find(&self.context, &self.directory)?;
+        let found = find_logs(self.context.env.disk(), &self.directory);
+        let mut found = found.map_err(|error| read_failed(&self.directory, error))?;
         found.sort_by(|one, other| one.topic_partition.cmp(&other.topic_partition));
         Ok(found)
     }

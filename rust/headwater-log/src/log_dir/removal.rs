@@ -1,20 +1,27 @@
 //! Removes the folder of a partition: a durable rename, after which its files are deleted in the background, or kept.
 //!
+//! A folder that also has files of the user stays where it is, and only the files of the log are deleted. Its topic id is
+//! erased last, so that the next start repeats an interrupted deletion.
+//!
 //! On Windows, a folder cannot be renamed while any file in it is open. The log is closed all the same, and the rename is
 //! repeated until it succeeds. A new partition with the same name has to wait for it. If the process ends meanwhile,
 //! the next start finds the folder of an unknown topic, as after a crash just before the removal.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::{Disk, crashsafe};
 use headwater_record::{TopicPartition, Uuid};
 
-use super::{NAME_LENGTH_MAX, Shared, metadata};
+use super::{NAME_LENGTH_MAX, Shared};
+use crate::context::open_failed;
 use crate::error::StorageError;
+use crate::folder::{Contents, FolderMetadata, METADATA_FILE};
 use crate::pacing::HELD_RETRY;
+use crate::replacement::ignore_missing;
 
 /// What happens to the records in a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +31,21 @@ pub(super) enum Removal {
     SetAside,
 }
 
+impl Removal {
+    /// Returns the end of the folder's new name, as in Kafka.
+    fn suffix(self) -> &'static str {
+        match self {
+            Removal::Delete => "-delete",
+            Removal::SetAside => "-stray",
+        }
+    }
+}
+
 /// The partitions whose folders could not be renamed yet. A task retries while there is an entry.
 pub(super) type Delayed = BTreeMap<TopicPartition, Removal>;
 
 impl Shared {
-    /// Closes a log and renames its folder. Returns the new path, or `None` if there is no folder or it is held.
+    /// Closes a log and renames its folder. Returns the new path, or `None` if it was not renamed.
     pub(super) fn remove_folder(
         self: &Arc<Self>,
         partition: &TopicPartition,
@@ -59,6 +76,18 @@ impl Shared {
         if let Some(removal) = delayed.get(partition) {
             self.move_folder(disk, partition, *removal)?;
             delayed.remove(partition);
+        }
+        Ok(())
+    }
+
+    /// Continues to delete the folders that an earlier process has renamed.
+    pub(super) fn continue_deletions(&self) -> io::Result<()> {
+        let mark = self.mark_of_moved();
+        for entry in self.env.disk().read_dir(&self.directory)? {
+            let id = entry.name.strip_suffix(Removal::Delete.suffix()).and_then(|rest| rest.rsplit_once('.'));
+            if entry.is_dir && id.is_some_and(|(_, id)| id.starts_with(&mark)) {
+                self.flusher.pacer.remove_folder(self.directory.join(&entry.name));
+            }
         }
         Ok(())
     }
@@ -100,43 +129,57 @@ impl Shared {
             return Ok(None);
         }
         self.reserve.make_room();
-        let why = if removal == Removal::Delete { "delete" } else { "stray" };
-        let moved = self.directory.join(name_of_moved(partition, &metadata::random_uuid(&self.env), why));
         let context = self.own_context();
-        crashsafe::rename(disk, &folder, &moved)
-            .map_err(|error| context.write_failed(&folder, "rename", error))?;
+        let contents = Contents::list(disk, &folder).map_err(|error| open_failed(&folder, error))?;
+        let moved = if removal == Removal::Delete && contents.has_others {
+            self.delete_in_place(disk, &folder, contents.own)?;
+            None
+        } else {
+            let moved = self.directory.join(self.name_of_moved(partition, removal));
+            crashsafe::rename(disk, &folder, &moved)
+                .map_err(|error| context.write_failed(&folder, "rename", error))?;
+            Some(moved)
+        };
         self.checkpoints().carried.remove(partition);
         self.unopened.lock().remove(partition);
         match self.write_checkpoints() {
-            // The folder is already renamed. Continue, because deleting it may free the space that the checkpoints
+            // The name is already free. Continue, because deleting it may free the space that the checkpoints
             // need.
             Err(error @ StorageError::Temporary { .. }) => {
                 tracing::warn!(%error, "writing checkpoints later")
             }
             other => other?,
         }
-        if removal == Removal::Delete {
+        if let (Removal::Delete, Some(moved)) = (removal, &moved) {
             self.flusher.pacer.remove_folder(moved.clone());
         }
-        Ok(Some(moved))
+        Ok(moved)
     }
-}
 
-/// Returns `<topic>-<partition>.<uuid in hex>-<why>`, with the topic truncated to fit into a file name.
-fn name_of_moved(partition: &TopicPartition, id: &Uuid, why: &str) -> String {
-    use std::fmt::Write;
-    let mut suffix = String::from(".");
-    for byte in id.as_bytes() {
-        // Writing into a String cannot fail.
-        write!(suffix, "{byte:02x}").ok();
+    /// Deletes the files of a log, and marks its folder as free for a new one.
+    fn delete_in_place(&self, disk: &Disk, folder: &Path, files: Vec<PathBuf>) -> Result<(), StorageError> {
+        let context = self.own_context();
+        for path in files.iter().filter(|path| !path.ends_with(METADATA_FILE)) {
+            ignore_missing(disk.remove_file(path))
+                .map_err(|error| context.write_failed(path, "remove", error))?;
+        }
+        context.try_sync_dir(folder)?;
+        FolderMetadata::new(Uuid::ZERO, folder, Some(self.id()))
+            .write(disk, folder)
+            .map_err(|error| context.write_failed(&folder.join(METADATA_FILE), "write", error))
     }
-    suffix.push('-');
-    suffix.push_str(why);
-    let mut name = partition.to_string();
-    let mut length = name.len().min(NAME_LENGTH_MAX - suffix.len());
-    while !name.is_char_boundary(length) {
-        length -= 1;
+
+    /// Returns `<topic>-<partition>.<32 hexadecimal digits><suffix>`, with the topic truncated to fit into a file name.
+    fn name_of_moved(&self, partition: &TopicPartition, removal: Removal) -> String {
+        let suffix = format!(".{}{:016x}{}", self.mark_of_moved(), self.env.random_u64(), removal.suffix());
+        let mut name = partition.to_string();
+        name.truncate(name.floor_char_boundary(NAME_LENGTH_MAX - suffix.len()));
+        name + &suffix
     }
-    name.truncate(length);
-    name + &suffix
+
+    /// Returns the first 16 digits in the name of a moved folder. They come from `directory.id`, and so prove that this
+    /// directory has moved it.
+    fn mark_of_moved(&self) -> String {
+        format!("{:016x}", u128::from_be_bytes(*self.id().as_bytes()) >> 64)
+    }
 }

@@ -12,7 +12,7 @@ use headwater_env::{DirLock, Disk, LockError};
 /// The file that every user of a data directory keeps locked, including Kafka.
 pub const LOCK_FILE: &str = ".lock";
 /// The file that marks a data directory as temporary: it may be deleted once its process is dead.
-pub const LIVENESS_MARK: &str = ".temporary";
+pub const LIVENESS_MARK: &str = ".headwater-temporary";
 
 /// Locks a data directory and removes the mark of a temporary one, so that it is kept.
 ///

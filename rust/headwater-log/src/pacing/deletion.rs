@@ -8,7 +8,7 @@
 //! that has a hard link, is just closed.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,6 +20,8 @@ use tokio::time::{Instant, sleep};
 use super::{HELD_RETRY, PAUSE_MAX, Pacer};
 use crate::context::Context;
 use crate::descriptors::FileKind;
+use crate::folder::Contents;
+use crate::replacement::ignore_missing;
 use crate::segment::Segment;
 
 /// The bytes that one step frees. Files are cut at multiples of it, which are also boundaries of huge pages. A cut inside
@@ -55,7 +57,8 @@ impl HeldSegments {
 }
 
 impl Pacer {
-    /// Deletes a folder that was durably renamed. If a crash interrupts this, the next start continues.
+    /// Deletes the log in a folder that was durably renamed, and then the folder if it is empty. If a crash interrupts
+    /// this, the next start continues.
     pub(crate) fn remove_folder(self: &Arc<Self>, folder: PathBuf) {
         self.start(Deletion { folder: Some(folder), ..Deletion::default() });
     }
@@ -143,7 +146,7 @@ impl Deletion {
     /// Removes small files of the folder, up to the next large one. Returns the number of freed bytes.
     fn remove_files(&mut self, disk: &Disk) -> io::Result<u64> {
         if let (Some(folder), None) = (&self.folder, &self.paths) {
-            self.paths = Some(disk.read_dir(folder)?.iter().map(|entry| folder.join(&entry.name)).collect());
+            self.paths = Some(Contents::list(disk, folder)?.own);
         }
         let mut freed = 0;
         while freed < STEP_BYTES && self.file.is_none() {
@@ -165,12 +168,30 @@ impl Deletion {
     fn finish(&mut self, disk: &Disk) {
         self.file = None;
         let Some(folder) = self.folder.take() else { return };
-        match disk.remove_dir_all(&folder) {
+        match ignore_missing(remove_log(disk, &folder)) {
             Ok(()) => {}
             Err(error) if is_held(&error) => self.held_folder = Some(folder),
             Err(error) => {
                 tracing::warn!(folder = %folder.display(), %error, "failed to remove folder of deleted partition, retrying at the next start");
             }
         }
+    }
+}
+
+/// Removes the files of a log, and their folder unless it has others.
+fn remove_log(disk: &Disk, folder: &Path) -> io::Result<()> {
+    let contents = Contents::list(disk, folder)?;
+    contents.own.iter().try_for_each(|path| ignore_missing(disk.remove_file(path)))?;
+    if contents.has_others {
+        return Ok(());
+    }
+    match disk.remove_dir(folder) {
+        // The folder is a link to another disk.
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => disk.remove_file(folder),
+        // On Windows, a removed file stays in its folder until it is closed.
+        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
+            Err(io::Error::new(io::ErrorKind::ResourceBusy, error))
+        }
+        outcome => outcome,
     }
 }

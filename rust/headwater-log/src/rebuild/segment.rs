@@ -17,7 +17,7 @@ use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::EpochCache;
 use crate::error::StorageError;
-use crate::file_names::file_path;
+use crate::file_names::{REBUILT_SUFFIX, file_path, with_suffix};
 use crate::log::mark_incomplete;
 
 /// Bytes that are copied from the old file at once.
@@ -297,7 +297,7 @@ impl SegmentRebuild {
 
     /// Returns the temporary path of the new file. The next open removes a left-over one.
     fn new_path(&self) -> PathBuf {
-        self.old.path.with_extension("rebuilt.tmp")
+        with_suffix(self.old.path.with_extension(""), REBUILT_SUFFIX)
     }
 }
 

@@ -13,13 +13,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headwater_env::Disk;
-use headwater_record::TopicPartition;
 pub use replicas::compare_replicas;
 pub(crate) use segment::{Expectations, SegmentCheck};
 
 use crate::config::OpenHints;
 use crate::journal::restore_for_reading;
-use crate::log_dir::{Metadata, StoredOffsets};
+use crate::log_dir::{FoundLog, Metadata, StoredOffsets, find_logs};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,10 +117,9 @@ pub fn verify_directory(disk: &Disk, directory: &Path) -> io::Result<VerifyRepor
     for (path, reason) in damaged {
         report.error(&path, None, reason);
     }
-    for entry in disk.read_dir(directory)?.into_iter().filter(|entry| entry.is_dir) {
-        let Some(partition) = TopicPartition::from_folder_name(&entry.name) else { continue };
-        let hints = OpenHints { clean_shutdown, ..offsets.get(&partition).copied().unwrap_or_default() };
-        partition::verify(disk, &directory.join(&entry.name), hints, &mut report)?;
+    for FoundLog { topic_partition, folder, .. } in find_logs(disk, directory)? {
+        let stored = offsets.get(&topic_partition).copied().unwrap_or_default();
+        partition::verify(disk, &folder, OpenHints { clean_shutdown, ..stored }, &mut report)?;
     }
     Ok(report)
 }

@@ -13,7 +13,7 @@ use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
 use crate::file_names::{file_path, parse_name, snapshot_path};
-use crate::log::{METADATA_FILE, parse_topic_id};
+use crate::folder::{FolderMetadata, METADATA_FILE};
 use crate::producer_state::{Producers, SNAPSHOT_SIZE_MAX};
 use crate::replacement::finish_interrupted;
 use crate::segment_range::{SegmentRange, missing_segment};
@@ -135,7 +135,7 @@ fn ends(folder: &Path, log_end: i64, hints: OpenHints, report: &mut VerifyReport
 fn metadata(disk: &Disk, folder: &Path, report: &mut VerifyReport) -> io::Result<()> {
     let path = folder.join(METADATA_FILE);
     match read_text(disk, &path)? {
-        Some(text) if parse_topic_id(&text).is_none() => {
+        Some(text) if FolderMetadata::parse(&text).is_none() => {
             report.error(&path, None, "invalid partition metadata, expected version 0");
         }
         Some(_) => {}

@@ -18,8 +18,7 @@ use super::{Severity, VerifyReport};
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::file_names::{file_path, parse_name};
-use crate::log::read_topic_id;
-use crate::log_dir::StoredOffsets;
+use crate::log_dir::{FoundLog, StoredOffsets, find_logs};
 use crate::replacement::finish_interrupted;
 use crate::scan::{Found, Walk, WalkError};
 
@@ -38,11 +37,8 @@ pub fn compare_replicas(disk: &Disk, directories: &[PathBuf]) -> io::Result<Veri
     for directory in directories {
         // An unreadable checkpoint is a finding of `verify_directory`.
         let offsets = StoredOffsets::read(disk, directory).unwrap_or_default().offsets;
-        for entry in disk.read_dir(directory)?.into_iter().filter(|entry| entry.is_dir) {
-            let Some(partition) = TopicPartition::from_folder_name(&entry.name) else { continue };
+        for FoundLog { topic_partition: partition, topic_id, folder, .. } in find_logs(disk, directory)? {
             let hints = offsets.get(&partition).copied().unwrap_or_default();
-            let folder = directory.join(&entry.name);
-            let topic_id = read_topic_id(disk, &folder).ok().flatten();
             found.entry((partition, topic_id)).or_default().push(Replica::new(disk, folder, hints)?);
         }
     }

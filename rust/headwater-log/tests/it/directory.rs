@@ -137,7 +137,6 @@ async fn deleted_folders_are_removed_and_unknown_ones_set_aside() {
     assert_eq!(again.log_end(), 0, "nothing is inherited");
     let other = LogIdentity::new("gone", Uuid::from_bytes([9; 16]), 0);
     directory.create_log(other, small()).unwrap();
-    fs::create_dir(folder.path().join("flights-7.0123456789abcdef0123456789abcdef-delete")).unwrap();
     drop(again);
     directory.close().await.unwrap();
     let (directory, loaded) = start(folder.path()).await;

@@ -98,6 +98,9 @@ fn the_format_has_not_changed() {
         let text = String::from_utf8(std::mem::take(epochs)).unwrap();
         let (entries, _) = text.strip_prefix("0\n3\n").unwrap().split_once("#crc32c ").unwrap();
         *epochs = format!("0\n2\n{entries}").into_bytes();
+        let (_, metadata) = made.iter_mut().find(|(name, _)| name.ends_with("partition.metadata")).unwrap();
+        let text = String::from_utf8(std::mem::take(metadata)).unwrap();
+        *metadata = text.split_once("\nheadwater_folder: golden-0 ").unwrap().0.into();
         if std::env::var_os("HEADWATER_WRITE_GOLDEN").is_some() {
             write(&made);
         }

@@ -73,6 +73,52 @@ fn compaction_waits() {
     check_each_file(config, |log| log.compact(2000, KEYS_MAX).map(drop));
 }
 
+/// Linux has no claims, even on a file system with the rules of Windows. So a compaction can be interrupted halfway.
+#[test]
+fn a_compaction_without_claims_is_finished_later() {
+    type Next = fn(&Log) -> Result<(), StorageError>;
+    let later: [Next; 4] = [
+        |_| Ok(()),
+        |log| log.compact(2000, KEYS_MAX).map(drop),
+        |log| log.apply_retention(2000).map(drop),
+        |log| log.truncate_to(290).map(drop),
+    ];
+    for (next, held) in later.into_iter().flat_map(|next| [(next, "timeindex"), (next, "log")]) {
+        sim::run(0, |env| async move {
+            let (directory, _) = start(&env).await;
+            let config = LogConfig {
+                cleanup_policy: CleanupPolicy::COMPACT,
+                min_cleanable_dirty_ratio: 0.0,
+                ..small()
+            };
+            let log = directory.create_log(identity(), config).unwrap();
+            (0..30).for_each(|_| _ = append(&log).unwrap());
+            log.set_replicated_offset(log.set_high_watermark(log.flush().unwrap()));
+            let before = read_all(&log, 0);
+            env.disk().be_strict_without_claims();
+            let hold = env.disk().hold(&Path::new(FOLDER).join(format!("{:020}.{held}", 0)));
+            assert!(log.compact(2000, KEYS_MAX).unwrap_err().is_held());
+            assert!(names(&env, FOLDER).iter().any(|name| name.ends_with(".replacement")));
+            assert_eq!(read_all(&log, 0), before);
+            append(&log).unwrap();
+            log.flush().unwrap();
+            sleep(Duration::from_secs(3600)).await;
+            assert!(directory.failure().is_none() && log.damage().is_empty());
+
+            drop(hold);
+            next(&log).unwrap();
+            let log_end = log.log_end();
+            drop((log, directory));
+            let env = env.power_cut().await;
+            let (_directory, loaded) = start(&env).await;
+            let log = &loaded.logs[0].0;
+            assert!(read_all(log, 0).len() < before.len());
+            assert_eq!(log.log_end(), log_end);
+            assert!(names(&env, FOLDER).iter().all(|name| !name.ends_with(".replacement")));
+        });
+    }
+}
+
 #[test]
 fn truncation_waits() {
     check_each_file(small, |log| log.truncate_to(70).map(drop));

@@ -3,10 +3,12 @@
 #![expect(clippy::disallowed_methods, reason = "the tests access files directly")]
 
 mod append;
+mod clocks;
 mod compaction;
 mod damage;
 mod directory;
 mod faults;
+mod foreign_files;
 mod golden;
 mod held_files;
 mod invariants;

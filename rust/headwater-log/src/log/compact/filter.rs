@@ -23,7 +23,9 @@ use crate::segment::Segment;
 pub(super) struct SegmentFilter<'a> {
     scope: &'a Scope,
     newest: &'a OffsetMap,
-    now_ms: i64,
+    now: TimeRange,
+    /// The delete horizons up to this time have passed in the current segment.
+    due_ms: i64,
     /// Tombstones and markers that are compacted for the first time are kept until this time.
     horizon_ms: i64,
     /// Every replica has the batches below this offset.
@@ -47,7 +49,8 @@ impl<'a> SegmentFilter<'a> {
         Ok(SegmentFilter {
             scope,
             newest,
-            now_ms: now.earliest_ms,
+            now,
+            due_ms: now.earliest_ms,
             horizon_ms: now.latest_ms.saturating_add(log.config().delete_retention_ms),
             replicated: log.replicated_offset(),
             forgotten: Cell::new(0),
@@ -68,6 +71,9 @@ impl<'a> SegmentFilter<'a> {
         segment: &'s Arc<Segment>,
     ) -> Result<Option<NewSegment<'s>>, StorageError> {
         self.note_open_transactions(log, segment.base_offset())?;
+        // Each horizon was set before the segment was last written, so the monotonic clock can confirm that it has passed.
+        let is_confirmed = segment.unchanged_ms(&log.0.context) >= log.config().delete_retention_ms;
+        self.due_ms = if is_confirmed { self.now.latest_ms } else { self.now.earliest_ms };
         let mut writer = SegmentWriter::new(log, std::slice::from_ref(segment));
         let mut removed_aborts = Vec::new();
         for_each_batch(log, segment, segment.base_offset(), |found, view, buffer| {
@@ -173,7 +179,7 @@ impl<'a> SegmentFilter<'a> {
     /// Decides whether the batch's tombstones or marker are removed: if every replica has the batch, and its delete
     /// horizon has passed.
     fn forgets(&self, header: &BatchHeader) -> bool {
-        let is_due = header.delete_horizon_ms().is_some_and(|horizon_ms| self.now_ms >= horizon_ms);
+        let is_due = header.delete_horizon_ms().is_some_and(|horizon_ms| self.due_ms >= horizon_ms);
         let forgets = is_due && header.next_offset() <= self.replicated;
         if forgets {
             self.forgotten.set(header.next_offset());

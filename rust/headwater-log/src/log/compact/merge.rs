@@ -10,6 +10,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use headwater_env::TimeRange;
 use headwater_record::BATCH_OVERHEAD;
 
 use super::files::{NewSegment, SegmentWriter};
@@ -43,10 +44,10 @@ impl Log {
     /// Merges each group of segments, and counts that in `compacted`. Returns whether another round may find more.
     pub(super) fn merge_segments(
         &self,
-        now_ms: i64,
+        now: TimeRange,
         compacted: &mut Compacted,
     ) -> Result<bool, StorageError> {
-        let eligible = self.eligible(now_ms);
+        let eligible = self.eligible(now);
         // Segments with deleted records must not grow, so that they are removed when the log start passes their end.
         let first = eligible.segments().partition_point(|segment| segment.base_offset() < eligible.log_start);
         let segments = &eligible.all[first..=eligible.count];

@@ -29,6 +29,7 @@ use filter::SegmentFilter;
 use headwater_env::TimeRange;
 use headwater_record::{BatchError, BatchHeader, BatchView, DecompressBuffer, FilterError};
 use keys::OffsetMap;
+pub(super) use replace::Committed;
 
 use super::Log;
 use crate::context::read_failed;
@@ -165,10 +166,13 @@ impl Log {
     }
 
     fn compact_locked(&self, now: TimeRange, keys_max: usize) -> Result<Compacted, StorageError> {
+        let flush_guard = self.0.lock_flushing();
+        self.finish_replacement()?;
+        drop(flush_guard);
         let mut compacted = self.filter_segments(now, keys_max)?;
         // Each round removes a segment. The limit ends the pass even if new ones keep arriving.
         for _ in 0..self.segment_count() {
-            if !self.merge_segments(now.earliest_ms, &mut compacted)? {
+            if !self.merge_segments(now, &mut compacted)? {
                 break;
             }
         }
@@ -176,8 +180,8 @@ impl Log {
     }
 
     fn filter_segments(&self, now: TimeRange, keys_max: usize) -> Result<Compacted, StorageError> {
-        let eligible = self.eligible(now.earliest_ms);
-        let Some(scope) = self.compactable(&eligible, now.earliest_ms)? else {
+        let eligible = self.eligible(now);
+        let Some(scope) = self.compactable(&eligible, now)? else {
             return Ok(Compacted::default());
         };
         let segments = eligible.into_segments();
@@ -209,7 +213,7 @@ impl Log {
         Ok(compacted)
     }
 
-    fn eligible(&self, now_ms: i64) -> Eligible {
+    fn eligible(&self, now: TimeRange) -> Eligible {
         let lag_ms = self.config().min_compaction_lag_ms;
         // The last segment of the range must keep its name.
         let promised = self.0.range.lock().map(|range| range.last);
@@ -223,16 +227,17 @@ impl Log {
         let limit = self.0.compaction_limit.load(Ordering::Relaxed);
         let decided = published.progress().last_stable.min(published.synced).min(limit);
         let end = [promised, unsynced, unwritten].into_iter().flatten().fold(decided, i64::min);
+        let age_ms =
+            |segment: &Segment| segment.age_ms(&self.0.context, segment.indexes().max_timestamp, now);
         let is_eligible = |pair: &&[Arc<Segment>]| {
-            pair[1].base_offset() <= end
-                && (lag_ms == 0 || now_ms.saturating_sub(pair[0].indexes().max_timestamp) >= lag_ms)
+            pair[1].base_offset() <= end && (lag_ms == 0 || age_ms(&pair[0]) >= lag_ms)
         };
         let count = if is_stable_known { all.windows(2).take_while(is_eligible).count() } else { 0 };
         Eligible { all, count, log_start: published.log_start, generation: published.generation }
     }
 
     /// Returns what to filter, if there is enough.
-    fn compactable(&self, eligible: &Eligible, now_ms: i64) -> Result<Option<Scope>, StorageError> {
+    fn compactable(&self, eligible: &Eligible, now: TimeRange) -> Result<Option<Scope>, StorageError> {
         let config = self.config();
         let dirty_from = self.cleaned().max(eligible.log_start);
         let is_clean = |index: &usize| eligible.all[index + 1].base_offset() <= dirty_from;
@@ -240,7 +245,7 @@ impl Log {
         let Some(oldest) = dirty.first() else { return Ok(None) };
         let ratio = size_of_all(dirty) as f64 / size_of_all(eligible.segments()).max(1) as f64;
         if ratio < config.min_cleanable_dirty_ratio
-            && !self.is_overdue(oldest, now_ms, config.max_compaction_lag_ms)?
+            && !self.is_overdue(oldest, now, config.max_compaction_lag_ms)?
         {
             return Ok(None);
         }
@@ -255,14 +260,16 @@ impl Log {
     }
 
     /// Returns whether the segment's first batch is older than `max.compaction.lag.ms`.
-    fn is_overdue(&self, segment: &Segment, now_ms: i64, lag_max_ms: i64) -> Result<bool, StorageError> {
+    fn is_overdue(&self, segment: &Segment, now: TimeRange, lag_max_ms: i64) -> Result<bool, StorageError> {
         if lag_max_ms == i64::MAX {
             return Ok(false);
         }
         let file = segment.log_file(&self.0.context)?;
         let first =
             Walk::new(&*file, 0, segment.size()).next().map_err(|error| segment.walk_failed(error))?;
-        Ok(first.is_some_and(|first| now_ms.saturating_sub(first.header.max_timestamp) > lag_max_ms))
+        Ok(first.is_some_and(|first| {
+            segment.age_ms(&self.0.context, first.header.max_timestamp, now) > lag_max_ms
+        }))
     }
 
     /// Returns the aborted transactions of all segments, because the marker of a transaction may be in a later segment.

@@ -2,12 +2,19 @@
 //!
 //! Readers may still use the old segments. So these keep their log files open and their indexes in memory, and their
 //! disk space is freed when the last reader is done.
+//!
+//! Claims keep other programs from interrupting the steps. Where the rules of Windows apply without claims, as in WSL,
+//! a held file can interrupt them. The log then keeps its old segments, and finishes the steps before it changes a
+//! sealed segment again.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use headwater_env::is_held;
+
 use super::files::NewSegment;
+use crate::context::open_failed;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
 use crate::file_names::{cleaned_path, segment_paths};
@@ -15,6 +22,14 @@ use crate::log::Log;
 use crate::pacing::HeldSegments;
 use crate::replacement::Replacement;
 use crate::segment::Segment;
+
+/// A replacement that is committed on disk.
+pub(in crate::log) struct Committed {
+    replacement: Replacement,
+    /// The offsets in the names of the files that are replaced.
+    offsets: BTreeSet<i64>,
+    new: Arc<Segment>,
+}
 
 impl Log {
     /// Replaces the segments from which `new` was made, and removes the `snapshots` inside it. Returns `false` and drops
@@ -33,9 +48,8 @@ impl Log {
         let segments = self.0.segments.load_full();
         let first = segments.iter().position(|segment| Arc::ptr_eq(segment, &old[0]));
         let Some(first) = first.filter(|_| self.0.generation() == generation) else { return Ok(false) };
-        let replaced = first..first + old.len();
         let replacement =
-            Replacement { base: old[0].base_offset(), end: segments[replaced.end].base_offset() };
+            Replacement { base: old[0].base_offset(), end: segments[first + old.len()].base_offset() };
         let mut offsets: BTreeSet<i64> = old.iter().map(|segment| segment.base_offset()).collect();
         offsets.extend(snapshots.range(replacement.base..replacement.end));
 
@@ -50,20 +64,47 @@ impl Log {
             .and_then(|()| files.commit(replacement))
             .inspect_err(|_| old.iter().for_each(|segment| segment.unpin()))?;
         let held = HeldSegments::open(context, old);
-        // Files and memory differ from here on, so any error takes the directory offline.
-        replacement
-            .finish(context.env.disk(), folder, &offsets, &|| sync_folder().map_err(io::Error::other))
-            .map_err(|error| context.health.fail(folder, "compact", error))?;
+        let new = Arc::new(Segment::new(context, folder, replacement.base, size, 0, None, indexes));
+        *self.0.committed.lock() = Some(Committed { replacement, offsets, new });
+        self.install_committed(&sync_folder)?;
         held.free();
+        Ok(true)
+    }
 
-        let segment = Arc::new(Segment::new(folder, replacement.base, size, 0, None, indexes));
-        segment.unpin();
+    /// Finishes a replacement that a held file has interrupted, if there is one. The caller holds the flush lock.
+    pub(in crate::log) fn finish_replacement(&self) -> Result<(), StorageError> {
+        if self.0.committed.lock().is_none() {
+            return Ok(());
+        }
+        self.0.check_open()?;
+        self.install_committed(&self.0.context.open_folder(&self.0.folder)?)
+    }
+
+    /// Puts the files of the committed segment in place, and then the segment.
+    fn install_committed(
+        &self,
+        sync_folder: &dyn Fn() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let (context, folder) = (&self.0.context, &self.0.folder);
+        let mut committed = self.0.committed.lock();
+        let Some(Committed { replacement, offsets, new }) = &*committed else { return Ok(()) };
+        let sync_folder = || sync_folder().map_err(io::Error::other);
+        match replacement.finish(context.env.disk(), folder, offsets, &sync_folder) {
+            Ok(()) => {}
+            Err(error) if is_held(&error) => return Err(open_failed(folder, error)),
+            // Files and memory differ.
+            Err(error) => return Err(context.health.fail(folder, "compact", error)),
+        }
+        new.unpin();
         // Appends add segments to the end of the list, so hold their lock.
         let _state = self.0.state();
         let mut segments = Vec::clone(&self.0.segments.load());
-        segments.splice(replaced, [segment]);
+        let index_of = |offset| segments.partition_point(|segment| segment.base_offset() < offset);
+        let replaced = index_of(replacement.base)..index_of(replacement.end);
+        let old = Vec::from_iter(segments.splice(replaced, [Arc::clone(new)]));
         self.0.segments.store(Arc::new(segments));
         old.iter().for_each(|segment| context.descriptors.forget(segment.id()));
-        Ok(true)
+        *committed = None;
+        Ok(())
     }
 }

@@ -1,0 +1,118 @@
+//! Finds the folders of partitions among the entries of a data directory. [`crate::folder`] explains the proof.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use headwater_env::Disk;
+use headwater_macros::boxed;
+use headwater_record::{TopicPartition, Uuid};
+
+use super::metadata::Metadata;
+use super::offsets::StoredOffsets;
+use super::{LogDir, Shared};
+use crate::context::read_failed;
+use crate::error::OpenError;
+use crate::folder::{Contents, FolderMetadata};
+
+/// A folder with the name of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundLog {
+    /// The partition, from the folder's name.
+    pub topic_partition: TopicPartition,
+    /// The topic id, from `partition.metadata`; `None` if the file is missing or damaged, or was written for a folder
+    /// with another name.
+    pub topic_id: Option<Uuid>,
+    /// Whether `partition.metadata` proves that this data directory has created the folder.
+    pub is_own: bool,
+    /// The folder.
+    pub folder: PathBuf,
+}
+
+/// Returns the folders that may have a log. Leaves out those whose log was deleted.
+pub(super) fn candidates(disk: &Disk, directory: &Path, id: Option<Uuid>) -> io::Result<Vec<FoundLog>> {
+    let mut found = Vec::new();
+    for entry in disk.read_dir(directory)?.into_iter().filter(|entry| entry.is_dir) {
+        let Some(topic_partition) = TopicPartition::from_folder_name(&entry.name) else { continue };
+        let folder = directory.join(&entry.name);
+        // An unreadable file is reported if the log is opened.
+        let metadata = FolderMetadata::read(disk, &folder).ok().flatten();
+        if metadata.as_ref().is_some_and(|metadata| metadata.topic_id.is_zero()) {
+            continue;
+        }
+        let is_own = metadata.as_ref().zip(id).is_some_and(|(metadata, id)| metadata.is_own(&folder, id));
+        let topic_id =
+            metadata.filter(|metadata| !metadata.is_copy(&folder)).map(|metadata| metadata.topic_id);
+        found.push(FoundLog { topic_partition, topic_id, is_own, folder });
+    }
+    Ok(found)
+}
+
+/// Returns the logs in a data directory, for callers that do not have the metadata of the cluster. Blocking.
+///
+/// These are the folders that the directory has created, or that its checkpoints list. Apache Kafka does not mark its
+/// folders, so in a directory without marked ones, each folder with a topic id or a segment counts.
+///
+/// # Errors
+/// If the directory cannot be listed.
+pub fn find_logs(disk: &Disk, directory: &Path) -> io::Result<Vec<FoundLog>> {
+    // The callers report damage of these files.
+    let id = Metadata::read(disk, directory).ok().flatten().map(|metadata| metadata.directory_id);
+    let listed = StoredOffsets::read(disk, directory).unwrap_or_default().offsets;
+    let mut found = candidates(disk, directory, id)?;
+    let has_marks = found.iter().any(|one| one.is_own);
+    let looks_like_log = |one: &FoundLog| {
+        one.topic_id.is_some() || Contents::list(disk, &one.folder).is_ok_and(|files| files.has_segments())
+    };
+    found.retain(|one| {
+        one.is_own || listed.contains_key(&one.topic_partition) || (!has_marks && looks_like_log(one))
+    });
+    Ok(found)
+}
+
+impl LogDir {
+    /// Returns the partitions that cannot be created, because a file or folder of someone else has their name. The
+    /// errors are [`OpenError::Foreign`].
+    #[boxed]
+    pub async fn taken_names(&self) -> Vec<(TopicPartition, OpenError)> {
+        let this = self.clone();
+        self.0.env.blocking(move || this.list_taken_names()).await
+    }
+
+    fn list_taken_names(&self) -> Vec<(TopicPartition, OpenError)> {
+        // If the directory cannot be listed, the creation of a log reports that.
+        let entries = self.0.env.disk().read_dir(self.path()).unwrap_or_default();
+        let named = entries.iter().filter_map(|entry| TopicPartition::from_folder_name(&entry.name));
+        let taken = |partition: TopicPartition| match self.0.check_unused(&partition) {
+            Err(error @ OpenError::Foreign { .. }) => Some((partition, error)),
+            _ => None,
+        };
+        named.filter(|partition| self.log(partition).is_none()).filter_map(taken).collect()
+    }
+}
+
+impl Shared {
+    /// Checks that a new log can use the folder of `partition`: it is missing, or empty, or remains of a deleted log.
+    pub(super) fn check_unused(&self, partition: &TopicPartition) -> Result<(), OpenError> {
+        let (disk, folder) = (self.env.disk(), self.directory.join(partition.to_string()));
+        let Some(found) = self.folder_of(partition)? else { return Ok(()) };
+        let contents = match Contents::list(disk, &found) {
+            Err(error) if is_not_a_usable_folder(&error) => return Err(OpenError::Foreign { folder: found }),
+            listed => listed.map_err(|error| read_failed(&found, error))?,
+        };
+        let metadata = FolderMetadata::read(disk, &found).map_err(|error| read_failed(&found, error))?;
+        let is_free = match metadata {
+            Some(metadata) if !metadata.is_own(&found, self.id()) => false,
+            Some(_) if found != folder => return Err(OpenError::NameTaken { folder, other: found }),
+            Some(metadata) if metadata.topic_id.is_zero() && !contents.has_segments() => true,
+            Some(_) => return Err(OpenError::Exists { folder }),
+            // A crash during the creation of a log leaves such a folder.
+            None => found == folder && !contents.has_others && !contents.has_segments(),
+        };
+        if is_free { Ok(()) } else { Err(OpenError::Foreign { folder: found }) }
+    }
+}
+
+fn is_not_a_usable_folder(error: &io::Error) -> bool {
+    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+    matches!(error.kind(), NotADirectory | NotFound | PermissionDenied)
+}
