@@ -4,7 +4,7 @@ use std::path::Path;
 
 use headwater_env::{Disk, LockHolder, OpenMode};
 
-const NAME: &str = ".address";
+const NAME: &str = ".headwater-address";
 
 /// Stores the id of this process and its address. The file only improves a message, so errors are ignored.
 pub fn write_address(directory: &Path, address: Option<&str>) {

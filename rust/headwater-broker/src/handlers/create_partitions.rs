@@ -7,6 +7,7 @@ use headwater_protocol::messages::create_partitions::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
+use super::create_topics::TakenNames;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::budgets::TopicLedger;
 use crate::partition::LocalPartitions;
@@ -27,6 +28,7 @@ pub(crate) async fn handle(
     topic_ledger: &TopicLedger,
 ) -> HandlerResult {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.clone()));
+    let taken = TakenNames::find(controller, partitions).await;
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
     let (mut accepted, image) = (Vec::new(), controller.image());
     let mut mutations = quotas.mutations(&call.context, call.version() >= QUOTA_ERROR_SINCE);
@@ -41,7 +43,12 @@ pub(crate) async fn handle(
             }
             Occurrence::Only if mutations.admit(added(&topic.name, topic.count)) => {
                 let count = added(&topic.name, topic.count);
-                if !request.validate_only
+                if count > 0
+                    && let Some(reason) = taken.conflict(&image, &topic.name, topic.count as usize)
+                {
+                    mutations.refund(count);
+                    results.push(result(topic.name, ErrorCode::PolicyViolation, Some(reason)));
+                } else if !request.validate_only
                     && let Err(error) =
                         topic_ledger.pay(call.user(), &topic.name, TopicLedger::partitions_bytes(count))
                 {

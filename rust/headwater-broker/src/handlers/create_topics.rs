@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use headwater_controller::{
     Controller, MetadataImage, NewTopic, PartitionAssignment, TopicError, TopicSummary,
 };
+use headwater_log::OpenError;
 use headwater_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse,
 };
 use headwater_protocol::{ErrorCode, Str};
+use headwater_record::TopicPartition;
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
@@ -33,6 +35,7 @@ pub(crate) async fn handle(
     quotas: &QuotaUsage,
     topic_ledger: &TopicLedger,
 ) -> HandlerResult {
+    let taken = TakenNames::find(controller, partitions).await;
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut accepted = Vec::new();
@@ -43,6 +46,12 @@ pub(crate) async fn handle(
                 let new = new_topic(config, topic);
                 if !mutations.admit(new.partition_count()) {
                     results.push(rejected(&topic.name, ErrorCode::ThrottlingQuotaExceeded, None));
+                } else if let image = controller.image()
+                    && image.topics.by_name(&new.name).is_none()
+                    && let Some(reason) = taken.conflict(&image, &new.name, new.partition_count())
+                {
+                    mutations.refund(new.partition_count());
+                    results.push(rejected(&topic.name, ErrorCode::PolicyViolation, Some(reason)));
                 } else if !request.validate_only
                     && controller.image().topics.by_name(&new.name).is_none()
                     && let Err(error) = topic_ledger.pay_topic(call.user(), &new)
@@ -90,6 +99,28 @@ pub(crate) async fn handle(
     }
     call.throttle(mutations.finish());
     call.reply(&CreateTopicsResponse { throttle_time_ms: call.throttle_ms(), topics: results })
+}
+
+/// The partitions that a single node cannot create, because files or folders of the user have their names.
+///
+/// In a cluster, the partitions may get other nodes. A node that cannot create its replica reports that as a problem.
+pub(super) struct TakenNames(Vec<(TopicPartition, OpenError)>);
+
+impl TakenNames {
+    pub(super) async fn find(controller: &Controller, partitions: &LocalPartitions) -> Self {
+        if controller.image().brokers.len() > 1 {
+            return Self(Vec::new());
+        }
+        Self(partitions.log_dir.taken_names().await)
+    }
+
+    /// Returns why `topic` cannot get `count` partitions, of which those in `image` exist.
+    pub(super) fn conflict(&self, image: &MetadataImage, topic: &str, count: usize) -> Option<String> {
+        let new = image.topics.by_name(topic).map_or(0, |known| known.partitions.len())..count;
+        let is_new =
+            |taken: &TopicPartition| &*taken.topic == topic && new.contains(&(taken.partition as usize));
+        self.0.iter().find(|(taken, _)| is_new(taken)).map(|(_, error)| error.to_string())
+    }
 }
 
 /// Converts a requested topic, filling in the broker's defaults.

@@ -15,7 +15,7 @@
 
 use headwater_env::{CLOCK_TOLERANCE_MS, ClockEstimate};
 
-use super::seen_time::{DAY_MS, RESTART_MS_MAX, SeenTime, is_ahead};
+use super::seen_time::{DAY_MS, SeenTime, is_ahead};
 
 /// The clocks at one moment.
 pub(super) struct Readings<'a> {
@@ -61,7 +61,7 @@ impl ClockCheck {
         let clocks = [&[own], readings.others].concat();
         if self.believed.is_none() && readings.is_only_voter && readings.others.is_empty() {
             // The clock has jumped back since the last run.
-            let later = self.seen.offset().filter(|seen| seen.saturating_sub(own) > RESTART_MS_MAX);
+            let later = self.seen.offset().filter(|seen| is_ahead(*seen, own));
             self.believed = later.map(|seen| (seen, readings.uptime_ms));
         }
         if let Some(right) = self.right_clock(readings, &clocks) {

@@ -7,19 +7,18 @@
 //!
 //! A clock that jumps forward looks the same whether it was wrong before, is wrong now, or the machine was off. So the
 //! jump only counts once the clock has kept it for as long as it was large, at most for a day. A laptop is rarely on
-//! for that long, so the wait also passes while the machine is asleep or off for an ordinary time.
+//! for that long, so the wait also passes while the machine is asleep or off, and ends at the latest at the first start
+//! a day later.
 //!
 //! Times are offsets from the monotonic clock; see [`headwater_env::ClockEstimate`].
 
 use headwater_env::CLOCK_TOLERANCE_MS;
 use serde::{Deserialize, Serialize};
 
-const HOUR_MS: i64 = 3_600_000;
-pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
-/// A shorter time between two runs counts at once.
-pub(super) const RESTART_MS_MAX: i64 = HOUR_MS;
-/// A longer pause is more likely a wrong clock. A node that is used once a week stays below it.
-pub(super) const ORDINARY_PAUSE_MS_MAX: i64 = 10 * DAY_MS;
+/// The longest wait.
+pub(super) const DAY_MS: i64 = 24 * 3_600_000;
+/// A larger jump is more likely a wrong clock than a pause. A node that is used once a week stays below it.
+pub(super) const LARGE_JUMP_MS: i64 = 10 * DAY_MS;
 
 /// The state of [`SeenTime`]. In a file, the offsets are times since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +36,8 @@ struct Jump {
     to: i64,
     /// How much longer the clock must keep it.
     wait_ms: i64,
+    /// The size of the jump that began to count when this one was found; 0 if there was none.
+    previous_ms: i64,
 }
 
 impl Times {
@@ -69,6 +70,13 @@ impl SeenTime {
         self.times.map(|times| times.seen)
     }
 
+    /// Returns how far the clock can be ahead without anything being wrong: by a night, or by pauses like the last one
+    /// that has proved right. A node that is started every two weeks always waits for its last pause.
+    pub(super) fn usual_lag_ms(&self) -> i64 {
+        let previous_ms = self.times.and_then(|times| times.jump).map_or(0, |jump| jump.previous_ms);
+        previous_ms.saturating_mul(2).saturating_add(DAY_MS)
+    }
+
     /// Follows `clock`, on which the nodes agree, and returns the seen time. `witnesses` are the times that other nodes
     /// have seen, or that an operator has confirmed.
     pub(super) fn advance(&mut self, uptime_ms: i64, clock: i64, witnesses: &[i64]) -> i64 {
@@ -78,27 +86,29 @@ impl SeenTime {
             None => Times { seen: witnesses.iter().copied().min().unwrap_or(clock), clock, jump: None },
         };
         let step_ms = clock.saturating_sub(times.clock).max(0);
-        let (pause_ms_max, counted_ms_max) = match self.compared_ms {
-            // A clock that has jumped far may well jump again.
-            Some(_) if times.clock.saturating_sub(times.seen) > ORDINARY_PAUSE_MS_MAX => {
-                (0, CLOCK_TOLERANCE_MS.cast_signed())
-            }
-            Some(_) => (DAY_MS, CLOCK_TOLERANCE_MS.cast_signed()),
-            None => (ORDINARY_PAUSE_MS_MAX, RESTART_MS_MAX),
+        let passed_ms = match self.compared_ms {
+            // The node was off.
+            None => step_ms,
+            // A clock that jumps this far while the node runs may well jump again.
+            Some(then_ms) if clock.saturating_sub(times.seen) > LARGE_JUMP_MS => uptime_ms - then_ms,
+            // The monotonic clock of a virtual machine stands still while its host sleeps.
+            Some(then_ms) => (uptime_ms - then_ms).saturating_add(step_ms),
         };
-        let passed_ms = uptime_ms - self.compared_ms.unwrap_or(uptime_ms);
-        let passed_ms = passed_ms + if step_ms <= pause_ms_max { step_ms } else { 0 };
+        let before = times.seen;
         times.jump = times.jump.filter(|jump| !is_ahead(jump.to, clock));
         if let Some(jump) = &mut times.jump {
             jump.wait_ms = jump.wait_ms.saturating_sub(passed_ms);
-            times.seen = if jump.wait_ms <= 0 { jump.to.max(times.seen) } else { times.seen };
+            if jump.wait_ms <= 0 {
+                times.seen = times.seen.max(jump.to);
+            }
         }
+        let previous_ms = times.seen.saturating_sub(before);
         times.seen = witnesses.iter().copied().fold(times.seen, i64::max);
-        let ahead_ms = clock.saturating_sub(times.seen);
-        if ahead_ms <= counted_ms_max {
+        if !is_ahead(clock, times.seen) {
             (times.seen, times.jump) = (clock, None);
         } else if times.jump.is_none_or(|jump| !is_ahead(jump.to, times.seen)) {
-            times.jump = Some(Jump { to: clock, wait_ms: ahead_ms.min(DAY_MS) });
+            let wait_ms = clock.saturating_sub(times.seen).min(DAY_MS);
+            times.jump = Some(Jump { to: clock, wait_ms, previous_ms });
         }
         (self.times, self.compared_ms) = (Some(Times { clock, ..times }), Some(uptime_ms));
         times.seen
@@ -113,6 +123,7 @@ pub(super) fn is_ahead(one: i64, other: i64) -> bool {
 mod tests {
     use super::*;
 
+    const HOUR_MS: i64 = DAY_MS / 24;
     const MONTH_MS: i64 = 30 * DAY_MS;
     const WEEK_MS: i64 = 7 * DAY_MS;
 
@@ -155,9 +166,28 @@ mod tests {
 
     #[test]
     fn a_start_long_after_the_last_run_is_a_jump() {
-        assert_eq!(starts(&[0, HOUR_MS]), [0, HOUR_MS]);
-        assert_eq!(starts(&[0, MONTH_MS, MONTH_MS + HOUR_MS, 2 * MONTH_MS, 9]), [0, 0, 0, 0, 9]);
-        assert_eq!(starts(&[0, WEEK_MS, 2 * WEEK_MS, 3 * WEEK_MS]), [0, 0, WEEK_MS, 2 * WEEK_MS]);
+        assert_eq!(starts(&[0, 20_000, HOUR_MS]), [0, 20_000, 20_000]);
+        assert_eq!(starts(&[0, MONTH_MS, MONTH_MS + HOUR_MS, MONTH_MS + 2 * HOUR_MS, 9]), [0, 0, 0, 0, 9]);
+    }
+
+    #[test]
+    fn every_wait_ends() {
+        for pause_ms in [40_000, HOUR_MS, DAY_MS, WEEK_MS, 2 * WEEK_MS, 12 * MONTH_MS] {
+            let times = [0, 1, 2, 3, 4].map(|start| start * pause_ms);
+            assert_eq!(starts(&times)[1..], times[..4], "one start behind");
+        }
+    }
+
+    #[test]
+    fn a_pause_is_usual_once_a_similar_one_has_proved_right() {
+        let mut stored = None;
+        let mut is_usual = |time_ms: i64| {
+            let mut seen = SeenTime::restore(stored, 0);
+            let lag_ms = time_ms - seen.advance(0, time_ms, &[]);
+            stored = seen.to_store();
+            lag_ms <= seen.usual_lag_ms()
+        };
+        assert_eq!([0, 2, 4, 7, 60].map(|week| is_usual(week * WEEK_MS)), [true, false, true, true, false]);
     }
 
     #[test]

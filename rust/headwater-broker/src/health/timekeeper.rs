@@ -1,4 +1,7 @@
 //! Runs the comparison of clocks: applies its result, and stores the seen time for the next run.
+//!
+//! It also starts a retention check that is overdue. Otherwise a node that never runs for a whole interval between two
+//! checks would never delete anything.
 
 use std::path::PathBuf;
 
@@ -6,10 +9,12 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use headwater_client::admin::CONFIRMED_TIME_SETTING;
 use headwater_controller::ConfigResourceKind;
+use headwater_env::{CLOCK_TOLERANCE_MS, ClockEstimate};
+use serde::{Deserialize, Serialize};
 
 use super::Health;
 use super::clock::{ClockCheck, ClockFault, Readings};
-use super::seen_time::{DAY_MS, ORDINARY_PAUSE_MS_MAX, SeenTime};
+use super::seen_time::{LARGE_JUMP_MS, SeenTime, Times};
 use crate::peers::Vitals;
 use crate::stored;
 
@@ -19,11 +24,20 @@ const STORE_INTERVAL_MS: i64 = 600_000;
 /// An operator's confirmation applies while the clock is this close to it.
 const CONFIRMATION_LASTS_MS: u64 = 600_000;
 
+/// The content of the file.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    times: Times,
+    /// The clock at the first start, or at the last one that has checked retention.
+    retention_checked_ms: i64,
+}
+
 pub(super) struct Timekeeper {
     check: ClockCheck,
     path: PathBuf,
-    /// The uptime when the seen time was last stored, and whether there was a fault.
-    stored: Option<(i64, bool)>,
+    retention_checked_ms: Option<i64>,
+    /// The uptime when the file was last written, and the offset of the clock at that time.
+    stored: Option<(i64, i64)>,
     /// The write in progress. Nothing waits for it, because the disk may hang.
     writing: Option<BoxFuture<'static, ()>>,
 }
@@ -35,8 +49,10 @@ impl Timekeeper {
         let stored = health.env.blocking(move || stored::read(env.disk(), &file)).await;
         let stored =
             stored.inspect_err(|error| tracing::warn!(%error, "cannot read the time of the last run"));
-        let seen = SeenTime::restore(stored.ok().flatten(), health.env.uptime_ms());
-        Self { check: ClockCheck::new(seen), path, stored: None, writing: None }
+        let stored: Option<Stored> = stored.ok().flatten();
+        let retention_checked_ms = stored.as_ref().map(|stored| stored.retention_checked_ms);
+        let seen = SeenTime::restore(stored.map(|stored| stored.times), health.env.uptime_ms());
+        Self { check: ClockCheck::new(seen), path, retention_checked_ms, stored: None, writing: None }
     }
 
     /// Compares the clocks, and sets the time of the node.
@@ -55,26 +71,47 @@ impl Timekeeper {
             is_only_voter: health.cluster.voters() == [health.cluster.node_id],
         });
         health.env.set_clock_estimate(estimate);
-        let reported = fault.filter(|fault| is_worth_reporting(*fault, health));
+        let reported = fault.filter(|fault| is_worth_reporting(*fault, &self.check.seen, health));
         let mut measured = health.measured.lock();
         (measured.clock, measured.seen) = (reported, self.check.seen.offset());
         drop(measured);
-        self.store(health, uptime_ms, fault.is_some());
+        if self.stored.is_none() && estimate != ClockEstimate::Unknown {
+            self.check_overdue_retention(health);
+        }
+        self.store(health, uptime_ms, own);
     }
 
-    fn store(&mut self, health: &Health, uptime_ms: i64, has_fault: bool) {
+    fn check_overdue_retention(&mut self, health: &Health) {
+        let (log_dir, now_ms) = (&health.partitions.log_dir, health.env.wall_ms());
+        let checked_ms = self.retention_checked_ms.get_or_insert(now_ms);
+        if u128::from(now_ms.abs_diff(*checked_ms)) >= log_dir.retention_check_interval().as_millis() {
+            *checked_ms = now_ms;
+            log_dir.start_retention_check();
+        }
+    }
+
+    /// Writes the file regularly, and after each jump: the next run must not take that for time in which the node was off.
+    fn store(&mut self, health: &Health, uptime_ms: i64, clock: i64) {
         self.writing.take_if(|writing| writing.now_or_never().is_some());
-        let is_recent = |(at_ms, had_fault)| uptime_ms - at_ms < STORE_INTERVAL_MS && had_fault == has_fault;
-        let is_due = self.writing.is_none() && !self.stored.is_some_and(is_recent);
-        let Some(times) = self.check.seen.to_store().filter(|_| is_due) else { return };
+        let is_current = self.stored.is_some_and(|(at_ms, stored_clock)| {
+            uptime_ms - at_ms < STORE_INTERVAL_MS && clock.abs_diff(stored_clock) <= CLOCK_TOLERANCE_MS
+        });
+        if is_current || self.writing.is_some() {
+            return;
+        }
+        let (Some(times), Some(retention_checked_ms)) =
+            (self.check.seen.to_store(), self.retention_checked_ms)
+        else {
+            return;
+        };
         let (env, path) = (health.env.clone(), self.path.clone());
         let write = move || {
             // An older time only delays expiry. The logs report a disk that is full or has failed.
-            if let Err(error) = stored::write(env.disk(), &path, &times) {
+            if let Err(error) = stored::write(env.disk(), &path, &Stored { times, retention_checked_ms }) {
                 tracing::debug!(%error, "cannot store the time");
             }
         };
-        self.stored = Some((uptime_ms, has_fault));
+        self.stored = Some((uptime_ms, clock));
         self.writing = Some(health.env.blocking(write).boxed());
     }
 }
@@ -86,14 +123,17 @@ fn confirmed_ms(health: &Health) -> Option<i64> {
 
 /// Returns whether the fault is what an ordinary pause of the machine causes, which deserves no warning.
 pub(super) fn is_ordinary(fault: ClockFault) -> bool {
-    matches!(fault, ClockFault::Unconfirmed(..=ORDINARY_PAUSE_MS_MAX))
+    matches!(fault, ClockFault::Unconfirmed(..=LARGE_JUMP_MS))
 }
 
-/// An ordinary pause is only reported if it was longer than the wait that it causes, and records are waiting.
-fn is_worth_reporting(fault: ClockFault, health: &Health) -> bool {
+/// A usual lag is not reported, and an ordinary pause only while records wait because of it.
+fn is_worth_reporting(fault: ClockFault, seen: &SeenTime, health: &Health) -> bool {
     let has_waiting_records = || {
         let (table, now) = (health.partitions.table(), health.env.time_range());
         table.topics().flat_map(|topic| topic.online()).any(|replica| replica.log().awaits_expiry(now))
     };
-    !is_ordinary(fault) || (matches!(fault, ClockFault::Unconfirmed(DAY_MS..)) && has_waiting_records())
+    match fault {
+        ClockFault::Unconfirmed(lag_ms) if lag_ms <= seen.usual_lag_ms() => false,
+        _ => !is_ordinary(fault) || has_waiting_records(),
+    }
 }

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use headwater_controller::{
     BrokerError, BrokerRegistration, BrokerState, METADATA_DIRECTORY, MetadataImage, Owner, ProposeError,
 };
-use headwater_env::{DirEntry, Disk, Env, crashsafe};
+use headwater_env::{Disk, Env, crashsafe};
 use headwater_error::Explain;
-use headwater_log::LogDir;
-use headwater_record::{TopicPartition, Uuid};
+use headwater_log::{LogDir, find_logs};
+use headwater_record::Uuid;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
@@ -119,11 +119,9 @@ pub(crate) async fn find(
 /// Checks that a data directory without metadata has no partitions. The node would otherwise create a second cluster
 /// with the id of its old one, and move all partitions aside. Blocking.
 fn check_no_partitions(disk: &Disk, path: PathBuf) -> Result<(), StartError> {
-    let is_partition =
-        |entry: &DirEntry| entry.is_dir && TopicPartition::from_folder_name(&entry.name).is_some();
-    match disk.read_dir(&path) {
-        Ok(entries) if entries.iter().any(is_partition) => Err(StartError::NoMetadata { path }),
-        Ok(_) => Ok(()),
+    match find_logs(disk, &path) {
+        Ok(logs) if logs.is_empty() => Ok(()),
+        Ok(_) => Err(StartError::NoMetadata { path }),
         Err(source) => Err(StartError::File { path, source }),
     }
 }

@@ -87,10 +87,15 @@ pub(crate) async fn open_partitions(
     };
     let placement_of = {
         let (node_id, config, image) = (context.cluster.node_id, context.config.clone(), image.clone());
+        let created = created.clone();
         move |found: &FoundLog| {
-            let topic = image.topics.by_name(&found.topic_partition.topic);
-            let topic = topic.filter(|topic| found.topic_id.is_none_or(|id| id == topic.id));
             let index = found.topic_partition.partition;
+            let topic =
+                image.topics.by_name(&found.topic_partition.topic).filter(|topic| match found.topic_id {
+                    Some(id) => id == topic.id,
+                    // The folder may be one of the user's that has the same name.
+                    None => created.contains(topic.id, index),
+                });
             match topic.and_then(|topic| Some((topic, topic.partition(index)?))) {
                 Some((topic, partition)) if partition.replicas.contains(&node_id) => {
                     let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
@@ -99,7 +104,7 @@ pub(crate) async fn open_partitions(
                 // The topic id matches, so this replica has moved to other brokers and can be deleted.
                 Some(_) if found.topic_id.is_some() && may_delete => Placement::Delete,
                 _ if found.topic_id.is_some_and(|id| image.topics.was_deleted(id)) => Placement::Delete,
-                // The partition is unknown, or the folder has no topic id. It may be the only copy, so keep it.
+                // The partition is unknown. This may be its only copy, so keep it.
                 _ => Placement::Stray,
             }
         }
@@ -407,8 +412,7 @@ impl Reconciler {
                 let folder = self.context.partitions.log_dir.path().join(id.to_string());
                 let message = format!(
                     "{} is missing, and no other replica has all its records: restore the folder (one with another \
-                     topic id is renamed to end with `-stray`), or create it empty to give up the records, and restart \
-                     the node",
+                     topic id does not count), or create it empty to give up the records, and restart the node",
                     folder.display()
                 );
                 self.context.cluster.problems.report(format!("log of {id}"), message);

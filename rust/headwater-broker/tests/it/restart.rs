@@ -61,20 +61,19 @@ async fn a_partition_with_a_missing_folder_is_offline() {
 }
 
 #[tokio::test]
-async fn the_folder_of_an_unknown_topic_is_moved_aside() {
+async fn a_folder_of_the_user_stays_and_prevents_a_partition_with_its_name() {
     let server = Server::start().await;
-    let mut client = server.tcp().await;
-    create_topic(&mut client, "t", 1, &[]).await;
     server.broker.stop().await.unwrap();
     let disk = headwater_env::Disk::REAL;
-    let stranger = server.directory.path().join("stranger-0");
-    disk.create_dir_all(&stranger).unwrap();
+    let folder = server.directory.path().join("week-1");
+    disk.create_dir_all(&folder.join("exercises")).unwrap();
     let broker = start_in(&server.directory, &[]).await;
-    assert_eq!(broker.topics(), ["t"]);
-    let entries = disk.read_dir(server.directory.path()).unwrap();
+    let mut client = Client::memory(&broker).await;
+    let refused = client.call(&topic_request("week", 2, &[]), 7).await.topics.remove(0);
     assert!(
-        entries.iter().any(|entry| entry.name.starts_with("stranger-0") && entry.name.ends_with("-stray"))
+        refused.error_message.unwrap().contains("week-1 already exists, and this broker has not created it")
     );
-    assert!(!entries.iter().any(|entry| entry.name == "stranger-0"));
+    create_topic(&mut client, "week", 1, &[]).await;
     broker.stop().await.unwrap();
+    assert_eq!(disk.read_dir(&folder).unwrap().len(), 1);
 }

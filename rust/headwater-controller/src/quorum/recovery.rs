@@ -4,10 +4,11 @@
 //! which it joins that generation. `decide::recovery` explains generations.
 //!
 //! ```text
-//!   write DIR.new ─▶ rename DIR to DIR.old ─▶ rename DIR.new to DIR
+//!   write DIR.headwater-new ─▶ rename DIR to DIR.headwater-old ─▶ rename DIR.headwater-new to DIR
 //! ```
 //!
-//! If the power fails between the renames, the next start completes them. `DIR.old` is never used again.
+//! If the power fails between the renames, the next start completes them. The old directory is never used again. It
+//! is not deleted either, because it may have files of the operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -31,9 +32,9 @@ use crate::error::OpenError;
 use crate::image::MetadataImage;
 
 /// The extension of the directory that is about to replace a metadata directory.
-const NEW: &str = "new";
+const NEW: &str = "headwater-new";
 /// The extension of the directory that was replaced.
-const OLD: &str = "old";
+const OLD: &str = "headwater-old";
 
 /// The generation of the quorum that a member belongs to, and how much of the metadata it has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,7 +198,15 @@ pub fn metadata_before_recovery(directory: &Path) -> PathBuf {
 
 fn replace(disk: &Disk, directory: &Path) -> Result<(), OpenError> {
     let old = metadata_before_recovery(directory);
-    remove_if_present(disk, &old)?;
+    if exists(disk, &old)? {
+        let numbered = |number: u32| old.with_added_extension(number.to_string());
+        let mut number = 1;
+        while exists(disk, &numbered(number))? {
+            number += 1;
+        }
+        crashsafe::rename(disk, &old, &numbered(number))
+            .map_err(|source| io_error("rename", &old, source))?;
+    }
     crashsafe::rename(disk, directory, &old).map_err(|source| io_error("rename", directory, source))?;
     finish_replacement(disk, directory)
 }

@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_env::crashsafe::TEMPORARY_SUFFIX;
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, Env, LONG_PATIENCE, crashsafe};
+use headwater_env::{DirEntry, Disk, Env, LONG_PATIENCE, crashsafe};
 use headwater_record::{Uuid, crc32c};
 use openraft::storage::SnapshotMeta;
 
@@ -165,7 +166,7 @@ impl SnapshotStore {
         let entries = disk.read_dir(directory).map_err(|source| io_error("list", directory, source))?;
         // Names begin with the index, so the last one is the newest. Older ones are left over from a crash before their
         // removal.
-        let newest = entries.iter().rev().find(|entry| entry.name.ends_with(SUFFIX));
+        let newest = entries.iter().rev().find(|entry| suffix_of(entry) == Some(SUFFIX));
         let current = match newest {
             None => None,
             Some(entry) => {
@@ -252,13 +253,22 @@ impl SnapshotStore {
     }
 }
 
+/// Returns what follows the index and the term in the name of a file, if it starts like [`SnapshotStore::path`].
+fn suffix_of(entry: &DirEntry) -> Option<&str> {
+    let (numbers, suffix) = entry.name.split_at(entry.name.find('.')?);
+    let (index, term) = numbers.split_once('-')?;
+    let (index, term): (u64, u64) = (index.parse().ok()?, term.parse().ok()?);
+    (!entry.is_dir && numbers == format!("{index:020}-{term:010}")).then_some(suffix)
+}
+
 /// Removes older snapshots and the files of interrupted attempts. Newer files stay: one of them may be a snapshot from
 /// the leader that openraft is about to install.
 fn remove_others(disk: &Disk, directory: &Path, keep: &Path) -> io::Result<()> {
     for entry in disk.read_dir(directory)? {
         let path = directory.join(&entry.name);
         // The names start with the index of the last entry.
-        if entry.name.contains(SUFFIX) && path.as_path() < keep {
+        let suffix = suffix_of(&entry).map(|suffix| suffix.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(suffix));
+        if matches!(suffix, Some(SUFFIX | RECEIVED_SUFFIX)) && path.as_path() < keep {
             disk.remove_file(&path)?;
         }
     }

@@ -50,7 +50,7 @@ pub(crate) struct Embedded {
     pub(crate) owner: OwnerProcess,
 }
 
-/// Identifies the lock file of a data directory without opening it, which would release the lock.
+/// Identifies the lock file of a data directory.
 pub(crate) fn lock_file(directory: &Path) -> Option<FileId> {
     FileId::of(&directory.join(LOCK_FILE)).ok()
 }

@@ -17,8 +17,6 @@ use crate::runtime::OwnerProcess;
 
 /// Prefix of the directory names.
 pub(crate) const PREFIX: &str = "headwater-";
-/// Suffix of folders that every broker deletes from its data directory.
-const DELETED: &str = "-delete";
 
 /// A temporary directory. Dropping it removes the directory, except in a forked child.
 pub(crate) struct Temporary {
@@ -52,7 +50,7 @@ impl Temporary {
         let Ok(entries) = Disk::REAL.read_dir(parent) else { return };
         for entry in entries.into_iter().filter(|entry| entry.is_dir && entry.name.starts_with(PREFIX)) {
             let left = parent.join(&entry.name);
-            let taken = self.directory.join(entry.name + DELETED);
+            let taken = self.directory.join(entry.name + ".removed");
             match take(&left, &taken) {
                 Ok(true) => {
                     tracing::info!(data = %left.display(), "removing directory of a killed broker");

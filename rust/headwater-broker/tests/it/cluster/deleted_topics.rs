@@ -32,7 +32,8 @@ fn folders_are_removed_when_the_node_returns() {
                 create_topic(&mut client, TOPIC, 1, &[]).await;
             }
             cluster.start(&[2]).await;
-            sleep(Duration::from_secs(1)).await;
+            // The simulated virus scanner delays the removal of some files.
+            sleep(Duration::from_secs(10)).await;
             assert_eq!(folders(&cluster.machines[2]), [""; 0]);
         });
     }

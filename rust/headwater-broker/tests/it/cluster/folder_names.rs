@@ -1,4 +1,4 @@
-//! File systems that ignore case.
+//! Partitions whose folders would have a name that is taken: by another topic where case is ignored, or by the user.
 
 use super::health::admin;
 use super::unfit_nodes::{loaded, quorum_leader, seconds, write_all};
@@ -37,5 +37,25 @@ fn a_node_that_ignores_case_never_moves_the_folder_of_another_topic() {
         let folders =
             folders.into_iter().map(|entry| entry.name).filter(|name| name.to_lowercase().starts_with("t-"));
         assert_eq!(Vec::from_iter(folders), ["t-0", "t-1", "t-2"]);
+    });
+}
+
+#[test]
+fn a_node_leaves_a_folder_of_the_user_alone_and_creates_its_replica_once_the_name_is_free() {
+    sim::run(0, |env| async move {
+        let (mut cluster, _) = loaded(&env, &[]).await;
+        cluster.machines[2].env.disk().create_dir_all("/data/week-1/exercises".as_ref()).unwrap();
+        let mut request = topic_request("week", 2, &[]);
+        request.topics[0].replication_factor = 3;
+        assert_eq!(cluster.client(0).await.call(&request, 7).await.topics[0].error_code, 0);
+        cluster.shut_down(2).await;
+        cluster.start(&[2]).await;
+        seconds(2).await;
+        assert!(cluster.broker(2).problems().iter().any(|problem| problem.contains("week-1 already exists")));
+        let disk = cluster.machines[2].env.disk();
+        assert_eq!(disk.read_dir("/data/week-1".as_ref()).unwrap().len(), 1);
+        disk.rename("/data/week-1".as_ref(), "/week-1".as_ref()).unwrap();
+        seconds(20).await;
+        assert_eq!(cluster.broker(2).problems(), [""; 0]);
     });
 }

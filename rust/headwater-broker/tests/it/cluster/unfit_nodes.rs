@@ -234,20 +234,62 @@ fn a_single_node_notices_a_jump_of_its_clock() {
     });
 }
 
+/// The runs are shorter than the default interval between two retention checks.
 #[test]
-fn a_node_that_runs_once_a_week_expires_its_records() {
+fn a_node_that_runs_briefly_now_and_then_expires_its_records_one_run_late() {
+    for pause_days in [2, 7, 14, 100] {
+        sim::run(1, |env| async move {
+            let mut cluster = Cluster::with(&env, 1, &[]).await;
+            let settings = [("message.timestamp.type", "LogAppendTime"), ("retention.ms", "86400000")];
+            create_topic(&mut cluster.client(0).await, TOPIC, 1, &settings).await;
+            for run in 1..5 {
+                produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+                seconds(2).await;
+                cluster.kill(0).await;
+                cluster.machines[0].env.set_wall_skew_ms(run * pause_days * MONTH_MS / 30);
+                cluster.start(&[0]).await;
+                seconds(2).await;
+                assert_eq!(log_starts(cluster.broker(0)), run - 1);
+                assert_eq!(
+                    cluster.broker(0).problems().is_empty(),
+                    run > 1,
+                    "only the first pause is unusual"
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn a_node_that_is_restarted_every_40_seconds_expires_its_records() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::with(&env, 1, &[]).await;
+        let settings = [("message.timestamp.type", "LogAppendTime"), ("retention.ms", "60000")];
+        create_topic(&mut cluster.client(0).await, TOPIC, 1, &settings).await;
+        produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+        for _ in 0..10 {
+            seconds(40).await;
+            assert_eq!(cluster.broker(0).problems(), [""; 0]);
+            cluster.shut_down(0).await;
+            cluster.start(&[0]).await;
+        }
+        assert_eq!(log_starts(cluster.broker(0)), 1);
+    });
+}
+
+#[test]
+fn a_night_off_does_not_delay_the_expiry_of_new_records() {
     sim::run(1, |env| async move {
         let mut cluster = Cluster::with(&env, 1, FREQUENT_EXPIRY).await;
-        create_topic(&mut cluster.client(0).await, TOPIC, 1, &[("retention.ms", "86400000")]).await;
+        seconds(1).await;
+        cluster.shut_down(0).await;
+        cluster.machines[0].env.set_wall_skew_ms(MONTH_MS / 45);
+        cluster.start(&[0]).await;
+        let settings = [("message.timestamp.type", "LogAppendTime"), ("retention.ms", "1000")];
+        create_topic(&mut cluster.client(0).await, TOPIC, 1, &settings).await;
         produce_soon(&cluster.producer(&env.new_machine()), 0).await;
-        for (week, log_start) in [(1, 0), (2, 1)] {
-            cluster.kill(0).await;
-            cluster.machines[0].env.set_wall_skew_ms(week * 7 * MONTH_MS / 30);
-            cluster.start(&[0]).await;
-            seconds(2).await;
-            assert_eq!(log_starts(cluster.broker(0)), log_start);
-        }
-        assert_eq!(cluster.broker(0).problems(), [""; 0]);
+        seconds(2).await;
+        assert_eq!((log_starts(cluster.broker(0)), cluster.broker(0).problems()), (1, vec![]));
     });
 }
 

@@ -1,0 +1,146 @@
+"""A broker, its commands and its backups in folders with the files of others."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import headwater
+import pytest
+from headwater.testing import wait_for_records
+from support import server
+from support.foreign_files import LITTER, WORK, ForeignFiles
+from support.server import Server
+
+LIKE_OURS = (
+    ".lock",
+    ".temporary",
+    ".address",
+    ".reserve",
+    ".incomplete/headwater-object-of-mine",
+    ".headwater-removed-by-hand",
+    "headwater-007.journal",
+    "week-1.unrestored",
+    "week-01/exercise.py",
+    "orders-7/00000000000000000000.log",
+    "orders-0.0123456789abcdef0123456789abcdef-delete/00000000000000000000.log",
+    "plans-future/ideas.txt",
+    "__cluster_metadata.old/notes.txt",
+    "__cluster_metadata.new/notes.txt",
+    "00000000000000000000.log.deleted",
+    "0.snapshot",
+    "latest.snapshot",
+)
+NAMES = (*LITTER, *WORK, *LIKE_OURS)
+QUICK = {
+    "log.retention.check.interval.ms": 100,
+    "log.cleaner.backoff.ms": 100,
+    "metadata.log.max.record.bytes.between.snapshots": 4096,
+    "offsets.topic.num.partitions": 1,
+}
+SMALL = {"segment.bytes": 1 << 20, "min.cleanable.dirty.ratio": 0}
+TOPICS = {
+    "orders": {},
+    "doomed": {},
+    "trimmed": {**SMALL, "retention.bytes": 1 << 20},
+    "compacted": {**SMALL, "cleanup.policy": "compact"},
+}
+
+
+def eventually(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def send(cluster: headwater.Broker | str, topic: str, count: int = 1, size: int = 1) -> None:
+    with headwater.Producer(cluster) as producer:
+        for _ in range(count):
+            producer.produce(topic, b"x" * size, key="key")
+
+
+def use(cluster: str, data: Path, number: int) -> None:
+    """Makes the broker delete segments, compact, replace the snapshot of its metadata, and recreate a topic."""
+    with headwater.Admin(cluster) as admin:
+        send(cluster, "orders")
+        for topic in ("trimmed", "compacted"):
+            send(cluster, topic, 400, 10_000)
+            eventually(lambda topic=topic: stored_bytes(data / f"{topic}-0") < 3 << 20)  # type: ignore[misc]
+        for index in range(40):
+            admin.alter_config("orders", {"retention.bytes": 10**9 + 100 * number + index})
+        send(cluster, "doomed")
+        admin.delete_topics("doomed")
+        admin.create_topic("doomed", partitions=1)
+        assert admin.list_offsets([("doomed", 0)], at="latest")["doomed", 0] == 0
+    assert len(wait_for_records("orders", cluster, number)) == number
+
+
+def stored_bytes(folder: Path) -> int:
+    try:
+        return sum(path.stat().st_size for path in folder.glob("[0-9]" * 20 + ".log"))
+    except FileNotFoundError:
+        return 1 << 40
+
+
+def test_starts_kills_deletions_and_commands(tmp_path: Path) -> None:
+    foreign, data = ForeignFiles(), tmp_path / "data"
+    foreign.plant(data, NAMES)
+    with headwater.Broker(data, config=QUICK) as broker, headwater.Admin(broker) as admin:
+        for topic, config in TOPICS.items():
+            admin.create_topic(topic, partitions=1, config=config)
+        use(str(broker.bootstrap_servers), data, 1)
+    foreign.check()
+
+    foreign.plant(data, NAMES)
+    for copy in ("saved-0", "doomed-1"):
+        shutil.copytree(data / "doomed-0", data / copy, symlinks=True)
+        foreign.keep(data / copy)
+    with Server(data, *(f"{key}={value}" for key, value in QUICK.items())) as process:
+        use(process.bootstrap, data, 2)
+        process.kill()
+        process.start()
+        use(process.bootstrap, data, 3)
+        assert "WARN" not in process.log_text()
+    foreign.check()
+
+    server.headwater("verify", str(data))
+    server.headwater("repair", str(data), "--yes")
+    assert headwater.Topic("orders", data).count() == 3
+    with pytest.raises(headwater.HeadwaterError, match="saved"):
+        headwater.Topic("saved", data).count()
+    with headwater.Broker(data) as broker:
+        assert sorted(broker.topics) == sorted(TOPICS)
+    foreign.check()
+
+
+def test_a_topic_does_not_get_a_folder_of_the_user(tmp_path: Path) -> None:
+    (foreign := ForeignFiles()).plant(tmp_path)
+    with headwater.Broker(tmp_path) as broker, headwater.Admin(broker) as admin:
+        with pytest.raises(headwater.HeadwaterError, match="week-1 already exists, and this broker has not created it"):
+            admin.create_topic("week", partitions=3)
+        admin.create_topic("week", partitions=1)
+        with pytest.raises(headwater.HeadwaterError, match="week-1 already exists"):
+            admin.create_partitions("week", 2)
+        send(broker, "week")
+    foreign.check()
+
+
+def test_a_backup_and_its_restore(tmp_path: Path) -> None:
+    foreign, location = ForeignFiles(), tmp_path / "backup"
+    foreign.add(location / "data", "0000000001-trips.csv")
+    with headwater.Broker() as broker:
+        for _ in range(5):
+            foreign.plant(location, NAMES)
+            send(broker, "orders")
+            headwater.backup(location, broker, retention="1h", progress=False)
+    if hasattr(os, "mkfifo"):
+        os.mkfifo(location / "manifests" / "pipe")
+    assert not headwater.copies.check_backup(location, full=True, progress=False).problems
+    with headwater.Broker() as broker:
+        headwater.restore(location, broker, progress=False)
+        assert headwater.Topic("orders", broker).count() == 5
+    foreign.check()
