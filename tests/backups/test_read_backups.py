@@ -326,7 +326,7 @@ def test_a_flaky_server_with_its_own_ca(saved: Saved, s3: str, tmp_path: Path, m
 
 
 def test_other_files_in_the_directory_stay(saved: Saved) -> None:
-    files = [Path(saved.location, folder, "mine.json") for folder in ("", ".incomplete", "data/x", "manifests")]
+    files = [Path(saved.location, folder, "mine.json") for folder in ("", ".headwater-backup", "data/x", "manifests")]
     for file in files:
         file.parent.mkdir(parents=True)
         file.touch()

@@ -21,10 +21,12 @@ use super::{Answer, Bucket, Entry, READ_BYTES_MAX, within};
 use crate::Error;
 use crate::index::Folder;
 
-const INCOMPLETE_FOLDER: &str = ".incomplete";
+/// The folder with the lock, the reserve and the incomplete objects.
+const WORK_FOLDER: &str = ".headwater-backup";
+/// Followed by 16 hexadecimal digits.
 const INCOMPLETE_PREFIX: &str = "headwater-object-";
-const LOCK_FILE: &str = ".lock";
-const RESERVE_FILE: &str = ".reserve";
+const LOCK_FILE: &str = "headwater-lock";
+const RESERVE_FILE: &str = "headwater-reserve";
 /// The reserve has this many times the size of the largest manifest or index object so far, within these limits.
 const RESERVE_FACTOR: usize = 8;
 const RESERVE_BYTES: RangeInclusive<usize> = 256 << 10..=64 << 20;
@@ -116,7 +118,7 @@ impl Files {
         self.largest_bytes.fetch_max(parts.iter().map(Bytes::len).sum(), Relaxed);
         match self.create(key, parts) {
             Err(error) if is_full(&error) => {
-                if_found(self.env.disk().remove_file(&self.root.join(RESERVE_FILE)))?.ok_or(error)?;
+                if_found(self.env.disk().remove_file(&self.work_path(RESERVE_FILE)))?.ok_or(error)?;
                 self.create(key, parts)
             }
             outcome => outcome,
@@ -124,11 +126,11 @@ impl Files {
     }
 
     fn fill_reserve(&self) -> io::Result<()> {
-        self.incomplete_folder()?;
+        self.prepare_work_folder()?;
         let _turn = self.is_prepared.lock();
         let wanted = self.largest_bytes.load(Relaxed).saturating_mul(RESERVE_FACTOR);
         let wanted = wanted.clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end());
-        let file = self.env.disk().open(&self.root.join(RESERVE_FILE), OpenMode::Create)?;
+        let file = self.env.disk().open(&self.work_path(RESERVE_FILE), OpenMode::Create)?;
         let size = file.len()?;
         let mut missing = vec![0; wanted.saturating_sub(size as usize)];
         // A file system that compresses would not store zeros.
@@ -140,7 +142,7 @@ impl Files {
     fn create(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
         let (disk, path) = (self.env.disk(), self.root.join(key));
         let temporary =
-            self.incomplete_folder()?.join(format!("{INCOMPLETE_PREFIX}{:016x}", self.env.random_u64()));
+            self.prepare_work_folder()?.join(format!("{INCOMPLETE_PREFIX}{:016x}", self.env.random_u64()));
         disk.create_dir_all(crashsafe::parent(&path))?;
         let outcome = self.write(&temporary, parts).and_then(|()| self.publish(&temporary, &path));
         if !matches!(outcome, Ok(true)) {
@@ -155,14 +157,19 @@ impl Files {
         Ok(is_new)
     }
 
-    fn incomplete_folder(&self) -> io::Result<PathBuf> {
-        let (disk, folder) = (self.env.disk(), self.root.join(INCOMPLETE_FOLDER));
+    fn work_path(&self, name: &str) -> PathBuf {
+        self.root.join(WORK_FOLDER).join(name)
+    }
+
+    /// Creates the folder, and removes the incomplete objects of earlier writers.
+    fn prepare_work_folder(&self) -> io::Result<PathBuf> {
+        let (disk, folder) = (self.env.disk(), self.root.join(WORK_FOLDER));
         let mut is_prepared = self.is_prepared.lock();
         if !*is_prepared {
             crashsafe::create_dir_all(disk, &folder)?;
             for entry in disk.read_dir(&folder)? {
-                // Other programs use a folder with this name too.
-                if entry.name.starts_with(INCOMPLETE_PREFIX) {
+                let number = entry.name.strip_prefix(INCOMPLETE_PREFIX).unwrap_or_default();
+                if !entry.is_dir && number.len() == 16 && u64::from_str_radix(number, 16).is_ok() {
                     if_found(disk.remove_file(&folder.join(entry.name)))?;
                 }
             }
@@ -184,7 +191,7 @@ impl Files {
     fn publish(&self, temporary: &Path, path: &Path) -> io::Result<bool> {
         let disk = self.env.disk();
         let _turn = self.is_prepared.lock();
-        let _lock = disk.lock(&self.root.join(LOCK_FILE)).map_err(|error| match error {
+        let _lock = disk.lock(&self.work_path(LOCK_FILE)).map_err(|error| match error {
             LockError::Io { source, .. } => source,
             held => io::Error::new(ErrorKind::WouldBlock, held),
         })?;
@@ -217,20 +224,19 @@ impl Files {
     }
 
     fn list(&self, folder: &str, after: &str) -> io::Result<Vec<Entry>> {
-        let (disk, mut folders, mut entries) = (self.env.disk(), vec![folder.to_owned()], Vec::new());
-        while let Some(folder) = folders.pop() {
-            for entry in if_found(disk.read_dir(&self.root.join(&folder)))?.unwrap_or_default() {
-                let key = format!("{folder}/{}", entry.name);
-                if entry.is_dir {
-                    folders.push(key);
-                } else if key.as_str() > after
-                    && let Some(file) = if_found(disk.open(&self.root.join(&key), OpenMode::Read))?
-                {
-                    entries.push(Entry { key, size: file.len()? });
-                }
+        let (disk, mut entries) = (self.env.disk(), Vec::new());
+        for entry in if_found(disk.read_dir(&self.root.join(folder)))?.unwrap_or_default() {
+            let key = format!("{folder}/{}", entry.name);
+            // Files of the user are not opened, because they may be unreadable, or pipes.
+            let is_numbered = entry.name.bytes().take_while(u8::is_ascii_digit).count() >= 10;
+            if is_numbered
+                && !entry.is_dir
+                && key.as_str() > after
+                && let Some(file) = if_found(disk.open(&self.root.join(&key), OpenMode::Read))?
+            {
+                entries.push(Entry { key, size: file.len()? });
             }
         }
-        entries.sort_unstable();
         Ok(entries)
     }
 }

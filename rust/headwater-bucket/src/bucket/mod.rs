@@ -45,7 +45,8 @@ pub trait Bucket: Send + Sync {
     /// Returns an object, or as much as it has of a range that is not empty. Fails with [`Error::Missing`].
     fn read<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Answer<'a, Bytes>;
 
-    /// Returns the objects at any depth below `folder` whose keys are greater than `after`, sorted by key.
+    /// Returns the objects in `folder` whose keys are greater than `after`, sorted by key. It may leave out those in
+    /// subfolders, and those whose names do not start with ten digits, as those of a backup do.
     fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> Answer<'a, Vec<Entry>>;
 
     /// Deletes an object if it exists.

@@ -32,13 +32,14 @@ async fn conforms(bucket: &dyn Bucket) {
         assert_eq!(bucket.read("a/x", range).await.unwrap(), expected);
     }
 
-    for key in ["a/b/y", "a/b-z", "ab/x", "top"] {
+    bucket.delete("a/x").await.unwrap();
+    for key in ["a/0000000002", "a/0000000001-z", "ab/0000000003", "top"] {
         bucket.create(key, &parts("1")).await.unwrap();
     }
-    assert_eq!(listed(bucket, "a", "").await, ["a/b-z 1", "a/b/y 1", "a/x 5"]);
-    assert_eq!(listed(bucket, "a", "a/b/y").await, ["a/x 5"]);
-    bucket.delete("a/x").await.unwrap();
-    assert!(listed(bucket, "a", "a/b/y").await.is_empty());
+    assert_eq!(listed(bucket, "a", "").await, ["a/0000000001-z 1", "a/0000000002 1"]);
+    assert_eq!(listed(bucket, "a", "a/0000000001-z").await, ["a/0000000002 1"]);
+    bucket.delete("a/0000000002").await.unwrap();
+    assert!(listed(bucket, "a", "a/0000000001-z").await.is_empty());
 
     let rivals = ["0", "1", "2", "3", "4", "5", "6", "7"].map(parts);
     let outcomes = join_all(rivals.iter().map(|content| bucket.create("a/x", content))).await;
@@ -92,7 +93,8 @@ fn after_a_power_failure_a_file_is_whole_or_absent() {
                 Err(Error::Missing { .. }) => assert!(created.is_err()),
                 found => assert_eq!(found.unwrap(), "01234"),
             }
-            assert!(env.disk().read_dir(Path::new("/backup/.incomplete")).unwrap().is_empty());
+            let left = env.disk().read_dir(Path::new("/backup/.headwater-backup")).unwrap();
+            assert!(left.iter().all(|entry| entry.name == "headwater-lock"));
         });
     }
 }
