@@ -32,7 +32,7 @@ async fn an_order_arrives() -> Result {
 #[tokio::test]
 async fn an_order_survives_a_restart() -> Result {
     let data = tempfile::tempdir()?;
-    let settings = Broker::durable(data.path()).config("log.retention.ms", -1).topic("orders", 1);
+    let settings = Broker::durable(data.path()).topic("orders", 1);
 
     let broker = settings.clone().start().await?;
     orders(&broker).await?.produce(vec![order("tea")], Compression::NoCompression).await?;

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use headwater_broker::config::settings_without_file;
+use headwater_broker::config::embedded_settings;
 use headwater_broker::{BrokerConfig, ConfigError};
 use headwater_env::Env;
 use tokio::sync::oneshot;
@@ -37,10 +37,11 @@ pub struct Broker {
 impl Broker {
     /// Prepares a broker with a new data directory, which is removed when the broker stops.
     pub fn temporary() -> Builder {
-        Builder { data_dir: None, settings: settings_without_file(), topics: Vec::new() }
+        Builder { data_dir: None, settings: embedded_settings(), topics: Vec::new() }
     }
 
-    /// Prepares a broker that keeps its data in `data_dir`, and continues with the data that is there.
+    /// Prepares a broker that keeps its data in `data_dir`, and continues with the data that is there. A new directory
+    /// keeps its records until a retention is set.
     pub fn durable(data_dir: impl Into<PathBuf>) -> Builder {
         Builder { data_dir: Some(data_dir.into()), ..Self::temporary() }
     }

@@ -53,6 +53,14 @@ pub fn settings_without_file() -> Vec<(String, String)> {
     vec![("group.initial.rebalance.delay.ms".to_owned(), "200".to_owned())]
 }
 
+/// Returns the settings of a broker inside another program, where they differ from the defaults. Its user expects to
+/// find the records again, however long the program has not run.
+pub fn embedded_settings() -> Vec<(String, String)> {
+    let mut settings = settings_without_file();
+    settings.push(("headwater.initial.retention.unlimited".to_owned(), "true".to_owned()));
+    settings
+}
+
 impl BrokerConfig {
     /// Creates a configuration with default values, its data in `data_dir`, and one plaintext listener on a free port
     /// of 127.0.0.1.
@@ -178,6 +186,11 @@ impl BrokerConfig {
             self.data_dir = self.named_data_dir()?;
         }
         Ok(())
+    }
+
+    /// Removes the default retention by time. Every other setting for it takes precedence over this one.
+    pub(crate) fn remove_default_retention(&mut self) {
+        self.values.entry("log.retention.hours".to_owned()).or_insert_with(|| "-1".to_owned());
     }
 
     /// Replaces the listeners. Without any, only clients in the same process can connect.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use headwater_broker::config::{broker_keys, nearest_key, settings_without_file};
+use headwater_broker::config::{broker_keys, embedded_settings, nearest_key};
 use headwater_broker::{BrokerConfig, ConfigError, Listener, StartError};
 use headwater_client::Bootstrap;
 use headwater_env::net::MemoryNetwork;
@@ -109,7 +109,7 @@ impl Prepared {
         };
         let arguments =
             Arguments { listen: listen.map(str::to_owned), config: config.iter().cloned().collect() };
-        let settings = settings_without_file().into_iter().chain(config.iter().cloned());
+        let settings = embedded_settings().into_iter().chain(config.iter().cloned());
         let (mut settings, unknown) = BrokerConfig::from_properties(Some(directory.clone()), settings)
             .map_err(|error| error.into_py_err(py))?;
         if let Some(key) = unknown.first() {
