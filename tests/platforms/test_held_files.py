@@ -16,7 +16,7 @@ import pytest
 from headwater import lake
 from headwater.testing import wait_for_records
 from support import TESTS
-from support.server import Server
+from support.server import HEADWATER, Server
 
 QUICK = ("log.retention.check.interval.ms=200", "log.cleaner.backoff.ms=200")
 SMALL = {"segment.bytes": 1 << 20}
@@ -55,14 +55,19 @@ def size(folder: Path) -> int:
     return 1 << 40
 
 
-@pytest.fixture(params=["native", pytest.param("wsl", marks=pytest.mark.linux("LD_PRELOAD and /proc"))])
+WSL = pytest.mark.linux("LD_PRELOAD and /proc")
+
+
+def as_in_wsl(folder: Path) -> list[str]:
+    """Returns the start of a command whose process finds the rules of Windows on Linux."""
+    source, library = TESTS / "support/programs/windows_rules.c", folder / "windows_rules.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    return ["env", f"LD_PRELOAD={library}"]
+
+
+@pytest.fixture(params=["native", pytest.param("wsl", marks=WSL)])
 def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Server]:
-    run_with = []
-    if request.param == "wsl":
-        source, library = TESTS / "support/programs/windows_rules.c", tmp_path / "windows_rules.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
-        run_with = ["env", f"LD_PRELOAD={library}"]
-    with Server(tmp_path / "data", *QUICK, run_with=run_with) as server:
+    with Server(tmp_path / "data", *QUICK, run_with=as_in_wsl(tmp_path) if request.param == "wsl" else []) as server:
         yield server
 
 
@@ -128,6 +133,26 @@ def test_an_export_waits_for_its_readers(broker: headwater.Broker, topic: str, t
         headwater.export(topic, broker, table, overwrite=overwrite)
         release.join()
     assert sorted(pq.read_table(table)["n"].to_pylist()) == [1, 2.5]
+
+
+@WSL
+def test_an_export_in_wsl_waits_for_its_readers(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    table = tmp_path / "table"
+    for value in ('{"n": 1}', '{"n": 2}'):
+        lake.Exporter(topic, broker, table, value_format="json", value_schema="n long").catch_up()
+        with headwater.Producer(broker) as producer:
+            producer.produce(topic, value)
+    export = ["export", topic, "--to", str(table), "-b", str(broker.bootstrap_servers)]
+    with held(table):
+        process = subprocess.Popen([*as_in_wsl(tmp_path), *HEADWATER, *export], stderr=subprocess.PIPE, text=True)
+        assert process.stderr is not None
+        shown = ""
+        while "another program to close" not in shown:
+            assert (line := process.stderr.readline()), shown
+            shown += line
+    process.communicate()
+    assert process.returncode == 0
+    assert sorted(pq.read_table(table)["n"].to_pylist()) == [1, 2]
 
 
 @pytest.mark.parametrize("name", ["con.x", "nul", "t" * 249], ids=["con.x", "nul", "long"])

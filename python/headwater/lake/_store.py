@@ -154,7 +154,7 @@ def storage_errors() -> Iterator[None]:
 
 
 def when_closed(change: Callable[[], T], path: Path) -> T:
-    """Runs `change`, and repeats it while Windows rejects it because another program has a file open."""
+    """Runs `change`, and repeats it while the file system rejects it because another program has a file open."""
     deadline = time.monotonic() + HELD_SECONDS_MAX
     with waiting(f"another program to close `{path}`"):
         while True:
