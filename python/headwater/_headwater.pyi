@@ -148,8 +148,8 @@ class Broker:
             opens no port, so only clients in this process can connect.
         config: settings by their Kafka names, such as `{"num.partitions": 3}`. `listeners` replaces `listen`.
         secure: require TLS and a password at the address, and enforce ACLs. A certificate authority and the
-            administrator `admin` are created in the folder `.security` of the data directory; see `client_settings`.
-            Clients that get this object instead of the address may still do everything.
+            administrator `admin` are created in the folder `.headwater-security` of the data directory; see
+            `client_settings`. Clients that get this object instead of the address may still do everything.
 
     Raises:
         StorageError: the directory cannot be used, another process uses it (the message names the process), or a broker

@@ -36,7 +36,7 @@ def test_a_restart_keeps_the_secrets_and_a_changed_password(tmp_path: Path) -> N
         assert broker.client_settings() == first
         with headwater.Admin(broker.bootstrap_servers, **broker.client_settings("admin", "changed")) as admin:
             assert list(admin.describe_scram_credentials()) == ["admin"]
-    secrets = tmp_path / ".security"
+    secrets = tmp_path / ".headwater-security"
     # Windows has access control lists instead, which the tests of headwater-env check.
     if not IS_WINDOWS:
         assert {stat.S_IMODE(path.stat().st_mode) for path in [secrets, *secrets.rglob("*")]} == {0o600, 0o700}

@@ -112,7 +112,7 @@ class Nodes:
         self._own_folder = _claim(directory / _OWN_FOLDER)
         self._resources.callback(FileLock(self._own_folder / ".lock").release)
         self._lock_file = (self._own_folder / ".lock").stat()
-        self.secrets = Secrets(directory / ".security", _HOST) if secure else None
+        self.secrets = Secrets(directory / ".headwater-security", _HOST) if secure else None
         self._ports = _choose_ports(self._own_folder, count)
         self.addresses = [f"{_HOST}:{ports.clients}" for ports in self._ports]
         _check_settings({**self._own_settings(0), **config})

@@ -39,7 +39,7 @@ const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state",
 const DROP_SECONDS: u64 = 10;
 const DEFAULT_LISTEN: &str = "127.0.0.1:0";
 /// The folder in the data directory with the certificates and passwords of `secure=True`.
-const SECRETS_FOLDER: &str = ".security";
+const SECRETS_FOLDER: &str = ".headwater-security";
 
 /// The partitions of a topic and their logs.
 type LocalLogs = Vec<(i32, Log)>;
