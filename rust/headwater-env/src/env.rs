@@ -129,7 +129,7 @@ impl Env {
         )
     }
 
-    /// Listens on `host:port`. With port 0 the system chooses the port.
+    /// Listens on `host:port`, at every address of the host. With port 0 the system chooses the port.
     ///
     /// # Errors
     /// If the address is in use or does not belong to this machine.

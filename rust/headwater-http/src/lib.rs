@@ -181,7 +181,8 @@ impl Server {
             Login::Anonymous => Some("a login"),
             _ => certificate.is_none().then_some("TLS"),
         };
-        if let Some(missing) = missing.filter(|_| !address.ip().is_loopback()) {
+        let public = listener.local_addrs()?.into_iter().find(|address| !address.ip().is_loopback());
+        if let Some((missing, address)) = missing.zip(public) {
             if !config.allow_insecure {
                 return Err(StartError::Insecure { address, missing });
             }

@@ -109,7 +109,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::string("inter.broker.listener.name", "", "The listener on which other nodes connect, and the only one that serves their requests. Defaults to `security.inter.broker.protocol`, or else to `PLAINTEXT` if there is such a listener, or else to the first one.").null(),
     Key::long("leader.replication.throttled.rate", MAX, "How fast the replicas in `leader.replication.throttled.replicas` on this broker may send records to followers, together, in bytes per second.").at_least(0).dynamic(),
     Key::list("listener.security.protocol.map", "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", "The security protocol of each listener name: `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`."),
-    Key::list("listeners", "PLAINTEXT://:9092", "The addresses to listen on, `NAME://host:port`. An empty host means all interfaces, port 0 any free port. If it is not set, `headwater start` listens on `127.0.0.1:9092`."),
+    Key::list("listeners", "PLAINTEXT://:9092", "The addresses to listen on, `NAME://host:port`. A host name means all its addresses on this machine, an empty host all interfaces, port 0 any free port. If it is not set, `headwater start` listens on `127.0.0.1:9092`."),
     Key::long("log.cleaner.backoff.ms", "15000", "How often the broker checks for topics to compact, in milliseconds.").at_least(0).dynamic(),
     Key::long("log.cleaner.dedupe.buffer.size", "134217728", "The memory for the keys of Kafka's compaction, in bytes; see `headwater.memory.bytes`.").at_least(1).ignored(),
     Key::long("log.cleaner.delete.retention.ms", "86400000", "The default for `delete.retention.ms`.").at_least(0).dynamic(),

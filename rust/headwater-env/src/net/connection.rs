@@ -8,7 +8,7 @@ use super::{MemoryConnection, TcpListener, TcpStream};
 #[cfg(feature = "sim")]
 use crate::sim::SimListener;
 
-/// Accepts connections at one address. Dropping it frees the port.
+/// Accepts connections at one port. Dropping it frees the port.
 #[derive(Debug)]
 pub enum Listener {
     /// A socket of the system.
@@ -46,7 +46,7 @@ impl Listener {
         }
     }
 
-    /// Returns the address of the listener, with the port that the system chose.
+    /// Returns the first address of the listener, with the port that the system chose.
     ///
     /// # Errors
     /// Errors of the operating system.

@@ -5,9 +5,11 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::{TcpSocket, ToSocketAddrs, lookup_host};
@@ -26,24 +28,64 @@ pub(crate) const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// How long to wait for an address of a host before also trying the next one, as RFC 8305 recommends.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
-/// A listening socket.
+/// How many ports to try if the system chooses one that is in use at another address of the host.
+const FREE_PORT_ATTEMPTS_MAX: usize = 32;
+
+/// Listens on one port of one or more addresses.
 #[derive(Debug)]
-pub struct TcpListener(ProcessOwned<tokio::net::TcpListener>);
+pub struct TcpListener {
+    /// Never empty; IPv4 comes first.
+    sockets: Vec<ProcessOwned<tokio::net::TcpListener>>,
+    /// Rotates the socket that is asked first, so that a busy address does not starve the others.
+    turn: AtomicUsize,
+}
 
 /// A connected socket with `TCP_NODELAY` and keep-alive.
 pub type TcpStream = Stream<tokio::net::TcpStream>;
 
-/// Listens on the first available address of `address` (a `SocketAddr`, `"host:port"` or `(host, port)`). With port 0
-/// the system chooses the port. Must be called within a tokio runtime with I/O.
+/// Listens on every address of `address` (a `SocketAddr`, `"host:port"` or `(host, port)`) that this machine has, because
+/// a client may try only one of them. With port 0 the system chooses one port for all. Must be called within a tokio
+/// runtime with I/O.
+///
+/// # Errors
+/// If the machine has none of the addresses, or if the port is in use at any of them.
 pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
-    let mut last_error = no_address();
-    for address in lookup_host(address).await? {
-        match bind(address) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => last_error = error,
+    let mut addresses = Vec::from_iter(lookup_host(address).await?);
+    addresses.sort();
+    addresses.dedup();
+    let is_any_port = addresses.iter().all(|address| address.port() == 0);
+    let mut attempts = 1..FREE_PORT_ATTEMPTS_MAX;
+    loop {
+        match bind_all(&addresses) {
+            Err(error)
+                if is_any_port && error.kind() == io::ErrorKind::AddrInUse && attempts.next().is_some() => {}
+            outcome => return outcome,
         }
     }
-    Err(last_error)
+}
+
+fn bind_all(addresses: &[SocketAddr]) -> io::Result<TcpListener> {
+    let (mut sockets, mut port, mut skipped) = (Vec::new(), None, no_address());
+    for mut address in addresses.iter().copied() {
+        address.set_port(port.unwrap_or(address.port()));
+        match bind(address) {
+            Ok(socket) => {
+                port = Some(socket.local_addr()?.port());
+                sockets.push(socket);
+            }
+            Err(error) if is_not_of_this_machine(&error) => skipped = error,
+            Err(error) if addresses.len() == 1 => return Err(error),
+            Err(error) => return Err(io::Error::new(error.kind(), format!("{error} at {address}"))),
+        }
+    }
+    if sockets.is_empty() { Err(skipped) } else { Ok(TcpListener { sockets, turn: AtomicUsize::new(0) }) }
+}
+
+/// Returns whether a bind has failed because the machine lacks the address or its family. A link-local address without
+/// an interface is invalid input.
+fn is_not_of_this_machine(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::InvalidInput)
+        || error.raw_os_error().is_some_and(|code| os::MISSING_ADDRESS_FAMILY.contains(&code))
 }
 
 /// Connects to the first address of `host` that answers.
@@ -71,34 +113,43 @@ fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the host name has no address")
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind(address: SocketAddr) -> io::Result<ProcessOwned<tokio::net::TcpListener>> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     os::prepare_listener(&socket, address)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
-    Ok(TcpListener(ProcessOwned::new(tokio::net::TcpListener::from_std(socket.into())?)))
+    Ok(ProcessOwned::new(tokio::net::TcpListener::from_std(socket.into())?))
 }
 
 impl TcpListener {
     /// Waits for the next connection. An error affects one connection, or means that only the descriptors that are
     /// reserved for files are left. The listener remains usable.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let (stream, peer) = self.0.accept().await?;
+        let count = self.sockets.len();
+        let first = self.turn.fetch_add(1, Ordering::Relaxed) % count;
+        let sockets = self.sockets.iter().cycle().skip(first).take(count);
+        let (stream, peer) = select_all(sockets.map(|socket| Box::pin(socket.accept()))).await.0?;
         descriptors::check_reserve(&stream)?;
         Ok((TcpStream::new(stream)?, peer))
     }
 
-    /// Returns the address of the listener, with the port that the system chose.
+    /// Returns the first of the [`local_addrs`](Self::local_addrs).
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        self.sockets[0].local_addr()
+    }
+
+    /// Returns the addresses of the listener, IPv4 first, with the port that the system chose.
+    pub fn local_addrs(&self) -> io::Result<Vec<SocketAddr>> {
+        self.sockets.iter().map(|socket| socket.local_addr()).collect()
     }
 }
 
+/// The socket of the first address.
 #[cfg(unix)]
 impl std::os::fd::AsFd for TcpListener {
     fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
-        self.0.as_fd()
+        self.sockets[0].as_fd()
     }
 }
 

@@ -8,6 +8,7 @@ mod faults;
 #[cfg(unix)]
 mod fork;
 mod held;
+mod listeners;
 mod liveness_mark;
 #[cfg(target_os = "linux")]
 mod local;

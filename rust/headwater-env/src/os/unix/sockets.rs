@@ -7,6 +7,9 @@ use std::os::fd::{AsRawFd, FromRawFd};
 
 use socket2::Socket;
 
+/// The errors of a system without IPv6, or without IPv4.
+pub(crate) const MISSING_ADDRESS_FAMILY: &[i32] = &[libc::EAFNOSUPPORT, libc::EPROTONOSUPPORT];
+
 /// Sets the options of a socket before it is bound.
 pub(crate) fn prepare_listener(socket: &Socket, _address: SocketAddr) -> io::Result<()> {
     // Otherwise a restart fails for a minute, until the connections of the previous process have expired.

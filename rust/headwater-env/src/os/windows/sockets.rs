@@ -6,7 +6,11 @@ use std::os::windows::io::{AsRawSocket, FromRawSocket};
 use std::{io, ptr};
 
 use socket2::Socket;
-use windows_sys::Win32::Networking::WinSock::{IOC_IN, IOC_VENDOR, SOCKET, WSAIoctl};
+use windows_sys::Win32::Networking::WinSock::{
+    IOC_IN, IOC_VENDOR, SOCKET, WSAEAFNOSUPPORT, WSAEPROTONOSUPPORT, WSAIoctl,
+};
+
+pub(crate) const MISSING_ADDRESS_FAMILY: &[i32] = &[WSAEAFNOSUPPORT, WSAEPROTONOSUPPORT];
 
 /// `SIO_TCP_INITIAL_RTO`, and its argument: the default round-trip time, and no retransmission of a SYN.
 const SET_INITIAL_TIMEOUT: u32 = IOC_IN | IOC_VENDOR | 17;
