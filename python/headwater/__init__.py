@@ -78,6 +78,7 @@ from headwater.errors import (
     StorageError,
     TimedOutError,
     TransactionError,
+    WrongClusterError,
 )
 
 # These modules are imported at their first use, so that a server or a producer does not pay for them.
@@ -189,6 +190,7 @@ __all__ = [
     "Topics",
     "TransactionError",
     "View",
+    "WrongClusterError",
     "__version__",
     "backup",
     "check_backup",

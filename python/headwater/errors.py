@@ -30,6 +30,7 @@ __all__ = [
     "StorageError",
     "TimedOutError",
     "TransactionError",
+    "WrongClusterError",
 ]
 
 _HIDDEN_PACKAGES = ("headwater", "IPython", "duckdb", "polars", "pyarrow")
@@ -141,6 +142,14 @@ class AuthenticationError(HeadwaterError):
     """The TLS handshake or the SASL login failed; the message has the cause and the remedy.
 
     The call is not retried. Unless the error is `fatal`, the client logs in again for later calls.
+    """
+
+
+class WrongClusterError(HeadwaterError):
+    """An address that the cluster advertises leads to a broker of another cluster, as it can behind a tunnel.
+
+    The request was not sent, and the call is not retried. Unless the error is `fatal`, the client keeps working with
+    the other brokers, and tries this address again for later calls.
     """
 
 

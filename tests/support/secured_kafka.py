@@ -126,6 +126,32 @@ def kafka_with_acls(data: Path) -> Iterator[str]:
 
 
 @contextmanager
+def kafka_advertising(data: Path, advertised: str) -> Iterator[str]:
+    """Yields the address of a PLAINTEXT listener that advertises another one, and whose clients have no permissions."""
+    first_port = free_port(3)
+    address, internal, controller = (f"127.0.0.1:{first_port + index}" for index in range(3))
+    settings: dict[str, object] = {
+        **_ONE_NODE,
+        "controller.quorum.voters": f"1@{controller}",
+        "listeners": f"OUTSIDE://{address},PLAIN://{internal},CONTROLLER://{controller}",
+        "advertised.listeners": f"OUTSIDE://{advertised},PLAIN://{internal}",
+        "listener.security.protocol.map": "OUTSIDE:PLAINTEXT,PLAIN:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:node",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.controller.protocol": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    }
+    login = f'username="node" password="{PASSWORD}" user_node="{PASSWORD}"'
+    for listener in ("plain", "controller"):
+        settings[f"listener.name.{listener}.plain.sasl.jaas.config"] = (
+            f"{MODULES}.plain.PlainLoginModule required {login};"
+        )
+    with single_node(data, settings):
+        yield address
+
+
+@contextmanager
 def _running(data: Path, settings: dict[str, object], user: str) -> Iterator[None]:
     users = [f"--add-scram=SCRAM-SHA-{bits}=[name={user},password={PASSWORD}]" for bits in (256, 512)]
     with single_node(data, settings, format_options=users):

@@ -179,6 +179,7 @@ _CLASSES: dict[type[_headwater.HeadwaterError], type[KafkaError]] = {
     _headwater.OffsetError: NoOffsetForPartitionError,
     _headwater.TimedOutError: KafkaTimeoutError,
     _headwater.TransactionError: TransactionAbortedError,
+    _headwater.WrongClusterError: KafkaConnectionError,
 }
 
 

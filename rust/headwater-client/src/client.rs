@@ -27,10 +27,10 @@ use self::coordinators::{Coordinators, Kind};
 use self::retry::{Attempt, Slot};
 use crate::backoff::Backoff;
 use crate::config::{ClientConfig, ConfigError};
-use crate::error::ClientError;
+use crate::error::{ClientError, WrongCluster};
 use crate::metadata::{ClusterMetadata, MetadataCache, Node, Scope};
 use crate::net::{
-    Address, Bootstrap, Connection, ConnectionId, LATE_AFTER, Lane, Pool, Reply, Target, split_address,
+    Address, Bootstrap, Connection, ConnectionId, KnownCluster, LATE_AFTER, Lane, Pool, Reply, Target,
 };
 
 /// Which broker a request goes to.
@@ -75,24 +75,24 @@ impl Client {
         config.validate()?;
         let bootstrap = bootstrap.checked()?;
         let closed = CancellationToken::new();
-        let memory = match &bootstrap {
-            Bootstrap::Memory(_) if !config.security.is_plaintext() => {
-                let conflict = "a broker in this process needs no TLS or SASL"
-                    .with_hint("remove `security.protocol`, or connect to its address");
-                return Err(ConfigError::Conflict(conflict).into());
-            }
-            Bootstrap::Memory(network) => Some(network.clone()),
-            Bootstrap::Servers(_) => None,
-        };
-        let pool = Pool::new(env.clone(), config.clone(), memory, closed.clone())?;
+        if matches!(bootstrap, Bootstrap::Memory(_)) && !config.security.is_plaintext() {
+            let conflict = "a broker in this process needs no TLS or SASL"
+                .with_hint("remove `security.protocol`, or connect to its address");
+            return Err(ConfigError::Conflict(conflict).into());
+        }
+        let pool = Pool::new(env.clone(), config.clone(), &bootstrap, closed.clone())?;
         pool.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        let metadata = Arc::new(MetadataCache::new());
+        if let Bootstrap::Known(known) = &bootstrap {
+            known.nodes.iter().for_each(|node| metadata.add_node(node));
+        }
         Ok(Self {
             inner: Arc::new(Inner {
                 env,
                 config,
                 bootstrap,
                 pool,
-                metadata: Arc::new(MetadataCache::new()),
+                metadata,
                 refreshing: AtomicBool::new(false),
                 coordinators: Coordinators::default(),
                 connect_error: ArcSwapOption::empty(),
@@ -139,6 +139,16 @@ impl Client {
         let timeout = self.config().request_timeout() + wait;
         let reply = self.call(&Destination::Node(node), Lane::Fetch, newest, timeout, build).await?;
         Ok((reply.version, reply.body, reply.connection))
+    }
+
+    /// Returns where a new client finds the cluster of this one, even while the bootstrap servers are down.
+    pub fn bootstrap(&self) -> Bootstrap {
+        let Inner { bootstrap, pool, .. } = &*self.inner;
+        let Some((servers, own)) = bootstrap.servers().zip(pool.own_cluster()) else {
+            return bootstrap.clone();
+        };
+        let nodes = self.metadata().nodes.values().cloned().collect();
+        Bootstrap::Known(KnownCluster { servers: servers.to_vec(), own, nodes })
     }
 
     /// Returns how often the client has connected to a broker again. That broker may have been restarted.
@@ -304,14 +314,20 @@ impl Client {
         if self.inner.closed.is_cancelled() {
             return Err(ClientError::Closed);
         }
-        let node = match to {
+        let (kind, key) = match to {
             Destination::Any => return self.any_connection(lane).await,
-            Destination::Node(node) => *node,
+            Destination::Node(node) => return self.node_connection(*node, lane).await,
             Destination::Controller => return self.controller_connection(lane).await,
-            Destination::Group(group) => self.inner.coordinators.find(self, Kind::Group, group).await?,
-            Destination::Transaction(id) => self.inner.coordinators.find(self, Kind::Transaction, id).await?,
+            Destination::Group(group) => (Kind::Group, group),
+            Destination::Transaction(id) => (Kind::Transaction, id),
         };
-        self.node_connection(node, lane).await
+        let node = self.inner.coordinators.find(self, kind, key).await?;
+        let outcome = self.node_connection(node, lane).await;
+        if let Err(ClientError::WrongCluster(_)) = outcome {
+            // No response would tell the client that the coordinator has moved.
+            self.inner.coordinators.forget(kind, key);
+        }
+        outcome
     }
 
     #[boxed]
@@ -332,12 +348,42 @@ impl Client {
             }
         };
         let interval = Duration::from_millis(self.config().socket_connection_setup_timeout_ms) / 10;
-        let connecting = self.inner.pool.get(Target::Node(node), lane, &address);
+        let connecting = async {
+            match self.inner.pool.get(Target::Node(node), lane, &address).await {
+                Err(ClientError::WrongCluster(wrong)) => Err(self.confirm(wrong, node, &address).await),
+                outcome => outcome,
+            }
+        };
         tokio::select! {
             biased;
             outcome = self.refresh_while_late(interval, connecting) => outcome,
             () = self.wait_until_removed(node) => Err(not_listed()),
         }
+    }
+
+    /// Returns `wrong` if the cluster still advertises `address` for `node`, and otherwise a retriable error. An address
+    /// that a broker has given up may have gone to another cluster, which is no mistake.
+    #[boxed]
+    async fn confirm(&self, wrong: Box<WrongCluster>, node: i32, address: &Address) -> ClientError {
+        match self.request_metadata(&Scope::Topics(BTreeSet::new()), false).await {
+            Ok(answer) => self.inner.metadata.publish(&answer, false),
+            Err(error) => return error,
+        };
+        if self.cluster_id() == wrong.expected_id && self.address(node).as_ref() == Some(address) {
+            ClientError::WrongCluster(wrong)
+        } else {
+            wrong.as_unreachable()
+        }
+    }
+
+    /// Returns the id of the cluster to which the connections of this client lead, if it is known.
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        self.inner.pool.cluster_id()
+    }
+
+    /// Returns whether the caller has given this address, and not a cluster.
+    pub(crate) fn is_bootstrap(&self, address: &Address) -> bool {
+        matches!(address, Address::Memory(_)) || self.inner.pool.bootstrap().contains(address)
     }
 
     /// Waits until refreshed metadata no longer lists a broker.
@@ -372,7 +418,7 @@ impl Client {
     pub(crate) fn address_of(&self, node: &Node) -> Option<Address> {
         Some(match self.inner.bootstrap {
             Bootstrap::Memory(_) => Address::Memory(node.id),
-            Bootstrap::Servers(_) => {
+            Bootstrap::Servers(_) | Bootstrap::Known(_) => {
                 Address::Tcp { host: node.host.clone(), port: u16::try_from(node.port).ok()? }
             }
         })
@@ -418,12 +464,23 @@ impl Client {
     ) -> Result<(), ClientError> {
         let (pool, rejection) = (&self.inner.pool, &OnceLock::new());
         let start = |(target, address): (Target, Address)| async move {
-            let connection = pool.get(target, lane, &address).await.inspect_err(|error| {
-                if error.is_authentication() {
-                    rejection.get_or_init(|| error.clone());
+            match pool.get(target, lane, &address).await {
+                Ok(connection) => attempt(connection).await,
+                // The request is not for this broker, and another one may be reachable later.
+                Err(ClientError::WrongCluster(wrong)) => {
+                    let error = wrong.as_unreachable();
+                    if let Target::Seed(_) = target {
+                        tracing::warn!(%error, "ignoring a bootstrap server of another cluster");
+                    }
+                    Err(error)
                 }
-            });
-            attempt(connection?).await
+                Err(error) => {
+                    if error.is_authentication() {
+                        rejection.get_or_init(|| error.clone());
+                    }
+                    Err(error)
+                }
+            }
         };
         let no_broker = ClientError::Unreachable {
             node: "the cluster".into(),
@@ -444,28 +501,31 @@ impl Client {
             Bootstrap::Memory(network) => {
                 network.nodes().into_iter().map(|id| (Target::Node(id), Address::Memory(id))).collect()
             }
-            Bootstrap::Servers(servers) => {
+            Bootstrap::Servers(_) | Bootstrap::Known(_) => {
                 let image = self.metadata();
-                let known = image.nodes.values().filter_map(|node| {
-                    let port = u16::try_from(node.port).ok()?;
-                    Some((Target::Node(node.id), Address::Tcp { host: node.host.clone(), port }))
-                });
-                let seeds = servers.iter().enumerate().filter_map(|(index, server)| {
-                    let (host, port) = split_address(server)?;
-                    Some((Target::Seed(index), Address::Tcp { host, port }))
-                });
+                let known = image
+                    .nodes
+                    .values()
+                    .filter_map(|node| Some((Target::Node(node.id), self.address_of(node)?)));
+                let seeds = self.inner.pool.bootstrap().iter().enumerate();
+                let seeds = seeds.map(|(index, address)| (Target::Seed(index), address.clone()));
                 known.chain(seeds).collect()
             }
         };
         for index in (1..candidates.len()).rev() {
             candidates.swap(index, self.env().random_below(index as u64 + 1) as usize);
         }
-        candidates.sort_by_cached_key(|(target, address)| {
-            match self.inner.pool.existing(*target, lane, address) {
-                Some(connection) if !connection.is_late() && connection.throttled_until().is_none() => 0,
-                None => 1,
-                Some(_) => 2,
-            }
+        let existing =
+            |(target, address): &(Target, Address)| self.inner.pool.existing(*target, lane, address);
+        // A broker that is also a bootstrap server has two connections. If one is late, the other will be, too.
+        let late =
+            candidates.iter().filter(|one| existing(one).is_some_and(|connection| connection.is_late()));
+        let late: BTreeSet<Address> = late.map(|(_, address)| address.clone()).collect();
+        candidates.sort_by_cached_key(|candidate| match existing(candidate) {
+            _ if late.contains(&candidate.1) => 2,
+            Some(connection) if connection.throttled_until().is_some() => 2,
+            Some(_) => 0,
+            None => 1,
         });
         candidates
     }

@@ -42,6 +42,10 @@ pub enum ClientError {
         /// The error code of a SASL failure; `None` for TLS.
         code: Option<ErrorCode>,
     },
+    /// Fix the advertised address, or stop the broker that answers there. The request was not sent; later calls try
+    /// again.
+    #[error(transparent)]
+    WrongCluster(Box<WrongCluster>),
     /// Retry: the connection closed before the response arrived. Whether the request took effect is unknown.
     #[error("connection to {node} closed before the {api} response: {reason}")]
     Disconnected {
@@ -194,6 +198,7 @@ impl Explain for ClientError {
             Self::Unsupported { node, feature, hint } => {
                 format!("{node} does not support {feature}").explain().and_hint(*hint)
             }
+            Self::WrongCluster(error) => error.explain(),
             Self::TooLarge(error) => error.explain(),
             Self::Misuse(error) => error.explain(),
             Self::Config(error) => error.explain(),
@@ -298,9 +303,14 @@ impl ClientError {
         )
     }
 
-    /// Returns whether a login or a permission is missing. Background tasks report that at once, and keep trying.
+    /// Returns whether a connection or a permission is refused. Background tasks report that at once, and keep trying.
     pub(crate) fn is_denial(&self) -> bool {
-        self.is_authentication() || self.is_authorization()
+        self.is_refused_connection() || self.is_authorization()
+    }
+
+    /// Returns whether a broker has refused this client, or this client the broker, until someone fixes the cause.
+    pub(crate) fn is_refused_connection(&self) -> bool {
+        matches!(self, Self::Authentication { .. } | Self::WrongCluster(_))
     }
 
     /// Returns whether to retry when `waited` has passed since the first attempt.
@@ -421,6 +431,48 @@ impl From<ProduceError> for ClientError {
             other => Self::Misuse(other.explain()),
         }
     }
+}
+
+/// The broker at an address belongs to another cluster than the bootstrap server.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.explain())]
+pub struct WrongCluster {
+    /// The address of the bootstrap server.
+    pub bootstrap: String,
+    /// The cluster id of the bootstrap server, if it reports one.
+    pub expected_id: Option<String>,
+    /// The address of the refused broker.
+    pub address: String,
+    /// The cluster id of the refused broker, if it reports one.
+    pub found_id: Option<String>,
+}
+
+impl WrongCluster {
+    /// Returns the retriable error for an address that may only be outdated.
+    pub(crate) fn as_unreachable(&self) -> ClientError {
+        let (expected, found) = (describe_id(&self.expected_id), describe_id(&self.found_id));
+        let reason = format!("it belongs to another cluster ({found}) than {} ({expected})", self.bootstrap);
+        ClientError::Unreachable { node: self.address.clone(), reason }
+    }
+}
+
+impl Explain for WrongCluster {
+    fn explain(&self) -> Explanation {
+        let Self { bootstrap, address, .. } = self;
+        let (expected, found) = (describe_id(&self.expected_id), describe_id(&self.found_id));
+        format!(
+            "the cluster at {bootstrap} ({expected}) advertises {address}, but a broker of another cluster ({found}) \
+             answers there"
+        )
+        .with_hint(&format!(
+            "set `advertised.listeners` of the cluster at {bootstrap} to addresses that reach it from here; with a \
+             tunnel or a container, you can also stop the other broker and forward {address} itself"
+        ))
+    }
+}
+
+fn describe_id(cluster_id: &Option<String>) -> String {
+    cluster_id.as_ref().map_or_else(|| "no id".to_owned(), |id| format!("id {id}"))
 }
 
 /// A batch, or a record with its headers, exceeds `headwater.decoded.bytes.max`. It is not necessarily damaged.

@@ -6,12 +6,13 @@
 mod transactions;
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_env::Env;
-use headwater_env::net::{Frame, MemoryConnection, MemoryNetwork};
+use headwater_env::net::{Connection, Frame, MemoryConnection, MemoryNetwork};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
 use headwater_protocol::messages::create_topics::{
@@ -57,6 +58,10 @@ pub(crate) struct Script {
     pub(crate) has_second_partition: bool,
     /// The newest supported version of ApiVersions.
     pub(crate) api_versions_max: i16,
+    /// An older Metadata request closes the connection.
+    pub(crate) metadata_version_min: i16,
+    pub(crate) cluster_id: Option<&'static str>,
+    pub(crate) advertised: Option<SocketAddr>,
     pub(crate) values: Vec<Vec<u8>>,
     pub(crate) epochs: Vec<i16>,
     pub(crate) connections: usize,
@@ -103,6 +108,16 @@ impl FakeBroker {
             while let Some(connection) = listener.accept().await {
                 serving.script().connections += 1;
                 runtime_too.spawn("fake-connection", serve(serving.clone(), runtime_too.clone(), connection));
+            }
+        });
+    }
+
+    /// Also accepts connections at an address of the simulated machine `env`.
+    pub(crate) async fn listen_at(&self, env: Env, address: SocketAddr) {
+        let (listener, broker) = (env.listen(&address.to_string()).await.unwrap(), self.clone());
+        env.clone().spawn("fake-broker", async move {
+            while let Ok((Connection::Memory(connection), _)) = listener.accept().await {
+                env.spawn("fake-connection", serve(broker.clone(), env.clone(), connection));
             }
         });
     }
@@ -182,6 +197,7 @@ impl FakeBroker {
                 };
                 frame::encode_response(&response, key, if known { version } else { 0 }, id)
             }
+            ApiKey::Metadata if version < script.metadata_version_min => return None,
             ApiKey::Metadata => frame::encode_response(&metadata(whole, &script), key, version, id),
             ApiKey::InitProducerId if !is_transactional(&whole) => {
                 script.init_count += 1;
@@ -343,10 +359,11 @@ fn metadata(whole: Bytes, script: &Script) -> MetadataResponse {
     MetadataResponse {
         brokers: vec![MetadataResponseBroker {
             node_id: 1,
-            host: "unreachable".into(),
-            port: 1,
+            host: script.advertised.map_or("unreachable".into(), |address| address.ip().to_string().into()),
+            port: script.advertised.map_or(1, |address| address.port().into()),
             ..Default::default()
         }],
+        cluster_id: script.cluster_id.map(Into::into),
         controller_id: leader_id,
         topics: request
             .topics

@@ -50,14 +50,13 @@ pub use consumer::{
     Consumer, DecodeStop, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead, RebalanceEvent,
     RebalanceKind, RecordCursor, RecordFormat,
 };
-pub use error::{Blocked, ClientError, ProduceError, TooLarge};
+pub use error::{Blocked, ClientError, ProduceError, TooLarge, WrongCluster};
 pub use headwater_mirror::Origin;
 pub use headwater_protocol::ErrorCode;
 pub use headwater_security::{SecuritySettings, Token, TokenCallback};
 pub use link::Link;
 pub use metadata::{ClusterMetadata, Node, PartitionMetadata, TopicMetadata};
-pub use net::Bootstrap;
-pub use net::ConnectionId;
+pub use net::{Bootstrap, ConnectionId, KnownCluster};
 pub use offsets::{GroupMetadata, OffsetAndMetadata, OffsetAndTimestamp};
 pub use producer::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, ProduceRecord, Producer, RecordHeader,

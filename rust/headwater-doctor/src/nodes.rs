@@ -30,8 +30,7 @@ pub(crate) async fn connection(admin: &Admin, health: &ClusterHealth) -> Finding
             ),
         }];
     }
-    if let Some(finding) = address_of_another_cluster(admin, health).await.or_else(|| shared_address(health))
-    {
+    if let Some(finding) = address_of_another_cluster(health).or_else(|| shared_address(health)) {
         return vec![finding];
     }
     let mut unreachable: Vec<_> =
@@ -46,19 +45,15 @@ pub(crate) async fn connection(admin: &Admin, health: &ClusterHealth) -> Finding
     unreachable.into_iter().map(advertised_address).collect()
 }
 
-/// Finds a bootstrap server that sends its clients to another cluster, as after a port of a container was remapped.
-async fn address_of_another_cluster(admin: &Admin, health: &ClusterHealth) -> Option<Finding> {
-    health.nodes.iter().find(|node| node.state == NodeState::Foreign)?;
-    let own = admin.describe_cluster().await.ok()?;
-    let is_examined = health.cluster_id.as_ref() == Some(&own.cluster_id);
-    let mut others = health.nodes.iter().filter(|node| (node.state == NodeState::Foreign) == is_examined);
-    let other = others
-        .find(|other| own.nodes.iter().any(|node| format!("{}:{}", node.host, node.port) == other.address))?;
+/// Finds a node that sends its clients to another cluster, as behind a tunnel or with a remapped port of a container.
+fn address_of_another_cluster(health: &ClusterHealth) -> Option<Finding> {
+    // A bootstrap server of another cluster has no node id.
+    let node = health.nodes.iter().find(|node| node.state == NodeState::Foreign && node.id.is_some())?;
     Some(Error.finding(
         "advertised_address",
-        format!("the cluster advertises {}, but a node of another cluster answers there", other.address),
-        "clients read and write that other cluster. Set `advertised.listeners` to the address at which clients reach \
-         this node; for a container, with its published port",
+        format!("the cluster advertises {}, but a node of another cluster answers there", node.address),
+        "Headwater's clients refuse it, but other clients read and write that cluster. Set `advertised.listeners` to the \
+         address at which clients reach this node; for a container or a tunnel, with its published port",
     ))
 }
 

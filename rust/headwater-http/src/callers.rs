@@ -3,7 +3,7 @@
 //! Requests with the same credentials share an admin client and a producer. A page of records needs no consumer; a tail
 //! or a download has one until it ends.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -260,7 +260,6 @@ impl Callers {
                 credentials,
                 admin,
                 env,
-                bootstrap,
                 writer,
                 timestamps,
                 schemas,
@@ -301,7 +300,6 @@ pub(crate) struct Caller {
     pub(crate) credentials: Credentials,
     pub(crate) admin: Admin,
     pub(crate) env: Env,
-    bootstrap: Bootstrap,
     pub(crate) writer: Mutex<Writer>,
     other_registry: Option<Registry>,
     pub(crate) timestamps: Mutex<Timestamps>,
@@ -318,11 +316,7 @@ impl Caller {
 
     /// Returns the bootstrap servers and the known brokers, for a new producer or consumer.
     pub(crate) fn brokers(&self) -> Bootstrap {
-        let Bootstrap::Servers(seeds) = &self.bootstrap else { return self.bootstrap.clone() };
-        let metadata = self.admin.client().metadata();
-        let all: BTreeSet<String> =
-            metadata.nodes.values().map(address).chain(seeds.iter().cloned()).collect();
-        Bootstrap::Servers(all.into_iter().collect())
+        self.admin.client().bootstrap()
     }
 
     /// Returns the admin client for a part that an answer can do without.

@@ -154,6 +154,9 @@ impl From<ClientError> for Error {
                 Self::new(StatusCode::BAD_GATEWAY, "CONNECTION_REJECTED", error)
                     .hint("the HTTP server is a client of the cluster; check its trust store and its login")
             }
+            (ClientError::WrongCluster(_), _) => {
+                Self::new(StatusCode::BAD_GATEWAY, "CONNECTION_REJECTED", error)
+            }
             (ClientError::TooLarge(TooLarge { topic, partition, offsets, bytes_max }), _) => {
                 let message = format!(
                     "offsets {} to {} of {topic}-{partition} expand to more than {} MiB, the limit of the HTTP port",

@@ -12,7 +12,6 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
-use headwater_client::Bootstrap;
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use serde_json::{Value, json};
@@ -233,10 +232,7 @@ impl FromRequestParts<()> for AdminCall {
 
 pub(crate) async fn describe_session(call: Call) -> Result<Json<Value>> {
     let backend = &call.app.callers()?.backend;
-    let servers = match &backend.bootstrap {
-        Bootstrap::Servers(servers) => Some(servers.join(",")),
-        Bootstrap::Memory(_) => None,
-    };
+    let servers = backend.bootstrap.servers().map(|servers| servers.join(","));
     Ok(Json(json!({
         "user": call.credentials.user(),
         "version": env!("CARGO_PKG_VERSION"),

@@ -26,6 +26,7 @@ pub(crate) enum ExceptionClass {
     Storage,
     TimedOut,
     Transaction,
+    WrongCluster,
 }
 
 impl ExceptionClass {
@@ -44,12 +45,18 @@ impl ExceptionClass {
             Self::Storage => "StorageError",
             Self::TimedOut => "TimedOutError",
             Self::Transaction => "TransactionError",
+            Self::WrongCluster => "WrongClusterError",
         }
     }
 
-    /// Returns `BrokerError`, or its subclass for a missing permission.
+    /// Returns `BrokerError`, its subclass for a missing permission, or `WrongClusterError`.
     pub(crate) fn of_rejection(error: &ClientError) -> Self {
-        if error.is_authorization() { Self::Authorization } else { Self::Broker }
+        match error {
+            ClientError::WrongCluster(_) => Self::WrongCluster,
+            ClientError::ProducerFailed(cause) => Self::of_rejection(cause),
+            _ if error.is_authorization() => Self::Authorization,
+            _ => Self::Broker,
+        }
     }
 
     /// Creates an exception of this class.

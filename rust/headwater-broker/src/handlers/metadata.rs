@@ -57,7 +57,10 @@ pub(crate) async fn handle(call: Call, mut request: MetadataRequest, parts: &Par
     };
     let create = request.allow_auto_topic_creation && config.flag("auto.create.topics.enable");
     let rejected = create_missing(&call, parts, requested.unwrap_or_default(), create).await;
-    if !call.context.connection.is_from_monitor() {
+    // Headwater's client asks each new connection for the cluster id, and needs no leaders for that.
+    let connection = &call.context.connection;
+    let wants_no_leaders = connection.is_from_headwater() && requested.is_some_and(<[_]>::is_empty);
+    if !connection.is_from_monitor() && !wants_no_leaders {
         // A fenced broker leads nothing, and may still be opening its logs.
         let is_fenced = !cluster.controller.image().brokers.is_unfenced(cluster.node_id);
         if !is_fenced && is_ahead(&cluster.controller, partitions, requested) {

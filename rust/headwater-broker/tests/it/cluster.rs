@@ -16,6 +16,7 @@ mod lagging_replicas;
 mod librdkafka;
 mod mirrors;
 mod nearby_replicas;
+mod other_clusters;
 mod outdated_leaders;
 mod queues;
 mod recovery;

@@ -60,7 +60,6 @@ pub use types::*;
 use crate::client::Client;
 use crate::config::AdminConfig;
 use crate::error::ClientError;
-use crate::metadata::Node;
 use crate::net::Bootstrap;
 
 /// One result per requested item.
@@ -71,8 +70,8 @@ pub type ItemResults<K, T> = BTreeMap<K, Result<T, ClientError>>;
 pub struct Admin {
     client: Client,
     config: AdminConfig,
-    /// The nodes that the last check of the health has found, including fenced ones.
-    monitored: Arc<Mutex<Vec<Node>>>,
+    /// The cluster that the last check of the health has found, with its fenced nodes.
+    monitored: Arc<Mutex<Option<ClusterDescription>>>,
 }
 
 impl Admin {

@@ -1,5 +1,7 @@
 //! Tests against a scripted broker that answers metadata requests, but not Produce requests.
 
+use std::net::SocketAddr;
+
 use headwater_env::sim;
 use headwater_protocol::messages::produce::ProduceRequest;
 
@@ -67,4 +69,41 @@ fn a_connection_is_replaced_after_an_abandoned_request_has_timed_out() {
         let second = client.connection(&to, Lane::General).await.unwrap();
         assert!(!first.is_open() && second.is_open());
     });
+}
+
+/// Connects to the broker that a bootstrap server with the first id advertises, where one with the second id answers.
+async fn connect_to_advertised(
+    env: sim::SimEnv,
+    cluster_ids: [Option<&'static str>; 2],
+    script: fn() -> Script,
+) -> Result<(), ClientError> {
+    let machines = [env.new_machine(), env.new_machine()];
+    let [bootstrap, advertised] = machines.each_ref().map(|machine| SocketAddr::new(machine.ip(), 9092));
+    for (machine, cluster_id) in machines.into_iter().zip(cluster_ids) {
+        let broker = FakeBroker::start(&env, Script { cluster_id, advertised: Some(advertised), ..script() });
+        let address = SocketAddr::new(machine.ip(), 9092);
+        broker.listen_at(machine.into(), address).await;
+    }
+    let client = Client::new(env.into(), Bootstrap::parse(&bootstrap.to_string())?, ClientConfig::default())?;
+    let (to, operation) = (Destination::Node(1), || "connecting".to_owned());
+    client.retrying(LIMIT, &operation, || client.connection(&to, Lane::General)).await.map(drop)
+}
+
+#[test]
+fn clusters_are_told_apart_with_any_versions_and_without_ids() {
+    let scripts: [fn() -> Script; 3] = [
+        || Script { api_versions_max: 4, ..Script::default() },
+        || Script { api_versions_max: 1, ..Script::default() },
+        || Script { api_versions_max: 4, metadata_version_min: 9, ..Script::default() },
+    ];
+    for script in scripts {
+        for ids in [[Some("a"), Some("a")], [None, None], [None, Some("")]] {
+            sim::run(5, |env| connect_to_advertised(env, ids, script)).unwrap();
+        }
+        for ids in [[Some("a"), Some("b")], [None, Some("b")], [Some("a"), None]] {
+            let error = sim::run(5, |env| connect_to_advertised(env, ids, script)).unwrap_err();
+            let ClientError::WrongCluster(wrong) = error else { panic!("{error}") };
+            assert_eq!([wrong.expected_id.as_deref(), wrong.found_id.as_deref()], ids);
+        }
+    }
 }

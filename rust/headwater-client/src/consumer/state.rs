@@ -314,7 +314,7 @@ impl State {
         }
     }
 
-    /// Removes and returns a queued error about a login or a permission.
+    /// Removes and returns a queued error about a refused connection or a permission.
     pub(super) fn take_denial(&mut self) -> Option<ClientError> {
         self.errors.remove(self.errors.iter().position(ClientError::is_denial)?)
     }

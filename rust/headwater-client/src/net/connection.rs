@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -54,8 +54,6 @@ struct Shared {
     closed: CancellationToken,
     reason: OnceLock<String>,
     read_error: OnceLock<io::Error>,
-    /// Set from the end of the handshakes to the next response.
-    awaits_first_response: AtomicBool,
     /// The end of the last throttle time, which may have passed.
     throttle_end: Mutex<Option<Instant>>,
 }
@@ -237,7 +235,17 @@ impl Connection {
         timeout: Duration,
         is_monitor: bool,
     ) -> Result<Option<NodeStatus>, ClientError> {
-        let offer = self.handshake(timeout, is_monitor).await?;
+        self.negotiate_followed_by(timeout, is_monitor, &mut |_| {}).await
+    }
+
+    /// Like [`negotiate`](Self::negotiate). `next` can queue a request that shares the round trip of the handshake.
+    pub(super) async fn negotiate_followed_by(
+        &mut self,
+        timeout: Duration,
+        is_monitor: bool,
+        next: &mut (dyn FnMut(&Self) + Send),
+    ) -> Result<Option<NodeStatus>, ClientError> {
+        let offer = self.handshake(timeout, is_monitor, next).await?;
         let keys = offer.api_keys.iter();
         self.versions = keys.map(|key| (key.api_key, key.min_version..=key.max_version)).collect();
         let mut features = offer.finalized_features.iter();
@@ -264,7 +272,6 @@ impl Connection {
             closed: parent.child_token(),
             reason: OnceLock::new(),
             read_error: OnceLock::new(),
-            awaits_first_response: AtomicBool::new(false),
             throttle_end: Mutex::default(),
         });
         let (outgoing, queue) = mpsc::channel(config.headwater_connection_queue_requests_max);
@@ -293,16 +300,6 @@ impl Connection {
         drop(self.session.take().map(|writer| writer.send(session)));
     }
 
-    /// Records that the handshakes are complete.
-    pub(super) fn mark_ready(&self) {
-        self.shared.awaits_first_response.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether the connection was closed without a response after the handshakes.
-    pub(super) fn was_hung_up(&self) -> bool {
-        !self.is_open() && self.shared.awaits_first_response.load(Ordering::Relaxed)
-    }
-
     /// Returns the error that has ended the reader task.
     pub(super) fn read_error(&self) -> Option<&io::Error> {
         self.shared.read_error.get()
@@ -312,11 +309,14 @@ impl Connection {
         &self,
         timeout: Duration,
         is_monitor: bool,
+        next: &mut (dyn FnMut(&Self) + Send),
     ) -> Result<ApiVersionsResponse, ClientError> {
         let request = api_versions_request(is_monitor);
         // Version 5 adds nothing that this client uses, and older brokers would not report their features for it.
         let mut version = 4;
-        let mut frame = self.enqueue(&request, version, timeout)?.await?;
+        let answer = self.enqueue(&request, version, timeout)?;
+        next(self);
+        let mut frame = answer.await?;
         if api_versions_error(&frame) == Some(ErrorCode::UnsupportedVersion.code()) {
             // A broker that does not support this version answers in version 0: repeat the request in version 0.
             version = 0;

@@ -1,4 +1,8 @@
-//! Opens a connection: TCP, TLS, the version handshake, SASL.
+//! Opens a connection: TCP, TLS, the version handshake, SASL, the id of the broker's cluster.
+//!
+//! The cluster id comes from a Metadata request without topics, which every broker answers and which needs no
+//! permission. It is sent right behind the last request of the handshakes, so it adds no round trip. If the broker then
+//! closes the connection, the next attempt sends one request at a time.
 //!
 //! A broker that expects another security protocol just closes the connection, which looks like a restart and would be
 //! retried. So after such a close, the connector probes which protocol the broker expects, and reports a mismatch.
@@ -6,12 +10,15 @@
 //! A rejected handshake or login is not retried. The error is also published in the client's metadata image, so that
 //! calls which wait for metadata fail at once. Secured connections never read segment files directly.
 
+use std::collections::BTreeSet;
 use std::io;
 
+use futures_util::future::BoxFuture;
 use headwater_env::Env;
 use headwater_env::net::{self, MemoryConnection, MemoryNetwork};
 use headwater_error::{Explain, Explanation};
 use headwater_protocol::messages::api_versions::NodeStatus;
+use headwater_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use headwater_record::Recycler;
 use headwater_security::{Chain, ClientSecurity, Tls};
 use tokio_util::sync::CancellationToken;
@@ -22,6 +29,14 @@ use super::pool::Address;
 use super::transport::{FrameReader, FrameWriter, SpeaksTls, over_tcp, over_tls};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
+use crate::metadata::Scope;
+
+/// The version of a Metadata request that is sent before the broker's versions are known. Kafka has it since 0.11, as
+/// long as the record format of this client.
+const EARLY_METADATA_VERSION: i16 = 4;
+
+/// The response to a Metadata request that is already queued.
+type QueuedMetadata = BoxFuture<'static, Result<MetadataResponse, ClientError>>;
 
 /// Both directions of a connection.
 pub(super) type FrameStreams = (FrameWriter, FrameReader);
@@ -39,7 +54,7 @@ pub(crate) struct Connector {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Requests,
-    /// The broker has closed the last connection at its first request.
+    /// The broker has closed an earlier connection before it was ready.
     AfterHangup,
     /// A health check, which has only one attempt; see [`Connection::negotiate`].
     Monitor,
@@ -49,6 +64,8 @@ pub(super) enum Purpose {
 pub(super) struct Opened {
     pub(super) connection: Connection,
     pub(super) status: Option<NodeStatus>,
+    /// `None` if the broker reports none. A monitor does not ask, nor does the client of a broker in this process.
+    pub(super) cluster_id: Option<String>,
     /// Whether the broker's local socket may replace it: the peer is on this machine, and no security is bypassed.
     pub(super) may_be_local: bool,
 }
@@ -59,20 +76,36 @@ impl Connector {
         let (streams, same_machine) = self.streams(address).await?;
         let timeout = self.config.request_timeout();
         let mut connection = self.start(address, streams);
-        let mut status = match connection.negotiate(timeout, purpose == Purpose::Monitor).await {
-            Ok(status) => status,
-            Err(error) => {
-                return Err(connection
-                    .read_error()
-                    .and_then(|why| self.explain(address, why))
-                    .unwrap_or(error));
+        let is_monitor = purpose == Purpose::Monitor;
+        let asks_cluster_id = !is_monitor && matches!(address, Address::Tcp { .. });
+        let asks_early = asks_cluster_id && purpose == Purpose::Requests;
+        let mut queued = None;
+        let mut after_versions = |connection: &Connection| {
+            if asks_early && self.security.sasl.is_none() {
+                queued = self.queue_metadata(connection, EARLY_METADATA_VERSION).ok();
             }
         };
+        let mut status =
+            match connection.negotiate_followed_by(timeout, is_monitor, &mut after_versions).await {
+                Ok(status) => status,
+                Err(error) => {
+                    return Err(connection
+                        .read_error()
+                        .and_then(|why| self.explain(address, why))
+                        .unwrap_or(error));
+                }
+            };
+        let metadata_version = connection.version_of::<MetadataRequest>(i16::MAX).ok();
         match &self.security.sasl {
             Some(sasl) => {
-                let session = Box::pin(Session::open(&connection, sasl, timeout)).await?;
+                let mut after_login = || {
+                    if let Some(version) = metadata_version.filter(|_| asks_early) {
+                        queued = self.queue_metadata(&connection, version).ok();
+                    }
+                };
+                let session = Box::pin(Session::open(&connection, sasl, timeout, &mut after_login)).await?;
                 connection.keep_alive(session);
-                if purpose == Purpose::Monitor {
+                if is_monitor {
                     // A node only reports its status after the login.
                     status = connection.negotiate(timeout, true).await?;
                 }
@@ -80,8 +113,18 @@ impl Connector {
             None if purpose == Purpose::Requests => {}
             None => login::check_not_required(&connection, timeout).await?,
         }
-        connection.mark_ready();
-        Ok(Opened { connection, status, may_be_local: same_machine && self.config.security.is_plaintext() })
+        let cluster_id = match (queued, metadata_version.filter(|_| asks_cluster_id)) {
+            (Some(queued), _) => read_cluster_id(queued).await?,
+            (None, Some(version)) => read_cluster_id(self.queue_metadata(&connection, version)?).await?,
+            (None, None) => None,
+        };
+        let may_be_local = same_machine && self.config.security.is_plaintext();
+        Ok(Opened { connection, status, cluster_id, may_be_local })
+    }
+
+    fn queue_metadata(&self, connection: &Connection, version: i16) -> Result<QueuedMetadata, ClientError> {
+        let request = Scope::Topics(BTreeSet::new()).request(version, false);
+        Ok(Box::pin(connection.submit(&request, version, self.config.request_timeout())?))
     }
 
     /// Secures a connection to another node of the same cluster, without a version handshake. Also returns its
@@ -204,6 +247,12 @@ impl Connector {
         };
         Some(mismatch(address, reason))
     }
+}
+
+async fn read_cluster_id(queued: QueuedMetadata) -> Result<Option<String>, ClientError> {
+    let response = queued.await?;
+    ClientError::check(response.error_code, || "metadata".to_owned())?;
+    Ok(response.cluster_id.as_deref().filter(|id| !id.is_empty()).map(str::to_owned))
 }
 
 fn unreachable(address: &Address, error: &io::Error) -> ClientError {

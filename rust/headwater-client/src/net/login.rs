@@ -1,12 +1,13 @@
 //! SASL on a connection (KIP-152), and again before its session expires (KIP-368).
 //!
-//! No other request may be sent during a login. The first one therefore ends before the connection is used, and the
-//! writer task performs the later ones itself, between two writes. If a later one fails, the connection closes, and the
-//! login of the next connection reports the error. The first failure is not reported, because some brokers reject a
+//! No other request may be sent before the last message of a login. The first login ends before the connection is used,
+//! and the writer task performs the later ones, between two writes. If a later one fails, the connection closes, and
+//! the login of the next connection reports the error. The first failure is not reported, because some brokers reject a
 //! re-authentication but accept the same credentials on a new connection.
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest, SaslHandshakeResponse};
@@ -35,15 +36,17 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Logs in on a new connection.
+    /// Logs in on a new connection. `next` can queue a request that shares the round trip of the last message. It is not
+    /// called if the mechanism cannot tell which message is the last.
     pub(super) async fn open(
         connection: &Connection,
         sasl: &Sasl,
         timeout: Duration,
+        next: &mut (dyn FnMut() + Send),
     ) -> Result<Self, ClientError> {
         let version = connection.version_of::<SaslAuthenticateRequest>(i16::MAX);
-        Self::with_version(connection, sasl, version.map_err(|_| without_sasl(connection.node()))?, timeout)
-            .await
+        let version = version.map_err(|_| without_sasl(connection.node()))?;
+        Self::with_version(connection, sasl, version, timeout, next).await
     }
 
     /// Logs in at a Headwater node, without a version handshake.
@@ -52,7 +55,7 @@ impl Session {
         sasl: &Sasl,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
-        Self::with_version(connection, sasl, NODE_VERSION, timeout).await
+        Self::with_version(connection, sasl, NODE_VERSION, timeout, &mut || {}).await
     }
 
     async fn with_version(
@@ -60,21 +63,26 @@ impl Session {
         sasl: &Sasl,
         version: i16,
         timeout: Duration,
+        next: &mut (dyn FnMut() + Send),
     ) -> Result<Self, ClientError> {
         let mut session = Self { sasl: sasl.clone(), version, timeout, renew_at: None };
-        session.log_in(connection.route()).await?;
+        session.log_in(connection.route(), next).await?;
         Ok(session)
     }
 
     /// Logs in again if the session is about to expire.
     pub(super) async fn renew_if_due(&mut self, route: Route<'_>) -> Result<(), ClientError> {
         if self.renew_at.is_some_and(|at| at <= route.now()) {
-            Box::pin(self.log_in(route)).await?;
+            Box::pin(self.log_in(route, &mut || {})).await?;
         }
         Ok(())
     }
 
-    async fn log_in(&mut self, mut route: Route<'_>) -> Result<(), ClientError> {
+    async fn log_in(
+        &mut self,
+        mut route: Route<'_>,
+        after_last: &mut (dyn FnMut() + Send),
+    ) -> Result<(), ClientError> {
         let node = route.node().to_owned();
         let failed = |error| match error {
             LoginError::Failed(reason) => rejected(&node, ErrorCode::SaslAuthenticationFailed, reason),
@@ -96,7 +104,9 @@ impl Session {
         let mut next = Some(self.sasl.begin().await.map_err(failed)?);
         while let Some((conversation, message)) = next {
             let (request, sent_at) = (SaslAuthenticateRequest { auth_bytes: message.into() }, route.now());
-            let answer = route.call(&request, self.version, self.timeout).await?;
+            // `join` polls in order, so the message is queued first.
+            let follow = async { conversation.has_sent_last_message().then(&mut *after_last) };
+            let answer = join(route.call(&request, self.version, self.timeout), follow).await.0?;
             let code = ErrorCode::from_wire(answer.error_code);
             if code != ErrorCode::None {
                 let why = answer.error_message.as_deref().unwrap_or(code.message());

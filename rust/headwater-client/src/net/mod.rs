@@ -24,9 +24,10 @@ pub use connection::ConnectionId;
 pub(crate) use connection::{Connection, LATE_AFTER, Reply, api_versions_request};
 pub(crate) use connector::Connector;
 use headwater_env::net::MemoryNetwork;
-pub(crate) use pool::{Address, Lane, Pool, Target};
+pub(crate) use pool::{Address, Lane, Member, Pool, Target};
 
 use crate::config::ConfigError;
+use crate::metadata::Node;
 
 /// Where to find the cluster.
 #[derive(Clone, Debug)]
@@ -35,6 +36,17 @@ pub enum Bootstrap {
     Servers(Vec<String>),
     /// Brokers in this process, addressed by node id.
     Memory(MemoryNetwork),
+    /// The cluster of another client; see [`Client::bootstrap`](crate::Client::bootstrap).
+    Known(KnownCluster),
+}
+
+/// What a client has learned about its cluster. The brokers are no bootstrap servers, because their addresses may lead
+/// to another cluster.
+#[derive(Clone, Debug)]
+pub struct KnownCluster {
+    pub(crate) servers: Vec<String>,
+    pub(crate) own: Member,
+    pub(crate) nodes: Vec<Node>,
 }
 
 impl Bootstrap {
@@ -47,6 +59,14 @@ impl Bootstrap {
             .map(str::to_owned)
             .collect();
         Self::Servers(servers).checked()
+    }
+
+    /// Returns the addresses of the bootstrap servers; `None` for brokers in this process.
+    pub fn servers(&self) -> Option<&[String]> {
+        match self {
+            Self::Servers(servers) | Self::Known(KnownCluster { servers, .. }) => Some(servers),
+            Self::Memory(_) => None,
+        }
     }
 
     /// Checks that every address is valid.
@@ -69,7 +89,7 @@ impl Bootstrap {
 }
 
 /// Splits `host:port`, also `[::1]:9092` and `PLAINTEXT://host:port`.
-pub(crate) fn split_address(address: &str) -> Option<(String, u16)> {
+fn split_address(address: &str) -> Option<(String, u16)> {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);

@@ -1,4 +1,7 @@
 //! The connections of one client: opened when first needed, one per node and lane, reopened with backoff.
+//! They all lead to one cluster; see [`own_cluster`].
+
+mod own_cluster;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use headwater_env::Env;
-use headwater_env::net::{MemoryNetwork, connect_local};
+use headwater_env::net::connect_local;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_macros::boxed;
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
@@ -16,9 +19,11 @@ use headwater_security::ClientSecurity;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::own_cluster::Member;
 use super::connection::Connection;
 use super::connector::{Connector, Opened, Purpose};
 use super::transport::over_local;
+use super::{Bootstrap, split_address};
 use crate::backoff::Backoff;
 use crate::config::{ClientConfig, ConfigError};
 use crate::error::ClientError;
@@ -73,6 +78,10 @@ impl std::fmt::Display for Address {
 
 pub(crate) struct Pool {
     connector: Connector,
+    /// Empty for brokers in this process.
+    bootstrap: Vec<Address>,
+    /// The bootstrap server whose cluster this client uses; `None` until one has answered. Locked before `slots`.
+    own_cluster: Mutex<Option<Member>>,
     slots: Mutex<BTreeMap<(Target, Lane), Arc<Slot>>>,
     /// How many connections have replaced an earlier one.
     pub(crate) reconnects: AtomicU64,
@@ -88,6 +97,7 @@ struct Attempts {
     backoff: Backoff,
     not_before: Option<Instant>,
     local_not_before: Option<Instant>,
+    purpose: Purpose,
 }
 
 impl Slot {
@@ -108,13 +118,29 @@ impl Pool {
     pub(crate) fn new(
         env: Env,
         config: ClientConfig,
-        memory: Option<MemoryNetwork>,
+        bootstrap: &Bootstrap,
         closed: CancellationToken,
     ) -> Result<Self, ConfigError> {
         let (security, recycler) =
             (ClientSecurity::load(&env, &config.security)?, Recycler::new(FREE_BYTES_MAX));
-        let connector = Connector { env, config, security, memory, recycler, closed };
-        Ok(Self { connector, slots: Mutex::default(), reconnects: AtomicU64::new(0) })
+        let (memory, own_cluster) = match bootstrap {
+            Bootstrap::Servers(_) => (None, None),
+            Bootstrap::Memory(network) => (Some(network.clone()), None),
+            Bootstrap::Known(known) => (None, Some(known.own.clone())),
+        };
+        let servers = bootstrap.servers().into_iter().flatten().filter_map(|server| split_address(server));
+        Ok(Self {
+            connector: Connector { env, config, security, memory, recycler, closed },
+            bootstrap: servers.map(|(host, port)| Address::Tcp { host, port }).collect(),
+            own_cluster: Mutex::new(own_cluster),
+            slots: Mutex::default(),
+            reconnects: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns the addresses of the bootstrap servers.
+    pub(crate) fn bootstrap(&self) -> &[Address] {
+        &self.bootstrap
     }
 
     /// Returns a sentence for each security setting that has no effect.
@@ -141,6 +167,7 @@ impl Pool {
                     backoff,
                     not_before: None,
                     local_not_before: None,
+                    purpose: Purpose::Requests,
                 }),
                 current: Mutex::new(None),
             })
@@ -174,34 +201,55 @@ impl Pool {
         if closed.is_cancelled() {
             return Err(ClientError::Closed);
         }
-        let former =
-            |check: fn(&Connection) -> bool| slot.current().as_ref().is_some_and(|(_, former)| check(former));
-        if former(Connection::received_invalid_data) {
+        if slot.current().as_ref().is_some_and(|(_, former)| former.received_invalid_data()) {
             attempts.local_not_before = Some(env.now() + LOCAL_PAUSE);
         }
-        let purpose = if former(Connection::was_hung_up) { Purpose::AfterHangup } else { Purpose::Requests };
-        match self.connect(address, purpose).await {
-            Ok(Opened { mut connection, may_be_local, .. }) => {
-                let may_be_local = may_be_local && lane == Lane::Fetch && config.headwater_local_reads;
-                if may_be_local && attempts.local_not_before.is_none_or(|at| at <= env.now()) {
-                    match self.open_local(&connection, address).await {
-                        Some(local) => connection = local,
-                        None => attempts.local_not_before = Some(env.now() + LOCAL_PAUSE),
-                    }
-                }
+        let outcome = self.reconnect(&slot, &mut attempts, lane, address).await;
+        let pause = match &outcome {
+            Ok(_) => {
                 attempts.backoff.reset();
+                attempts.purpose = Purpose::Requests;
                 // Also limits reconnects to a broker that accepts connections and closes them immediately.
-                attempts.not_before = Some(env.now() + Duration::from_millis(config.reconnect_backoff_ms));
-                let connection = Arc::new(connection);
-                let earlier = slot.current().replace((address.clone(), Arc::clone(&connection)));
-                self.reconnects.fetch_add(earlier.is_some().into(), Ordering::Relaxed);
-                Ok(connection)
+                Duration::from_millis(config.reconnect_backoff_ms)
             }
             Err(error) => {
-                attempts.not_before = Some(env.now() + attempts.backoff.next(env));
-                Err(error)
+                if matches!(error, ClientError::Disconnected { .. }) {
+                    attempts.purpose = Purpose::AfterHangup;
+                }
+                attempts.backoff.next(env)
+            }
+        };
+        attempts.not_before = Some(env.now() + pause);
+        outcome
+    }
+
+    /// Opens a connection, and stores it in `slot` if it leads to this client's cluster.
+    #[boxed]
+    async fn reconnect(
+        &self,
+        slot: &Slot,
+        attempts: &mut Attempts,
+        lane: Lane,
+        address: &Address,
+    ) -> Result<Arc<Connection>, ClientError> {
+        let Connector { env, config, .. } = &self.connector;
+        let Opened { mut connection, cluster_id, may_be_local, .. } =
+            self.connect(address, attempts.purpose).await?;
+        let broker = Member { address: address.clone(), cluster_id };
+        self.check_cluster(&broker).await?;
+        let may_be_local = may_be_local && lane == Lane::Fetch && config.headwater_local_reads;
+        if may_be_local && attempts.local_not_before.is_none_or(|at| at <= env.now()) {
+            match self.open_local(&connection, address).await {
+                Some(local) => connection = local,
+                None => attempts.local_not_before = Some(env.now() + LOCAL_PAUSE),
             }
         }
+        // The client may have moved to another cluster since the check.
+        let _own_cluster = self.lock_cluster_of(&broker)?;
+        let connection = Arc::new(connection);
+        let earlier = slot.current().replace((address.clone(), Arc::clone(&connection)));
+        self.reconnects.fetch_add(earlier.is_some().into(), Ordering::Relaxed);
+        Ok(connection)
     }
 
     #[boxed]
@@ -228,6 +276,8 @@ impl Pool {
     }
 
     /// Connects to the same broker through its local socket, if it offers one. On any error the caller keeps using TCP.
+    ///
+    /// The name of the socket has 128 random bits, so it leads to no other broker, even if it came through a tunnel.
     async fn open_local(&self, connection: &Connection, address: &Address) -> Option<Connection> {
         let name = connection.local_name().filter(|name| name.starts_with(LOCAL_NAME_PREFIX))?;
         let Connector { config, recycler, closed, .. } = &self.connector;
@@ -287,6 +337,7 @@ mod tests {
     use headwater_env::Env;
     use headwater_env::net::{listen, listen_local};
     use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+    use headwater_protocol::messages::metadata::MetadataResponse;
     use headwater_protocol::{ApiKey, RequestHeader, Str, frame};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -312,7 +363,18 @@ mod tests {
         let length = u32::try_from(body.len()).unwrap().to_be_bytes();
         let part = if in_parts { [&[0], &length[..]].concat() } else { Vec::new() };
         stream.write_all(&[&length[..], &part, &body].concat()).await.unwrap();
+        if !in_parts {
+            // The next request asks for the cluster id.
+            let body = frame::encode_response(&MetadataResponse::default(), ApiKey::Metadata, 4, id + 1);
+            let body = body.unwrap().into_bytes();
+            let length = u32::try_from(body.len()).unwrap().to_be_bytes();
+            stream.write_all(&[&length[..], &body].concat()).await.unwrap();
+        }
         stream
+    }
+
+    fn pool(config: ClientConfig) -> Pool {
+        Pool::new(Env::real(), config, &Bootstrap::Servers(Vec::new()), CancellationToken::new()).unwrap()
     }
 
     #[tokio::test]
@@ -322,7 +384,7 @@ mod tests {
         let tcp = listen("127.0.0.1:0").await.unwrap();
         let address = Address::Tcp { host: "127.0.0.1".into(), port: tcp.local_addr().unwrap().port() };
         let config = ClientConfig { reconnect_backoff_ms: 0, ..ClientConfig::default() };
-        let pool = Pool::new(Env::real(), config, None, CancellationToken::new()).unwrap();
+        let pool = pool(config);
         let serve_tcp = async || shake_hands(tcp.accept().await.unwrap().0, Some(&name), false).await;
         let serve_local = async || shake_hands(local.accept().await.unwrap(), None, true).await;
 
@@ -365,7 +427,7 @@ mod tests {
         let address = Address::Tcp { host: "127.0.0.1".into(), port: tcp.local_addr().unwrap().port() };
         // Shorter than the timeout of the local socket, which must not count against the TCP connection.
         let config = ClientConfig { socket_connection_setup_timeout_ms: 200, ..ClientConfig::default() };
-        let pool = || Pool::new(Env::real(), config.clone(), None, CancellationToken::new()).unwrap();
+        let pool = || pool(config.clone());
         let serve_tcp = async || shake_hands(tcp.accept().await.unwrap().0, Some(&name), false).await;
 
         let missing = pool();

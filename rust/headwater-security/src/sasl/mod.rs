@@ -151,6 +151,12 @@ enum State {
 }
 
 impl Conversation {
+    /// Returns whether the client sends no further message, whatever the server answers. A token is never known to be
+    /// the last message, because the client must acknowledge its rejection.
+    pub fn has_sent_last_message(&self) -> bool {
+        matches!(self.state, State::Plain | State::ScramProved(_))
+    }
+
     /// Takes the server's answer. Returns the rest of the login and the next message, or `None` after a success.
     ///
     /// # Errors

@@ -63,12 +63,13 @@ pub(super) fn missing_quorum(survey: &Survey<'_>) -> String {
     format!("the metadata quorum has no leader: {cause}")
 }
 
-/// Returns the answer of a registered node, or why there is none.
+/// Returns the answer of a registered node, or its state and why there is no answer.
 fn answer_of<'a>(
     survey: &'a Survey<'_>,
     node: &Node,
     cluster_id: Option<&str>,
-) -> Result<&'a Answer, String> {
+) -> Result<&'a Answer, (NodeState, String)> {
+    let unreachable = |reason| Err((NodeState::Unreachable, reason));
     let is_member = |answer: &Answer| answer.cluster_id().is_none_or(|id| Some(id) == cluster_id);
     // A node that starts has not registered its current address yet.
     let is_starting = |answer: &&Answer| {
@@ -78,17 +79,20 @@ fn answer_of<'a>(
         return Ok(answer);
     }
     match survey.client.address_of(node).and_then(|address| survey.outcomes.get(&address)) {
-        None => Err("it advertises no valid address".to_owned()),
-        Some(Err(reason)) => Err(reason.clone()),
-        Some(Ok(answer)) if !is_member(answer) => Err("a node of another cluster answers there".to_owned()),
+        None => unreachable("it advertises no valid address".to_owned()),
+        Some(Err(reason)) => unreachable(reason.clone()),
+        Some(Ok(answer)) if !is_member(answer) => {
+            let id = answer.cluster_id().unwrap_or_default();
+            Err((NodeState::Foreign, format!("a broker of cluster {id} answers at its address")))
+        }
         Some(Ok(answer)) => match answer.node_id().filter(|id| *id != node.id) {
-            Some(other) => Err(format!("node {other} answers there")),
+            Some(other) => unreachable(format!("node {other} answers there")),
             None => Ok(answer),
         },
     }
 }
 
-fn new_node(address: String, answer: Result<&Answer, String>, state: NodeState) -> NodeHealth {
+fn new_node(address: String, answer: Result<&Answer, (NodeState, String)>, state: NodeState) -> NodeHealth {
     let status = answer.as_ref().ok().and_then(|answer| answer.status.as_ref());
     let problems = status.iter().flat_map(|status| &status.problems).map(ToString::to_string).collect();
     let traffic = status.and_then(|status| status.traffic.as_ref()).map(|totals| Traffic {
@@ -102,7 +106,7 @@ fn new_node(address: String, answer: Result<&Answer, String>, state: NodeState) 
     });
     let response_micros = answer.as_ref().ok().and_then(|answer| answer.response_micros);
     let (state, detail) = match answer.map(Answer::waiting_for) {
-        Err(reason) => (NodeState::Unreachable, Some(reason)),
+        Err((state, reason)) => (state, Some(reason)),
         Ok(Some(wait)) => (NodeState::Starting, Some(format!("waiting for {wait}"))),
         Ok(None) => (state, None),
     };

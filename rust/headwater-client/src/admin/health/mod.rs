@@ -12,7 +12,6 @@ mod details;
 mod judge;
 mod survey;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -21,7 +20,6 @@ use serde::Serialize;
 use survey::Survey;
 
 use super::Admin;
-use crate::net::Address;
 use crate::wording::counted;
 
 /// How long a check takes at most.
@@ -56,7 +54,7 @@ pub enum NodeState {
     Isolated,
     /// It does not answer at its advertised address.
     Unreachable,
-    /// It is a bootstrap server that belongs to another cluster.
+    /// A broker of another cluster answers at its advertised address, or it is a bootstrap server of another cluster.
     Foreign,
 }
 
@@ -187,11 +185,11 @@ impl Admin {
     #[boxed]
     pub async fn cluster_health(&self) -> ClusterHealth {
         let deadline = self.client.env().now() + CHECK_TIMEOUT;
-        let survey = Survey::take(&self.client, self.monitored_addresses(), |_| false).await;
+        let survey = self.survey(|_| false).await;
         // Remember the nodes, so that the next check finds the cluster even if the bootstrap servers have failed.
         let cluster = survey.source().and_then(|source| source.cluster.as_ref());
         if let Some(cluster) = cluster {
-            self.monitored.lock().clone_from(&cluster.nodes);
+            *self.monitored.lock() = Some(cluster.clone());
         }
         let details = details::read(&self.client, &survey, deadline).await;
         judge::judge(&survey, details)
@@ -206,15 +204,18 @@ impl Admin {
             survey.answers().any(|answer| answer.status.is_none())
                 || survey.leader().is_some() && survey.has_majority()
         };
-        let survey = Survey::take(&self.client, self.monitored_addresses(), is_done).await;
+        let survey = self.survey(is_done).await;
         let is_missing = survey.leader().is_none() && survey.answers().any(|answer| answer.is_isolated());
         is_missing.then(|| judge::missing_quorum(&survey))
     }
 
-    fn monitored_addresses(&self) -> BTreeSet<Address> {
+    async fn survey(&self, is_done: impl Fn(&Survey) -> bool) -> Survey<'_> {
+        let monitored = self.monitored.lock().clone();
         let mut addresses = self.client.known_addresses();
-        addresses.extend(self.monitored.lock().iter().filter_map(|node| self.client.address_of(node)));
-        addresses
+        let nodes = monitored.iter().flat_map(|cluster| &cluster.nodes);
+        addresses.extend(nodes.filter_map(|node| self.client.address_of(node)));
+        let last_id = monitored.map(|cluster| cluster.cluster_id).or_else(|| self.client.cluster_id());
+        Survey::take(&self.client, addresses, last_id, is_done).await
     }
 }
 

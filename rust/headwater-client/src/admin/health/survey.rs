@@ -90,6 +90,8 @@ impl Answer {
 /// The answers of all nodes.
 pub(super) struct Survey<'a> {
     pub(super) client: &'a Client,
+    /// The id of the cluster before this survey. It applies while no bootstrap server has reported one.
+    last_id: Option<String>,
     /// The answer at each address, or why there is none.
     pub(super) outcomes: BTreeMap<Address, Result<Answer, String>>,
 }
@@ -100,10 +102,11 @@ impl<'a> Survey<'a> {
     pub(super) async fn take(
         client: &'a Client,
         addresses: BTreeSet<Address>,
+        last_id: Option<String>,
         is_done: impl Fn(&Survey) -> bool,
     ) -> Survey<'a> {
         let patient_until = client.env().now() + PATIENCE;
-        let mut survey = Survey { client, outcomes: BTreeMap::new() };
+        let mut survey = Survey { client, last_id, outcomes: BTreeMap::new() };
         survey.ask(addresses, patient_until, &is_done).await;
         // Ask the doubtful nodes again at least once: their answers may be outdated after the wait for a silent node.
         loop {
@@ -142,7 +145,9 @@ impl<'a> Survey<'a> {
         let mut asked: BTreeSet<Address> = self.outcomes.keys().chain(&addresses).cloned().collect();
         let mut asking: FuturesUnordered<_> = addresses.into_iter().map(ask_one).collect();
         while let Some((address, outcome)) = asking.next().await {
-            let named = outcome.iter().flat_map(|answer| &answer.cluster).flat_map(|cluster| &cluster.nodes);
+            let is_own = |answer: &&Answer| client.is_bootstrap(&address) || self.is_own(answer);
+            let clusters = outcome.iter().filter(is_own).flat_map(|answer| &answer.cluster);
+            let named = clusters.flat_map(|cluster| &cluster.nodes);
             let addresses = named.filter_map(|node| client.address_of(node));
             asking.extend(addresses.filter(|address| asked.insert(address.clone())).map(ask_one));
             // Keep the first answer if a repeated request fails, because the repetition had a shorter timeout.
@@ -167,8 +172,19 @@ impl<'a> Survey<'a> {
         in_doubt.map(|(address, _)| address.clone()).collect()
     }
 
+    /// Returns the answers, without those from other clusters than the one at the bootstrap addresses.
     pub(super) fn answers(&self) -> impl Iterator<Item = &Answer> {
-        self.outcomes.values().flatten()
+        self.outcomes.values().flatten().filter(|answer| self.is_own(answer))
+    }
+
+    fn is_own(&self, answer: &Answer) -> bool {
+        let Some(id) = answer.cluster_id() else { return true };
+        let of_bootstrap = self.outcomes.iter().filter(|(address, _)| self.client.is_bootstrap(address));
+        let mut ids = of_bootstrap.filter_map(|(_, outcome)| outcome.as_ref().ok()?.cluster_id()).peekable();
+        match ids.peek() {
+            Some(_) => ids.any(|own| own == id),
+            None => self.last_id.as_deref().is_none_or(|own| own == id),
+        }
     }
 
     /// Returns the answer of the node with the best knowledge of the cluster.

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -147,7 +146,6 @@ async fn read_all(shared: &Shared, wire: &mut FrameReader) -> io::Result<()> {
         if pending.correlation_id != correlation_id {
             return invalid_data("response out of order");
         }
-        shared.awaits_first_response.store(false, Ordering::Relaxed);
         // The caller may have stopped waiting.
         pending.answer.send(Ok(frame)).ok();
     }

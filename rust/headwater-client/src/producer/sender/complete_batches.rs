@@ -22,7 +22,7 @@ impl Sender {
                 self.nodes.entry(node).or_default().connecting = false;
                 if let Err(error) = outcome {
                     tracing::debug!(node, %error, "connecting to a leader failed");
-                    if error.is_authentication() {
+                    if error.is_refused_connection() {
                         self.fail_where(|sender, index| sender.leader(index) == Some(node), &error);
                     }
                     self.refresh_later();

@@ -105,7 +105,7 @@ impl Member {
                 self.shared.client.coordinator_failed(Kind::Group, &self.group, &error);
                 None
             }
-            _ if error.is_authentication() => {
+            _ if error.is_refused_connection() => {
                 self.report(error);
                 None
             }

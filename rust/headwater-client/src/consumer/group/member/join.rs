@@ -267,7 +267,7 @@ impl Member {
             Some(ErrorCode::IllegalGeneration) => return Change::Lost,
             Some(ErrorCode::RebalanceInProgress) => return Change::Rejoin,
             _ if error.retriable() => self.shared.client.coordinator_failed(Kind::Group, &self.group, &error),
-            _ if error.is_authentication() => self.report(error),
+            _ if error.is_refused_connection() => self.report(error),
             _ if error.is_authorization() => {
                 self.lost();
                 self.report(error);
